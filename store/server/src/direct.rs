@@ -32,8 +32,8 @@ use crate::{
     kv::KvService,
     message_limit,
     metrics::Call,
-    range_read::{self, HeldReservation},
-    response_budget::{Reservation, ResponseBudget},
+    range_read,
+    response_budget::{HeldReservation, Reservation, ResponseBudget, covered},
     run::GRPC_OVERHEAD_BYTES,
     status,
 };
@@ -135,24 +135,21 @@ async fn answer_or_pass(State((direct, router)): State<(Direct, Router)>, reques
     }
 }
 
-/// An answer as it goes out, in one piece or two.
+/// An answer as it goes out, in one piece or two. The last one holds its share of the budget of responses.
 struct Answer {
     head: Bytes,
     body: Bytes,
-    /// Its share of the budget of responses.
-    share: Option<HeldReservation>,
 }
 
 impl Answer {
     /// A KV service's answer: its header, and a body that may be shared.
     fn of(header: &ResponseHeader, body: Bytes, share: Option<Reservation>) -> Result<Self, Status> {
-        let share = share.map(|share| HeldReservation(Arc::new(share)));
         let mut head = encode::head(header, body.len())?;
         if body.len() > COPIED_BYTES_MAX {
-            return Ok(Self { head: head.freeze(), body, share });
+            return Ok(Self { head: head.freeze(), body: covered(body, share) });
         }
         head.extend_from_slice(&body);
-        Ok(Self { head: head.freeze(), body: Bytes::new(), share })
+        Ok(Self { head: covered(head.freeze(), share), body: Bytes::new() })
     }
 
     /// Any other message.
@@ -161,7 +158,7 @@ impl Answer {
         let length = message.encoded_len();
         let mut head = encode::begin_message(length, length)?;
         message.encode(&mut head).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Self { head: head.freeze(), body: Bytes::new(), share: extensions.remove::<HeldReservation>() })
+        Ok(Self { head: covered(head.freeze(), extensions.remove::<HeldReservation>()), body: Bytes::new() })
     }
 }
 
@@ -346,7 +343,6 @@ impl http_body::Body for Reply {
             return Poll::Ready(None);
         }
         sending.call.end(Code::Ok);
-        sending.answer.share = None;
         let mut trailers = HeaderMap::with_capacity(1);
         trailers.insert("grpc-status", STATUS_OK.clone());
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))

@@ -23,7 +23,7 @@ use crate::{
     message_limit::LimitedMessages,
     messages::Messages,
     metrics::{Call, Method},
-    range_read::HeldReservation,
+    response_budget::{HeldReservation, covered},
     run::GRPC_OVERHEAD_BYTES,
     status::{self, IntoStatus},
 };
@@ -151,7 +151,7 @@ impl http_body::Body for Answer {
             Poll::Ready(_) => self.is_over = true,
             Poll::Pending => {}
         }
-        polled
+        polled.map_ok(|frame| frame.map_data(|data| covered(data, self.share.clone())))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -14,8 +14,8 @@ use crate::{
     context::{Context, blocking},
     convert, metered,
     proposal::Proposal,
-    range_read::{self, holding},
-    response_budget::Reservation,
+    range_read,
+    response_budget::{Reservation, holding},
     status::{self, IntoStatus},
 };
 

@@ -21,7 +21,7 @@ use crate::{
     auth::{Credentials, Demand, permit},
     context::Context,
     metered,
-    range_read::holding,
+    response_budget::holding,
     status::IntoStatus,
 };
 

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{Stream, stream};
-use tonic::{Response, Status};
+use tonic::Status;
 use xebec_proto::etcdserverpb as pb;
 use xebec_store_core::{
     KeyRange, KeyValue, Range, RangeResponse, ReadView, RequestError, Revision, SortOrder, SortTarget, evaluate_range,
@@ -32,19 +32,6 @@ const VIEW_HELD_MAX: Duration = Duration::from_secs(10);
 
 /// A response and its share of the budget. The share has to live until the response is sent.
 pub(crate) type Budgeted = (RangeResponse, Option<Reservation>);
-
-/// What a share of the budget travels in, among a response's extensions.
-#[derive(Clone)]
-pub(crate) struct HeldReservation(#[expect(dead_code, reason = "held, not looked at")] pub Arc<Reservation>);
-
-/// A response that holds its share of the budget until it is sent.
-pub(crate) fn holding<T>(share: Option<Reservation>, message: T) -> Response<T> {
-    let mut response = Response::new(message);
-    if let Some(share) = share {
-        response.extensions_mut().insert(HeldReservation(Arc::new(share)));
-    }
-    response
-}
 
 /// Reads a range. One key is read in place, more where it may take its time.
 pub(crate) async fn read(context: &Context, view: Arc<View>, range: Range) -> Result<Budgeted, Status> {

@@ -6,11 +6,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout_at},
 };
-use tonic::Status;
+use tonic::{Response, Status};
 
 /// Bytes of responses in flight, unless told otherwise.
 pub const RESPONSE_BYTES_IN_FLIGHT_DEFAULT: usize = 512 << 20;
@@ -32,6 +33,41 @@ pub(crate) struct ResponseBudget {
 pub(crate) struct Reservation {
     budget: ResponseBudget,
     permit: OwnedSemaphorePermit,
+}
+
+/// What a share of the budget travels in, among a response's extensions.
+#[derive(Clone)]
+pub(crate) struct HeldReservation(#[expect(dead_code, reason = "held, not looked at")] Arc<Reservation>);
+
+/// A response that holds its share of the budget until it is sent.
+pub(crate) fn holding<T>(share: Option<Reservation>, message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(share) = share {
+        response.extensions_mut().insert(HeldReservation(Arc::new(share)));
+    }
+    response
+}
+
+/// The same bytes, which hold `share` for as long as any part of them is in memory.
+///
+/// That a response's body has ended does not mean that it was sent: HTTP/2 takes a piece of any size at once, and keeps it until the
+/// client has read it (hyper `proto/h2/mod.rs`, `PipeToSendStream`).
+pub(crate) fn covered(bytes: Bytes, share: Option<impl Send + 'static>) -> Bytes {
+    struct Covered<S> {
+        bytes: Bytes,
+        _share: S,
+    }
+
+    impl<S> AsRef<[u8]> for Covered<S> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+
+    match share {
+        Some(share) => Bytes::from_owner(Covered { bytes, _share: share }),
+        None => bytes,
+    }
 }
 
 fn units(bytes: usize) -> u32 {

@@ -1,12 +1,15 @@
 //! Calls with one request and one response.
 
+use std::convert::Infallible;
+
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::Request,
     response::Response,
 };
+use futures::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use tonic::Status;
 use tower::ServiceExt;
@@ -16,10 +19,12 @@ use super::{
     codec::{self, Frames},
     failure::Failure,
 };
-use crate::encode::CONTENT_TYPE;
+use crate::{encode::CONTENT_TYPE, response_budget::covered};
 
 /// Headers that begin so become metadata without the prefix (grpc-gateway `runtime.MetadataHeaderPrefix`).
 const METADATA_PREFIX: &str = "grpc-metadata-";
+/// Bytes of a response that are handed to its connection at a time. HTTP/1.1 makes a copy of each piece, which no share of the budget covers.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// The gRPC headers for a client's HTTP headers. `Authorization` is etcd's token.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
@@ -100,9 +105,10 @@ pub(super) async fn unary(gateway: &Gateway, method: &MethodDescriptor, request:
     // The status comes behind the message.
     frames.next().await?;
     // The response keeps its share of the budget until its JSON is sent.
-    let held = Full::new(Bytes::from(text)).map_frame(move |frame| {
-        let _held = &frames;
-        frame
-    });
-    Ok(respond(Body::new(held)))
+    let text = covered(text.into(), Some(frames));
+    let length = text.len();
+    let pieces = (0..length).step_by(PIECE_BYTES).map(move |at| text.slice(at..length.min(at + PIECE_BYTES)));
+    let mut response = respond(Body::from_stream(stream::iter(pieces.map(Ok::<_, Infallible>))));
+    response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+    Ok(response)
 }

@@ -12,5 +12,6 @@ mod ports;
 mod processes;
 mod range_stream;
 mod secrets;
+mod slow_readers;
 mod tls;
 mod websocket;
