@@ -101,7 +101,18 @@ impl WatchCursor {
     /// A watch that starts below `compacted` is refused, as in etcd; once it has begun, what is still in memory is
     /// delivered even if it was compacted meanwhile: nothing is missing then.
     pub fn poll(&mut self, log: &EventLog, compacted: Revision, response_bytes_max: usize) -> WatchStep {
-        let current = log.current_revision();
+        self.poll_through(log.current_revision(), log, compacted, response_bytes_max)
+    }
+
+    /// As [`WatchCursor::poll`], as if nothing had happened after `through`: for watchers that are to arrive at the same revision.
+    pub fn poll_through(
+        &mut self,
+        through: Revision,
+        log: &EventLog,
+        compacted: Revision,
+        response_bytes_max: usize,
+    ) -> WatchStep {
+        let current = log.current_revision().min(through);
         let is_new = std::mem::replace(&mut self.is_new, false);
         if is_new && self.next < compacted {
             return WatchStep::Compacted { compact_revision: compacted };
@@ -118,10 +129,10 @@ impl WatchCursor {
             if self.next < compacted {
                 return WatchStep::Compacted { compact_revision: compacted };
             }
-            return WatchStep::CatchUp { from: self.next, to: first_in_memory.previous() };
+            return WatchStep::CatchUp { from: self.next, to: first_in_memory.previous().min(current) };
         }
-        let delivery = self.take(log.iter_from(self.next), response_bytes_max);
-        match delivery {
+        let entries = log.iter_from(self.next).take_while(|entry| entry.revision <= current);
+        match self.take(entries, response_bytes_max) {
             Some(delivery) => WatchStep::Deliver(delivery),
             None => self.idle(current),
         }

@@ -54,6 +54,21 @@ fn a_watch_from_now_is_synced_at_once_and_one_from_the_future_says_nothing_befor
 }
 
 #[test]
+fn a_watcher_stops_at_the_revision_it_is_given_in_memory_and_on_disk() {
+    let mut log = log(3, 1);
+    (2..=7).for_each(|revision| log.append_events(Revision(revision), puts(revision, &["a"])));
+    let poll = |cursor: &mut WatchCursor, through| cursor.poll_through(Revision(through), &log, Revision(0), LARGE);
+    let mut behind = WatchCursor::new(spec(2), Revision(7));
+    assert_eq!(poll(&mut behind, 3), WatchStep::CatchUp { from: Revision(2), to: Revision(3) });
+    let mut near = WatchCursor::new(spec(5), Revision(7));
+    let WatchStep::Deliver(delivery) = poll(&mut near, 6) else { panic!() };
+    assert_eq!((delivery.revision, delivery.events.len()), (Revision(6), 2));
+    assert_eq!(poll(&mut near, 6), WatchStep::Synced { revision: Revision(6) });
+    let WatchStep::Deliver(delivery) = poll(&mut near, 99) else { panic!() };
+    assert_eq!((delivery.revision, delivery.events.len()), (Revision(7), 1));
+}
+
+#[test]
 fn filters_leave_out_events_and_a_response_without_events_is_not_sent() {
     let mut log = log(10, 1);
     log.append_events(Revision(2), vec![event("a", 2, EventKind::Put)]);

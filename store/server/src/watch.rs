@@ -232,7 +232,7 @@ impl WatchStream {
         let mut response = self.response(watch_id, current);
         response.created = true;
         self.send(response).await?;
-        self.pump_one(watch_id).await.map(|_| ())
+        self.pump_one(watch_id, None).await.map(|_| ())
     }
 
     async fn refuse(&self, reason: &str) -> Result<(), End> {
@@ -277,18 +277,18 @@ impl WatchStream {
             if number % WATCHERS_AT_ONCE == WATCHERS_AT_ONCE - 1 {
                 yield_now().await;
             }
-            self.pump_one(id).await?;
+            self.pump_one(id, None).await?;
         }
         if std::mem::take(&mut self.owes_progress) { self.progress().await } else { Ok(()) }
     }
 
-    /// Sends a watcher what there is for it by now, as far as it gets in one turn. Answers how far it then is, if it has begun
-    /// at all and has everything.
-    async fn pump_one(&mut self, watch_id: i64) -> Result<Option<Revision>, End> {
+    /// Sends a watcher what there is for it by now, as far as it gets in one turn, and nothing after `end`. Answers how far it then
+    /// is, if it has begun at all and has everything.
+    async fn pump_one(&mut self, watch_id: i64, end: Option<Revision>) -> Result<Option<Revision>, End> {
         let bytes_max = self.context.limits.request_bytes_max;
         let mut slow = None;
         // What is written meanwhile is for the next turn, and so is what does not fit into this one.
-        let target = self.current();
+        let target = end.unwrap_or_else(|| self.current());
         for step in 0..TURN_STEPS_MAX {
             if self.responses.capacity() == 0 {
                 slow.get_or_insert_with(|| self.context.metrics.slow_watchers.hold());
@@ -304,6 +304,7 @@ impl WatchStream {
             }
             if !watcher.fragment
                 && let Some((through, events, event_count)) = self.context.deliveries.find(&watcher.cursor)
+                && end.is_none_or(|end| through <= end)
             {
                 watcher.cursor.pass(through);
                 watcher.is_fresh = true;
@@ -312,7 +313,7 @@ impl WatchStream {
                 continue;
             }
             let feed = self.context.member.feed();
-            match feed.with_events(|events| watcher.cursor.poll(events, compacted, bytes_max)) {
+            match feed.with_events(|events| watcher.cursor.poll_through(target, events, compacted, bytes_max)) {
                 WatchStep::Deliver(delivery) => self.deliver(watch_id, delivery, Some(from)).await?,
                 WatchStep::CatchUp { from, to } => {
                     slow.get_or_insert_with(|| self.context.metrics.slow_watchers.hold());
@@ -399,19 +400,17 @@ impl WatchStream {
             self.owes_progress = true;
             return Ok(());
         }
-        let mut reached: Option<Revision> = None;
+        // All stop at one revision. etcd's client resumes every watch of the stream behind the one that is named (`client/v3/watch.go`,
+        // `serveSubstream`), and would get once more what a watcher was sent beyond it.
+        let revision = self.current();
         self.is_behind = false;
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
-            let Some(revision) = self.pump_one(id).await? else {
+            if self.pump_one(id, Some(revision)).await?.is_none() {
                 self.owes_progress = self.is_behind;
                 return Ok(());
-            };
-            reached = Some(reached.map_or(revision, |reached| reached.min(revision)));
+            }
         }
-        match reached {
-            Some(revision) => self.send(self.response(NO_WATCH_ID, revision)).await,
-            None => Ok(()),
-        }
+        if self.watchers.is_empty() { Ok(()) } else { self.send(self.response(NO_WATCH_ID, revision)).await }
     }
 
     /// Tells watchers that asked for it, and that heard nothing for an interval, how far they are.
@@ -422,7 +421,7 @@ impl WatchStream {
             };
             if watcher.progress_notify
                 && !std::mem::take(&mut watcher.is_fresh)
-                && let Some(revision) = self.pump_one(id).await?
+                && let Some(revision) = self.pump_one(id, None).await?
             {
                 self.send(self.response(id, revision)).await?;
             }

@@ -43,12 +43,17 @@ fn modified(event: &Event) -> i64 {
 }
 
 impl Seen {
+    fn take_progress(&mut self, revision: i64) {
+        let reached = self.through.max(self.progress);
+        assert!(revision >= reached, "progress goes back from {reached} to {revision}");
+        self.progress = revision;
+    }
+
     fn take(&mut self, response: WatchResponse) {
         let header = response.header.as_ref().unwrap().revision;
         assert!(!response.canceled, "{response:?}");
         if response.events.is_empty() {
-            self.progress = self.progress.max(header);
-            return;
+            return self.take_progress(header);
         }
         let first = modified(&response.events[0]);
         assert!(first > self.through, "revision {first} again, or torn: {} was complete", self.through);
@@ -94,7 +99,7 @@ impl Watching {
             }
             if response.watch_id < 0 {
                 let reached = response.header.as_ref().unwrap().revision;
-                seen.iter_mut().for_each(|seen| seen.progress = seen.progress.max(reached));
+                seen.iter_mut().for_each(|seen| seen.take_progress(reached));
                 if reached >= revision {
                     return seen;
                 }
@@ -222,6 +227,23 @@ async fn hundreds_of_watches_see_every_revision_once_whole_and_in_order_and_resu
     assert!(too_late.next().await.created);
     let canceled = too_late.next().await;
     assert_eq!((canceled.canceled, canceled.compact_revision), (true, compacted));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn progress_among_writes_is_not_behind_what_any_watch_of_the_stream_was_sent() {
+    let cluster = Cluster::new(1);
+    cluster.ready(0).await;
+    let mut watching = watch(cluster.channel(0), vec![everything(0); WATCHES]).await;
+    for _ in 0..WATCHES {
+        assert!(watching.next().await.created);
+    }
+    // Deletions may find nothing, but most writes make a revision.
+    let halfway = current(&cluster.channel(0)).await + (WRITERS * WRITES / 2) as i64;
+    let writers: JoinSet<()> = (0..WRITERS).map(|writer| write(cluster.channel(0), writer)).collect();
+    let seen = watching.read_through(WATCHES, halfway).await;
+    check_history(&seen[0].events);
+    assert!(seen.iter().all(|other| other.events == seen[0].events));
+    writers.join_all().await;
 }
 
 /// Resident bytes of a process.
