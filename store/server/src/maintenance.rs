@@ -113,6 +113,7 @@ impl Maintenance for MaintenanceService {
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Known).await?;
+        self.0.catch_up().await;
         let status = self.0.member.status();
         let view = self.0.member.keyspace().view();
         let downgrade = downgrade::info(&view)?;
@@ -153,12 +154,14 @@ impl Maintenance for MaintenanceService {
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
+        self.0.catch_up().await;
         let (revision, hash) = snapshot::hash(&self.0).await?;
         Ok(Response::new(pb::HashResponse { header: Some(self.0.header(revision)), hash }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
+        self.0.catch_up().await;
         let keyspace = self.0.member.keyspace().clone();
         let revision = Revision(request.get_ref().revision);
         let hashed = blocking(move || keyspace.hash_kv(revision).map_err(IntoStatus::into_status)).await?;
@@ -174,6 +177,7 @@ impl Maintenance for MaintenanceService {
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
+        self.0.catch_up().await;
         // Nobody should restore this one.
         self.0.check_health()?;
         Ok(Response::new(snapshot::stream(&self.0).await?))

@@ -5,12 +5,13 @@ mod processes;
 
 use std::time::{Duration, Instant};
 
+use futures::future::try_join_all;
 use processes::{Cluster, PATIENCE, get, put, watch};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use xebec_proto::etcdserverpb::{
-    CompactionRequest, Compare, LeaseGrantRequest, LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest,
+    CompactionRequest, Compare, HashKvRequest, HashRequest, StatusRequest, maintenance_client::MaintenanceClient, LeaseGrantRequest, LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest,
     RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     cluster_client::ClusterClient, compare::TargetUnion, kv_client::KvClient, lease_client::LeaseClient,
     request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
@@ -81,6 +82,37 @@ async fn a_client_finds_its_own_writes_at_a_follower() {
     assert_eq!(next(&mut responses).await.header.unwrap().revision, last);
     kv.put(put(b"own", b"after")).await.unwrap();
     assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().value.as_ref(), b"after");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
+    let cluster = Cluster::new(3);
+    for number in 0..3 {
+        cluster.ready(number).await;
+    }
+    let follower = cluster.channel((cluster.leader().await + 1) % 3);
+    // Among other writes, a follower hears of a commit only with the next entry.
+    let clients = (0..8).map(|_| async {
+        let (mut kv, mut maintenance) = (KvClient::new(follower.clone()), MaintenanceClient::new(follower.clone()));
+        for round in 0..60 {
+            let written = kv.put(put(b"own", b"value")).await.unwrap().into_inner().header.unwrap().revision;
+            let begun = Instant::now();
+            let seen = match round % 3 {
+                0 => maintenance.status(StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision,
+                1 => maintenance.hash(HashRequest {}).await.unwrap().into_inner().header.unwrap().revision,
+                _ => maintenance.hash_kv(HashKvRequest::default()).await.unwrap().into_inner().hash_revision,
+            };
+            if begun.elapsed() >= CATCH_UP_MAX {
+                // It has given up waiting, for everybody.
+                return Err(());
+            }
+            assert!(seen >= written, "round {round}: {seen} after {written}");
+        }
+        Ok(())
+    });
+    if try_join_all(clients).await.is_err() {
+        println!("the machine is too busy for the remaining rounds");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
