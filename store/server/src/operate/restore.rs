@@ -26,8 +26,8 @@ pub struct RestoreFlags {
     pub member: NewMemberFlags,
     /// Raises the revision by so much and marks everything up to there as compacted, so that no revision is given out
     /// twice, and whoever watches from one of the lost cluster is sent to read anew (a kube-apiserver's caches would
-    /// stay wrong). 0 keeps revisions and history: for a copy that nobody takes for the lost cluster. Whoever restores the same file
-    /// again raises it higher than the last time.
+    /// stay wrong). 0 keeps revisions and history: for a copy that nobody takes for the lost cluster. Whoever restores the lost cluster
+    /// again, from this file or another, raises it higher than the last time.
     #[arg(long, default_value_t = BUMP_DEFAULT)]
     pub bump_revision: u64,
     /// As etcdutl has it; with a raised revision it is done in any case.
@@ -95,8 +95,8 @@ pub(super) fn restore_unless_refused(
     );
     if bump > 0 {
         println!(
-            "Should this file be restored once more after clients have used the new cluster: --bump-revision {}, so that they read \
-             anew again",
+            "Should this or another snapshot of the lost cluster be restored after clients have used the new one: \
+             --bump-revision {}, so that they read anew again",
             bump.saturating_add(BUMP_DEFAULT as i64)
         );
     }
