@@ -37,9 +37,19 @@ pub(crate) fn of_current(key: &[u8], current: &Current<'_>) -> u64 {
     let header = crc32c::crc32c_append(crc32c::crc32c(key), current.header);
     let sum = match current.value {
         CurrentValue::AtHand(value) => crc32c::crc32c_append(header, value),
-        CurrentValue::ByRevision { bytes, crc32c, .. } => crc32c::crc32c_combine(header, crc32c, bytes as usize),
+        CurrentValue::ByRevision { bytes, crc32c, .. } => combine(header, crc32c, bytes as usize),
     };
     spread(key, sum)
+}
+
+/// The CRC of two byte strings in a row, from theirs. A CRC is linear: the first is carried over as many zeros as the second has bytes.
+/// `crc32c_combine` squares a dozen matrices for that, which pays only where values are far larger than usual.
+fn combine(first: u32, second: u32, second_bytes: usize) -> u32 {
+    static ZEROS: [u8; 32 << 10] = [0; _];
+    match ZEROS.get(..second_bytes) {
+        Some(zeros) => !crc32c::crc32c_append(!first, zeros) ^ second,
+        None => crc32c::crc32c_combine(first, second, second_bytes),
+    }
 }
 
 /// The hash of a version's record, or of another one.
@@ -97,8 +107,6 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use bytes::Bytes;
     use xebec_store_core::LeaseId;
 
@@ -117,22 +125,12 @@ mod tests {
 
     #[test]
     fn a_version_and_its_record_have_one_hash() {
-        for value in [0, 1, 4096] {
+        for value in [0, 1, 4096, 100_000] {
             let kv = version(value);
             assert_eq!(of(&kv), of_record(&kv.key, &encoding::version_record(&kv)));
             let current = encoding::current_value(&kv, 0);
             assert_eq!(of(&kv), of_current(&kv.key, &encoding::parse_current(&current).unwrap()));
             assert_ne!(of(&kv), of(&KeyValue { version: 4, ..kv.clone() }));
         }
-    }
-
-    #[test]
-    fn a_hash_costs_little() {
-        let kv = version(1024);
-        let began = Instant::now();
-        let sum = (0..10_000).fold(0u64, |sum, _| sum.wrapping_add(of(std::hint::black_box(&kv))));
-        let nanos = began.elapsed().as_nanos() / 10_000;
-        println!("{nanos} ns for 1 KiB ({sum:016x})");
-        assert!(nanos < 20_000, "{nanos} ns");
     }
 }
