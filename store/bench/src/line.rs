@@ -4,10 +4,7 @@
 //! ratio. The general gRPC client passes a request through a queue, a reconnecting service and a dispatcher; this one
 //! writes the frames itself, with the same HTTP/2 library.
 
-use std::{
-    future::poll_fn,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{future::poll_fn, sync::Arc};
 
 use anyhow::Result;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -17,7 +14,7 @@ use h2::{
 };
 use http::{HeaderMap, Request, Uri, header};
 use prost::Message;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, sync::Mutex};
 use tonic::{Code, Status};
 
 /// Bytes of answers under way for one request, and for one connection: enough for a list, so that neither side waits for
@@ -84,7 +81,7 @@ impl Line {
         if result.is_err() {
             // It may be the connection; the next call makes another.
             self.sender = None;
-            self.place.replace(None);
+            *self.place.current.lock().await = None;
         }
         match result {
             Ok(answer) => answer,
@@ -100,7 +97,7 @@ impl Line {
     ) -> Result<Result<A, Status>> {
         let mut sender = match self.sender.take() {
             Some(sender) => sender,
-            None => self.place.sender().await?,
+            None => Box::pin(self.place.sender()).await?,
         };
         poll_fn(|cx| sender.poll_ready(cx)).await?;
         let mut head = Request::post(self.place.uris[method as usize].clone());
@@ -121,14 +118,11 @@ impl Line {
 }
 
 impl Place {
-    fn replace(&self, sender: Option<SendRequest<Bytes>>) -> Option<SendRequest<Bytes>> {
-        std::mem::replace(&mut *self.current.lock().unwrap_or_else(PoisonError::into_inner), sender)
-    }
-
     async fn sender(&self) -> Result<SendRequest<Bytes>> {
-        let shared = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(sender) = shared {
-            return Ok(sender);
+        // Held while connecting: clients begin together, and would each make a connection of their own.
+        let mut current = self.current.lock().await;
+        if let Some(sender) = &*current {
+            return Ok(sender.clone());
         }
         let socket = TcpStream::connect(("127.0.0.1", self.port)).await?;
         socket.set_nodelay(true)?;
@@ -139,8 +133,7 @@ impl Place {
             .await?;
         // Whoever waits for an answer on it hears of its end.
         tokio::spawn(connection);
-        self.replace(Some(sender.clone()));
-        Ok(sender)
+        Ok(current.insert(sender).clone())
     }
 }
 
@@ -173,4 +166,23 @@ async fn answer<A: Message + Default>(mut body: RecvStream) -> Result<Result<A, 
 
 fn failure(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use futures::future::try_join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_that_begin_together_share_one_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let line = Line::new(listener.local_addr().unwrap().port()).unwrap();
+        let _senders = try_join_all((0..8).map(|_| line.place.sender())).await.unwrap();
+        let _first = listener.accept().unwrap();
+        listener.set_nonblocking(true).unwrap();
+        assert_eq!(listener.incoming().map_while(Result::ok).count(), 0);
+    }
 }
