@@ -12,7 +12,8 @@ use nix::{
     unistd::Pid,
 };
 use tempfile::TempDir;
-use tonic::transport::{Channel, Endpoint};
+use tokio::time::timeout;
+use tonic::{Response, Status, transport::{Channel, Endpoint}};
 use xebec_chaos_disk::{Conditions, Disk, Names};
 use xebec_machine::free_ports;
 use xebec_proto::etcdserverpb::{
@@ -29,6 +30,8 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const RESTART_LIMIT: Duration = Duration::from_secs(600);
 /// Longest wait for members to end by themselves.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
+/// Longest wait for the answer to one look. A member that is starting may take a connection and never answer on it.
+const LOOK_LIMIT: Duration = Duration::from_secs(10);
 /// Pause between two looks at how far members are.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -229,10 +232,8 @@ impl Members {
         let started = Instant::now();
         while started.elapsed() < START_LIMIT {
             for number in 0..self.count() {
-                let mut client = MaintenanceClient::new(self.connect(number)?);
                 if self.children[number].is_some()
-                    && let Ok(status) = client.status(StatusRequest {}).await
-                    && let status = status.into_inner()
+                    && let Ok(status) = look(MaintenanceClient::new(self.connect(number)?).status(StatusRequest {})).await
                     && status.header.is_some_and(|header| header.member_id == status.leader)
                 {
                     return Ok(number);
@@ -256,15 +257,8 @@ impl Members {
     /// # Errors
     /// It does not in time.
     pub async fn wait_until_answers(&self, number: usize) -> Result<()> {
-        let started = Instant::now();
-        let mut client = KvClient::new(self.connect(number)?);
-        loop {
-            match client.range(RangeRequest { key: "ready".into(), ..Default::default() }).await {
-                Ok(_) => return Ok(()),
-                Err(status) if started.elapsed() > RESTART_LIMIT => bail!("member {number} does not answer: {status}"),
-                Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
-            }
-        }
+        let request = || RangeRequest { key: "ready".into(), ..Default::default() };
+        self.wait_until(number, RESTART_LIMIT, |mut kv| async move { kv.range(request()).await }).await
     }
 
     /// Waits until a write through that member is acknowledged.
@@ -272,19 +266,31 @@ impl Members {
     /// # Errors
     /// It is not in time.
     pub async fn wait_until_writable(&self, number: usize) -> Result<()> {
-        let started = Instant::now();
-        let mut client = KvClient::new(self.connect(number)?);
-        loop {
-            let request = PutRequest { key: "ready".into(), ..Default::default() };
-            match client.put(request).await {
-                Ok(_) => return Ok(()),
-                Err(status) if started.elapsed() > START_LIMIT => {
-                    bail!("member {number} of {} does not write: {status}", self.binary.display())
-                }
-                Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
-            }
-        }
+        let request = || PutRequest { key: "ready".into(), ..Default::default() };
+        self.wait_until(number, START_LIMIT, |mut kv| async move { kv.put(request()).await }).await
     }
+
+    /// Calls a member until it succeeds, each time on a new connection.
+    async fn wait_until<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        number: usize,
+        limit: Duration,
+        call: impl Fn(KvClient<Channel>) -> F,
+    ) -> Result<()> {
+        let started = Instant::now();
+        while let Err(error) = look(call(KvClient::new(self.connect(number)?))).await {
+            if started.elapsed() > limit {
+                bail!("member {number} of {} does not serve after {limit:?}: {error:#}", self.binary.display());
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+        Ok(())
+    }
+}
+
+/// The answer to a call, if it comes within [`LOOK_LIMIT`].
+async fn look<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
+    Ok(timeout(LOOK_LIMIT, call).await.context("a member does not answer")??.into_inner())
 }
 
 impl Drop for Members {
