@@ -13,7 +13,10 @@ use nix::{
 };
 use tempfile::TempDir;
 use tokio::time::timeout;
-use tonic::{Response, Status, transport::{Channel, Endpoint}};
+use tonic::{
+    Response, Status,
+    transport::{Channel, Endpoint},
+};
 use xebec_chaos_disk::{Conditions, Disk, Names};
 use xebec_machine::free_ports;
 use xebec_proto::etcdserverpb::{
@@ -233,7 +236,8 @@ impl Members {
         while started.elapsed() < START_LIMIT {
             for number in 0..self.count() {
                 if self.children[number].is_some()
-                    && let Ok(status) = look(MaintenanceClient::new(self.connect(number)?).status(StatusRequest {})).await
+                    && let Ok(status) =
+                        look(MaintenanceClient::new(self.connect(number)?).status(StatusRequest {})).await
                     && status.header.is_some_and(|header| header.member_id == status.leader)
                 {
                     return Ok(number);

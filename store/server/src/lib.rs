@@ -23,7 +23,6 @@ mod fragments;
 mod front;
 pub mod fuzzing;
 mod gateway;
-mod gathering;
 mod health;
 mod hot_lists;
 mod http;

@@ -22,13 +22,13 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 use xebec_pki::Identity;
+use xebec_store_gathering::Gathering;
 
 use crate::{
     auth::CommonName,
     direct::Door,
     endpoint::{Listener, Port, Security, Wire},
     flags::{CONCURRENT_STREAMS_DEFAULT, ConnectionFlags},
-    gathering::Gathering,
     peer_origin::{self, Misplaced},
 };
 

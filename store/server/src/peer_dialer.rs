@@ -19,12 +19,12 @@ use tokio::{sync::Semaphore, time::timeout};
 use tonic::transport::Endpoint;
 use tower::Service;
 use xebec_pki::{ClientTls, TlsConnector, TlsIo};
+use xebec_store_gathering::Gathering;
 use xebec_store_raft::{Dialer, PeerTransport, transport};
 
 use crate::{
     Flags,
     endpoint::{is_encrypted, way_to},
-    gathering::Gathering,
     run::Error,
 };
 

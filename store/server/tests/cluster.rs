@@ -11,10 +11,11 @@ use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use xebec_proto::etcdserverpb::{
-    CompactionRequest, Compare, HashKvRequest, HashRequest, StatusRequest, maintenance_client::MaintenanceClient, LeaseGrantRequest, LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest,
-    RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-    cluster_client::ClusterClient, compare::TargetUnion, kv_client::KvClient, lease_client::LeaseClient,
-    request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
+    CompactionRequest, Compare, HashKvRequest, HashRequest, LeaseGrantRequest, LeaseTimeToLiveRequest,
+    MemberListRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, WatchCreateRequest,
+    WatchProgressRequest, WatchRequest, WatchResponse, cluster_client::ClusterClient, compare::TargetUnion,
+    kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient, request_op::Request,
+    watch_client::WatchClient, watch_request::RequestUnion,
 };
 
 /// How long a member waits for its clients' own writes where they do not ask for the latest.

@@ -212,9 +212,9 @@ mod tests {
     };
     use tokio_util::sync::CancellationToken;
     use xebec_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+    use xebec_store_gathering::Gathering;
 
     use super::*;
-    use crate::gathering::Gathering;
 
     /// Answers each request of any call with the lease that it names, and the length of the token as its TTL.
     async fn echo(request: Request) -> Response {

@@ -27,8 +27,8 @@ const GATHERED_BYTES_MAX: usize = 16 << 10;
 /// What is so long is not copied to wait, but goes out at once, behind what does.
 const LONG_BYTES_MIN: usize = 4 << 10;
 
-/// See the module's documentation.
-pub(crate) struct Gathering<S> {
+/// A stream whose flushes wait for the tasks that are ready; see the crate's documentation.
+pub struct Gathering<S> {
     stream: S,
     gathered: BytesMut,
     /// Whom a flush waits for.
@@ -70,6 +70,7 @@ impl Others {
 }
 
 impl<S: AsyncWrite + Unpin> Gathering<S> {
+    /// Gathers what is written to `stream`. Reads pass through.
     pub fn new(stream: S) -> Self {
         Self { stream, gathered: BytesMut::new(), others: None }
     }
