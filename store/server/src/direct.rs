@@ -33,7 +33,7 @@ use crate::{
     message_limit,
     metrics::Call,
     range_read,
-    response_budget::{HeldReservation, Reservation, ResponseBudget, covered},
+    response_budget::{Reservation, ResponseBudget, Shares, covered},
     run::GRPC_OVERHEAD_BYTES,
     status,
 };
@@ -158,7 +158,7 @@ impl Answer {
         let length = message.encoded_len();
         let mut head = encode::begin_message(length, length)?;
         message.encode(&mut head).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Self { head: covered(head.freeze(), extensions.remove::<HeldReservation>()), body: Bytes::new() })
+        Ok(Self { head: covered(head.freeze(), extensions.remove::<Shares>()), body: Bytes::new() })
     }
 }
 

@@ -112,7 +112,8 @@ pub struct Flags {
     #[arg(long, default_value_t = MAX_REQUEST_BYTES_DEFAULT)]
     pub max_request_bytes: usize,
     /// Bytes of responses read, encoded or being sent at a time, over all requests together; a response counts twice
-    /// while it is encoded. Who finds no room waits, and is then refused.
+    /// while it is encoded. Who finds no room waits, and is then refused. What waits for slow watchers has a quarter as
+    /// much beside it.
     #[arg(long, default_value_t = RESPONSE_BYTES_IN_FLIGHT_DEFAULT)]
     pub max_response_bytes_in_flight: usize,
     /// Operations a transaction may have.

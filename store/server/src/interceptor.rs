@@ -23,7 +23,7 @@ use crate::{
     message_limit::LimitedMessages,
     messages::Messages,
     metrics::{Call, Method},
-    response_budget::{HeldReservation, covered},
+    response_budget::Shares,
     run::GRPC_OVERHEAD_BYTES,
     status::{self, IntoStatus},
 };
@@ -57,13 +57,13 @@ pub(crate) async fn intercept(State(context): State<Context>, request: Request, 
         call.answered();
     }
     let (mut parts, inner) = response.into_parts();
-    let share = parts.extensions.remove::<HeldReservation>();
+    let shares = parts.extensions.remove::<Shares>();
     let ending: Option<Ending> = match is_stream {
         true => Some(Box::pin(ending(context, needs_leader))),
         false => None,
     };
     let messages = Messages::default();
-    Response::from_parts(parts, Body::new(Answer { inner, call, messages, ending, share, is_over: false }))
+    Response::from_parts(parts, Body::new(Answer { inner, call, messages, ending, shares, is_over: false }))
 }
 
 /// A stream of requests whose messages are counted.
@@ -110,8 +110,8 @@ struct Answer {
     /// Those of a stream.
     messages: Messages,
     ending: Option<Ending>,
-    /// The response's share of the budget, held until it is sent.
-    share: Option<HeldReservation>,
+    /// The response's shares of the budget, each held until its message is sent.
+    shares: Option<Shares>,
     is_over: bool,
 }
 
@@ -151,7 +151,10 @@ impl http_body::Body for Answer {
             Poll::Ready(_) => self.is_over = true,
             Poll::Pending => {}
         }
-        polled.map_ok(|frame| frame.map_data(|data| covered(data, self.share.clone())))
+        match &self.shares {
+            Some(shares) => polled.map_ok(|frame| frame.map_data(|data| shares.cover(data))),
+            None => polled,
+        }
     }
 
     fn is_end_stream(&self) -> bool {
@@ -168,7 +171,7 @@ impl Answer {
     fn send_away(&mut self, status: &Status) -> Frame<Bytes> {
         self.is_over = true;
         self.inner = Body::empty();
-        self.share = None;
+        self.shares = None;
         let trailers = status::trailers(status);
         self.call.note(&trailers);
         Frame::trailers(trailers)
@@ -198,7 +201,7 @@ mod tests {
             call: Call::begin(&Arc::new(Metrics::default()), "/etcdserverpb.Watch/Watch", &HeaderMap::new()),
             messages: Messages::default(),
             ending: Some(Box::pin(ending)),
-            share: None,
+            shares: None,
             is_over: false,
         };
         let sent = answer.collect().await.unwrap();

@@ -15,7 +15,7 @@ use crate::{
     convert, metered,
     proposal::Proposal,
     range_read,
-    response_budget::{Reservation, holding},
+    response_budget::{Reservation, Shares, holding},
     status::{self, IntoStatus},
 };
 
@@ -92,7 +92,11 @@ impl Kv for KvService {
         let (view, caller) = self.0.view_as(&credentials, serializable).await?;
         permit(&view, &caller, Demand::Read(&range.range))?;
         self.0.metrics.ranges.inc();
-        Ok(Response::new(Box::pin(range_read::stream(self.0.clone(), view, range))))
+        let shares = Shares::default();
+        let chunks: Self::RangeStreamStream = Box::pin(range_read::stream(self.0.clone(), view, range, shares.clone()));
+        let mut response = Response::new(chunks);
+        response.extensions_mut().insert(shares);
+        Ok(response)
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

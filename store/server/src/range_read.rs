@@ -20,7 +20,7 @@ use crate::{
     context::{Context, blocking},
     convert,
     metered::{self, FIRST_RESERVATION_BYTES, Meter},
-    response_budget::{Reservation, ResponseBudget},
+    response_budget::{Reservation, Shares},
     status::IntoStatus,
 };
 
@@ -84,8 +84,8 @@ struct Streaming {
     chunk_keys: i64,
     sent: i64,
     is_done: bool,
-    /// The share of the chunk that is being sent.
-    share: Option<Reservation>,
+    /// Those of the chunks that are being sent.
+    shares: Shares,
 }
 
 /// One chunk as it was read.
@@ -101,6 +101,7 @@ pub(crate) fn stream(
     context: Context,
     view: Arc<View>,
     range: Range,
+    shares: Shares,
 ) -> impl Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send + use<> {
     let revision = view.current_revision();
     let at = if range.revision.0 <= 0 { revision } else { range.revision };
@@ -115,7 +116,7 @@ pub(crate) fn stream(
         chunk_keys: CHUNK_KEYS_FIRST,
         sent: 0,
         is_done: false,
-        share: None,
+        shares,
     };
     stream::unfold(streaming, |mut streaming| async move {
         if streaming.is_done {
@@ -130,7 +131,6 @@ pub(crate) fn stream(
 
 impl Streaming {
     async fn next(&mut self) -> Result<pb::RangeResponse, Status> {
-        self.share = None;
         if self.view_since.elapsed() > VIEW_HELD_MAX {
             self.view = self.context.member.keyspace().view();
             self.view_since = Instant::now();
@@ -145,13 +145,13 @@ impl Streaming {
         }
         let bytes_max = self.context.limits.request_bytes_max;
         // A chunk ends with the key that exceeds the bound, and no key-value is larger than a request.
-        let mut share = self.context.responses.reserve(bytes_max * 2, ResponseBudget::deadline()).await?;
+        let mut share = self.shares.reserve_next(&self.context.responses, bytes_max * 2).await?;
         let (view, range) = (self.view.clone(), self.rest.clone());
         let (keys, keys_left) = (self.chunk_keys.min(self.keys_left), self.keys_left);
         let mut chunk = blocking(move || read_chunk(&view, &range, keys, keys_left, bytes_max)).await?;
         let bytes = weight_bytes(&chunk.kvs);
         share.shrink_to(bytes);
-        self.share = Some(share);
+        self.shares.hold(share);
         self.sent += chunk.kvs.len() as i64;
         self.keys_left -= chunk.kvs.len() as i64;
         if let Some(last) = chunk.kvs.last() {

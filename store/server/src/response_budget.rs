@@ -7,8 +7,9 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, timeout_at},
 };
 use tonic::{Response, Status};
@@ -35,15 +36,48 @@ pub(crate) struct Reservation {
     permit: OwnedSemaphorePermit,
 }
 
-/// What a share of the budget travels in, among a response's extensions.
-#[derive(Clone)]
-pub(crate) struct HeldReservation(#[expect(dead_code, reason = "held, not looked at")] Arc<Reservation>);
+/// What a response's shares of the budget travel in, among its extensions: from whoever makes its messages to whoever sends their bytes.
+#[derive(Clone, Default)]
+pub(crate) struct Shares {
+    /// That of the message which was made last.
+    latest: Arc<Mutex<Option<Arc<Share>>>>,
+    /// Has a receiver for each share that is not given back yet.
+    held: watch::Sender<()>,
+}
+
+struct Share {
+    _reservation: Reservation,
+    _held: watch::Receiver<()>,
+}
+
+impl Shares {
+    /// This is the share of the message that is sent next.
+    pub fn hold(&self, reservation: Reservation) {
+        *self.latest.lock() = Some(Arc::new(Share { _reservation: reservation, _held: self.held.subscribe() }));
+    }
+
+    /// Bytes of the latest message, [`covered`] by its share.
+    pub fn cover(&self, bytes: Bytes) -> Bytes {
+        covered(bytes, self.latest.lock().clone())
+    }
+
+    /// A share for `bytes` of a stream's next message. Where there is none at once, the client has to read the messages before, however long
+    /// it takes: only who holds nothing may wait for the budget.
+    pub async fn reserve_next(&self, budget: &ResponseBudget, bytes: usize) -> Result<Reservation, Status> {
+        *self.latest.lock() = None;
+        if let Some(reservation) = budget.try_reserve(bytes) {
+            return Ok(reservation);
+        }
+        self.held.closed().await;
+        budget.reserve(bytes, ResponseBudget::deadline()).await
+    }
+}
 
 /// A response that holds its share of the budget until it is sent.
 pub(crate) fn holding<T>(share: Option<Reservation>, message: T) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(share) = share {
-        response.extensions_mut().insert(HeldReservation(Arc::new(share)));
+        response.extensions_mut().get_or_insert_default::<Shares>().hold(share);
     }
     response
 }
@@ -153,7 +187,25 @@ impl Reservation {
 mod tests {
     use tonic::Code;
 
+    use futures::FutureExt;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_waits_for_its_own_client_however_long_that_takes() {
+        const MESSAGE_BYTES: usize = 4 * UNIT_BYTES;
+        let (budget, shares) = (ResponseBudget::new(2 * ENCODING_COPIES * MESSAGE_BYTES), Shares::default());
+        let mut unread = Vec::new();
+        for _ in 0..2 {
+            shares.hold(shares.reserve_next(&budget, MESSAGE_BYTES).now_or_never().unwrap().unwrap());
+            unread.push(shares.cover(Bytes::from_static(b"message")));
+        }
+        let mut next = Box::pin(shares.reserve_next(&budget, MESSAGE_BYTES));
+        assert!(timeout_at(Instant::now() + 10 * RESERVATION_WAIT_MAX, &mut next).await.is_err(), "it is not refused");
+        drop(unread);
+        drop(next.await.unwrap());
+        assert_eq!(budget.reserved_bytes(), 0);
+    }
 
     const MIB: usize = 1 << 20;
 

@@ -33,7 +33,7 @@ use xebec_store_core::{Revision, WatchCursor, WatchSpec};
 
 use crate::{
     encode::{self, CONTENT_TYPE, COPIED_BYTES_MAX, PREFIX_BYTES},
-    response_budget::Reservation,
+    response_budget::{Reservation, covered},
     status,
     watch::WatchService,
 };
@@ -51,7 +51,7 @@ pub(crate) struct WatchAnswer {
     pub response: WatchResponse,
     /// Encoded by [`encode::events`](crate::encode::events).
     pub events: Bytes,
-    /// Its share of the budget of what waits for watchers, until it is encoded.
+    /// Its share of the budget of what waits for watchers, until it is sent.
     pub share: Option<Reservation>,
 }
 
@@ -176,19 +176,20 @@ impl Answers {
         Self { answers, events: Bytes::new(), end: None, is_over: false }
     }
 
-    /// Encodes an answer behind others. Events that are too many to be copied for every watcher are left to follow it.
-    fn put(&mut self, answer: &WatchAnswer, out: &mut BytesMut) -> Result<(), Status> {
-        let WatchAnswer { response, events, .. } = answer;
+    /// Encodes an answer behind others. Events that are too many to be copied for every watcher are left to follow it, with its share of
+    /// the budget; otherwise that is returned, to go with `out`.
+    fn put(&mut self, answer: WatchAnswer, out: &mut BytesMut) -> Result<Option<Reservation>, Status> {
+        let WatchAnswer { response, events, share } = answer;
         let (response_bytes, is_copied) = (response.encoded_len(), events.len() <= COPIED_BYTES_MAX);
         out.reserve(PREFIX_BYTES + response_bytes + if is_copied { events.len() } else { 0 });
         encode::put_prefix(response_bytes + events.len(), out)?;
         response.encode(out).map_err(|error| Status::internal(error.to_string()))?;
         if is_copied {
-            out.extend_from_slice(events);
-        } else {
-            self.events = events.clone();
+            out.extend_from_slice(&events);
+            return Ok(share);
         }
-        Ok(())
+        self.events = covered(events, share);
+        Ok(None)
     }
 }
 
@@ -203,17 +204,21 @@ impl http_body::Body for Answers {
         if self.is_over {
             return Poll::Ready(None);
         }
-        let mut gathered = BytesMut::new();
+        // An answer with a share is large enough to be the last of those that go out together.
+        let (mut gathered, mut share) = (BytesMut::new(), None);
         while self.events.is_empty() && self.end.is_none() && gathered.len() < GATHERED_BYTES_MAX {
             match self.answers.poll_recv(cx) {
-                Poll::Ready(Some(Ok(answer))) => self.end = self.put(&answer, &mut gathered).err(),
+                Poll::Ready(Some(Ok(answer))) => match self.put(answer, &mut gathered) {
+                    Ok(held) => share = held,
+                    Err(status) => self.end = Some(status),
+                },
                 Poll::Ready(Some(Err(status))) => self.end = Some(status),
                 Poll::Ready(None) => self.end = Some(Status::ok("")),
                 Poll::Pending if gathered.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
             }
         }
-        let data = if gathered.is_empty() { mem::take(&mut self.events) } else { gathered.freeze() };
+        let data = if gathered.is_empty() { mem::take(&mut self.events) } else { covered(gathered.freeze(), share) };
         if !data.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
@@ -229,6 +234,7 @@ mod tests {
     use xebec_store_core::{EventLog, EventLogOptions, KeyRange};
 
     use super::*;
+    use crate::{metered::SMALL_RESPONSE_BYTES, response_budget::ResponseBudget};
 
     fn answer(watch_id: i64, events: &Bytes) -> Result<WatchAnswer, Status> {
         Ok(WatchAnswer { events: events.clone(), ..WatchResponse { watch_id, ..Default::default() }.into() })
@@ -299,6 +305,20 @@ mod tests {
         assert_eq!(shared.len(), large.len());
         assert_eq!(last[..], whole(4));
         assert_eq!(trailers["grpc-status"], "0");
+    }
+
+    #[tokio::test]
+    async fn an_answer_keeps_its_share_until_its_bytes_are_sent() {
+        let budget = ResponseBudget::new(1 << 20);
+        let shared = answer(1, &events(SMALL_RESPONSE_BYTES)).unwrap();
+        let own = WatchResponse { cancel_reason: "x".repeat(SMALL_RESPONSE_BYTES), ..Default::default() }.into();
+        for answer in [shared, own] {
+            let share = budget.try_reserve(SMALL_RESPONSE_BYTES);
+            let (data, _) = sent(vec![Ok(WatchAnswer { share, ..answer })]).await;
+            assert!(budget.reserved_bytes() >= SMALL_RESPONSE_BYTES);
+            drop(data);
+            assert_eq!(budget.reserved_bytes(), 0);
+        }
     }
 
     #[tokio::test]

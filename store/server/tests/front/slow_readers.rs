@@ -22,6 +22,15 @@ async fn bytes_in_flight(cluster: &Cluster) -> usize {
     value.unwrap().parse().unwrap()
 }
 
+async fn wait_until_all_is_returned(cluster: &Cluster) {
+    wait_for("the share's return", || async { (bytes_in_flight(cluster).await == 0).then_some(()) }).await;
+}
+
+fn framed(request: &RangeRequest) -> Bytes {
+    let message = request.encode_to_vec();
+    Bytes::from([&[0, 0, 0, 0, message.len() as u8], &message[..]].concat())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
     let cluster = Cluster::new(1);
@@ -30,8 +39,7 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
     for number in 0..VALUES {
         kv.put(put(format!("k{number}").as_bytes(), &vec![7; VALUE_BYTES])).await.unwrap();
     }
-    let message = RangeRequest { range_end: "l".into(), ..get(b"k") }.encode_to_vec();
-    let framed = Bytes::from([&[0, 0, 0, 0, message.len() as u8], &message[..]].concat());
+    let framed = framed(&RangeRequest { range_end: "l".into(), ..get(b"k") });
     // The short way, the general one, and the gateway.
     let ways = [
         ("/etcdserverpb.KV/Range", "application/grpc", framed.clone()),
@@ -50,7 +58,23 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
             } else {
                 drop(body);
             }
-            wait_for("the share's return", || async { (bytes_in_flight(&cluster).await == 0).then_some(()) }).await;
+            wait_until_all_is_returned(&cluster).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_chunk_of_a_stream_holds_its_share_until_it_is_read() {
+    let cluster = Cluster::new(1);
+    cluster.ready(0).await;
+    KvClient::new(cluster.channel(0)).put(put(b"k", &vec![7; VALUE_BYTES])).await.unwrap();
+    let mut client = Client::builder(TokioExecutor::new());
+    let client = client.http2_only(true).http2_initial_stream_window_size(1_024).build_http();
+    let request = Request::post(format!("{}/etcdserverpb.KV/RangeStream", cluster.client_url(0)));
+    let request = request.header("content-type", "application/grpc").body(Full::new(framed(&get(b"k")))).unwrap();
+    let mut body = client.request(request).await.unwrap().into_body();
+    let first = body.frame().await.unwrap().unwrap().into_data().unwrap();
+    assert!(bytes_in_flight(&cluster).await >= VALUE_BYTES);
+    assert!(first.len() + body.collect().await.unwrap().to_bytes().len() > VALUE_BYTES);
+    wait_until_all_is_returned(&cluster).await;
 }
