@@ -123,14 +123,14 @@ impl Context {
             failure.into_status()
         })?;
         drop(pending);
-        if matches!(outcome, Ok(Response::Auth { .. })) {
+        if matches!(outcome, Ok(Response::Auth { .. } | Response::Compact(_))) {
             self.apply_here().await;
         }
         Ok(outcome)
     }
 
     /// Waits until this member has applied what the leader has acknowledged, as etcd does before it answers. Reads wait for revisions
-    /// that clients were told, but changes of users and alarms have none. They have happened, whatever becomes of the wait; a member
+    /// that clients were told, but compactions and changes of users and alarms have none. They have happened, whatever becomes of the wait; a member
     /// without room applies nothing.
     pub async fn apply_here(&self) {
         if !self.member.lacks_room()

@@ -5,17 +5,17 @@ mod processes;
 
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
+use futures::{TryStreamExt, future::try_join_all};
 use processes::{Cluster, PATIENCE, get, put, watch};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Code;
+use tonic::{Code, transport::Channel};
 use xebec_proto::etcdserverpb::{
-    CompactionRequest, Compare, HashKvRequest, HashRequest, LeaseGrantRequest, LeaseTimeToLiveRequest,
-    MemberListRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, WatchCreateRequest,
-    WatchProgressRequest, WatchRequest, WatchResponse, cluster_client::ClusterClient, compare::TargetUnion,
-    kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient, request_op::Request,
-    watch_client::WatchClient, watch_request::RequestUnion,
+    CompactionRequest, Compare, DeleteRangeRequest, HashKvRequest, HashRequest, LeaseGrantRequest,
+    LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest, RequestOp, SnapshotRequest, StatusRequest,
+    TxnRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, cluster_client::ClusterClient,
+    compare::TargetUnion, kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+    request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
 };
 
 /// How long a member waits for its clients' own writes where they do not ask for the latest.
@@ -85,6 +85,12 @@ async fn a_client_finds_its_own_writes_at_a_follower() {
     assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().value.as_ref(), b"after");
 }
 
+async fn is_in_snapshot(maintenance: &mut MaintenanceClient<Channel>, value: &[u8]) -> bool {
+    let parts = maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
+    let file: Vec<u8> = parts.map_ok(|part| part.blob.to_vec()).try_concat().await.unwrap();
+    file.windows(value.len()).any(|bytes| bytes == value)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
     let cluster = Cluster::new(3);
@@ -93,15 +99,19 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
     }
     let follower = cluster.channel((cluster.leader().await + 1) % 3);
     // Among other writes, a follower hears of a commit only with the next entry.
-    let clients = (0..8).map(|_| async {
+    let follower = &follower;
+    let clients = (0..8).map(|client| async move {
         let (mut kv, mut maintenance) = (KvClient::new(follower.clone()), MaintenanceClient::new(follower.clone()));
         for round in 0..60 {
-            let written = kv.put(put(b"own", b"value")).await.unwrap().into_inner().header.unwrap().revision;
+            let value = format!("client {client}, round {round}.").into_bytes();
+            let written = kv.put(put(b"own", &value)).await.unwrap().into_inner().header.unwrap().revision;
             let begun = Instant::now();
-            let seen = match round % 3 {
+            let seen = match round % 4 {
                 0 => maintenance.status(StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision,
                 1 => maintenance.hash(HashRequest {}).await.unwrap().into_inner().header.unwrap().revision,
-                _ => maintenance.hash_kv(HashKvRequest::default()).await.unwrap().into_inner().hash_revision,
+                2 => maintenance.hash_kv(HashKvRequest::default()).await.unwrap().into_inner().hash_revision,
+                _ if is_in_snapshot(&mut maintenance, &value).await => written,
+                _ => 0,
             };
             if begun.elapsed() >= CATCH_UP_MAX {
                 // It has given up waiting, for everybody.
@@ -113,6 +123,35 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
     });
     if try_join_all(clients).await.is_err() {
         println!("the machine is too busy for the remaining rounds");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
+    let cluster = Cluster::new(3);
+    for number in 0..3 {
+        cluster.ready(number).await;
+    }
+    let mut kv = KvClient::new(cluster.channel((cluster.leader().await + 1) % 3));
+    let mut other = kv.clone();
+    let rounds = async {
+        for _ in 0..60 {
+            let revision = kv.put(put(b"own", b"value")).await.unwrap().into_inner().header.unwrap().revision;
+            kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+            let before = RangeRequest { revision: revision - 1, serializable: true, ..get(b"own") };
+            assert_eq!(kv.range(before).await.unwrap_err().code(), Code::OutOfRange);
+        }
+    };
+    // Among other entries, a follower hears of a commit only with the next. These make no revision that anybody would wait for.
+    let nothing = || DeleteRangeRequest { key: "absent".into(), ..Default::default() };
+    let others = async {
+        loop {
+            other.delete_range(nothing()).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = rounds => {}
+        () = others => {}
     }
 }
 
