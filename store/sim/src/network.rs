@@ -2,8 +2,8 @@
 //!
 //! A call is what gRPC makes of it, an HTTP request; a transport ([`Network::transport`]) takes it in place of a channel
 //! and the addressed host's services answer it. Within one stream the order holds, as TCP keeps it; calls overtake each
-//! other freely. What a cut holds up arrives when it heals, or breaks the connection after a while. Raft's single
-//! calls may also come twice, and lose only their answer.
+//! other freely. What a cut holds up arrives when it heals, or breaks the connection after a while. Raft's votes,
+//! heartbeats and entries may also come twice, and lose only their answer.
 
 use std::{
     cmp::Reverse,
@@ -32,6 +32,7 @@ use crate::trace::Trace;
 
 mod body;
 mod delivery;
+mod doubles;
 mod weather;
 
 use body::{FramesBody, Guard, PieceBody};
@@ -44,8 +45,6 @@ pub type HostId = usize;
 const SILENCE_MICROS_MAX: u64 = 2_000_000;
 /// Paths whose calls are streams.
 const STREAMS: [&str; 5] = ["/Append", "/Ask", "/InstallSnapshot", "/Watch", "/LeaseKeepAlive"];
-/// Calls that Raft must bear twice.
-const REPEATABLE: [&str; 3] = ["Raft/Vote", "Raft/PreVote", "Raft/Heartbeat"];
 
 /// Which of a host's ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +94,7 @@ struct Call {
     server: HostId,
     port: Port,
     path: String,
+    headers: http::HeaderMap,
     is_stream: bool,
     /// When the last message of each direction arrives, so that the next does not overtake it.
     last_micros: [u64; 2],
@@ -254,8 +254,7 @@ impl Network {
         request: Request<Body>,
     ) -> Result<Response<Body>, TransportError> {
         let (parts, mut body) = request.into_parts();
-        let path = parts.uri.path().to_owned();
-        let is_stream = STREAMS.iter().any(|name| path.ends_with(name));
+        let is_stream = STREAMS.iter().any(|name| parts.uri.path().ends_with(name));
         let whole = if is_stream {
             None
         } else {
@@ -263,7 +262,7 @@ impl Network {
             Some(collected.to_bytes())
         };
         let (reply, answer) = oneshot::channel();
-        let (id, closed) = self.open(client, server, port, path, reply, is_stream);
+        let (id, closed) = self.open(client, server, port, &parts, reply, is_stream);
         let guard = Guard { network: self.clone(), call: id };
         self.send(id, client, server, Payload::Open { parts: Box::new(parts), whole });
         if is_stream {
@@ -290,7 +289,7 @@ impl Network {
         client: HostId,
         server: HostId,
         port: Port,
-        path: String,
+        parts: &request::Parts,
         reply: Reply,
         is_stream: bool,
     ) -> (u64, CancellationToken) {
@@ -303,7 +302,8 @@ impl Network {
             client,
             server,
             port,
-            path,
+            path: parts.uri.path().to_owned(),
+            headers: parts.headers.clone(),
             is_stream,
             last_micros: [0; 2],
             reply: Some(reply),
@@ -541,47 +541,11 @@ impl Inner {
         if self.dice.per_million(weather.lost_per_million) {
             at += self.dice.within(200_000, 1_000_000);
         }
-        if let Payload::Open { parts, whole: Some(whole) } = &payload
-            && REPEATABLE.iter().any(|name| parts.uri.path().ends_with(name))
-            && self.dice.per_million(weather.doubled_per_million)
-        {
-            let mut copy = Request::new(());
-            *copy.method_mut() = parts.method.clone();
-            *copy.uri_mut() = parts.uri.clone();
-            *copy.version_mut() = parts.version;
-            *copy.headers_mut() = parts.headers.clone();
-            let (parts, ()) = copy.into_parts();
-            let payload = Payload::Open { parts: Box::new(parts), whole: Some(whole.clone()) };
-            let later = at + self.dice.within(0, 300_000);
-            let double = self.double(id);
-            self.enqueue(later, Message { from, to, call: double, payload });
-        }
+        self.maybe_double(id, &payload, at);
         let Some(call) = self.calls.get_mut(&id) else { return };
         at = at.max(call.last_micros[direction]);
         call.last_micros[direction] = at;
         self.enqueue(at, Message { from, to, call: id, payload });
-    }
-
-    /// The same call again, whose answer nobody waits for.
-    fn double(&mut self, id: u64) -> u64 {
-        let double = self.next_call;
-        self.next_call += 1;
-        if let Some(call) = self.calls.get(&id) {
-            let double_call = Call {
-                path: call.path.clone(),
-                reply: None,
-                request: None,
-                request_rx: None,
-                response: None,
-                closed: CancellationToken::new(),
-                opened: false,
-                silent_since: None,
-                held: Default::default(),
-                ..*call
-            };
-            self.calls.insert(double, double_call);
-        }
-        double
     }
 
     /// Ends a call; whoever still waits for something of it learns that it broke when the answer is dropped.

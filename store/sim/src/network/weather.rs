@@ -11,7 +11,7 @@ pub struct Weather {
     pub lost_per_million: u64,
     /// In a million messages, so many break their connection.
     pub broken_per_million: u64,
-    /// In a million calls that may, so many come twice.
+    /// In a million messages that may, so many come twice.
     pub doubled_per_million: u64,
 }
 
