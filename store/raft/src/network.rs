@@ -39,6 +39,9 @@ type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 /// How long the news that entries are committed may wait for others to go with.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(2);
+/// Messages with entries, each within that time of the one before, after which another is expected. A client that writes only when a
+/// follower has told it of its last write waits in vain once in so many.
+const STREAK_MESSAGES_MIN: u32 = 16;
 /// Least time for setting up a stream, which may include a connection and its TLS handshake, on a busy machine: openraft waits a
 /// heartbeat's time, and whoever gives up begins anew.
 const SETTING_UP_MIN: Duration = Duration::from_millis(500);
@@ -121,15 +124,36 @@ impl PeerClient {
     }
 }
 
+/// Entries that follow each other closely, as those of a client do that writes one thing after the other.
+#[derive(Default)]
+struct Streak {
+    last: Option<Instant>,
+    messages: u32,
+}
+
+impl Streak {
+    /// A message with entries leaves.
+    fn note(&mut self) {
+        let now = Instant::now();
+        let is_close = self.last.replace(now).is_some_and(|last| now - last < COMMIT_WAIT_MAX);
+        self.messages = if is_close { self.messages.saturating_add(1) } else { 1 };
+    }
+
+    fn is_long(&self) -> bool {
+        self.messages >= STREAK_MESSAGES_MIN
+    }
+}
+
 /// Lets what openraft sends only to tell of a commit wait for entries to go with, if there will be some soon. Otherwise followers
 /// get, read and answer two messages an entry.
 fn together(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     proposals: Arc<Proposals>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
-    stream::unfold((input.fuse(), proposals, 0), |(mut input, proposals, told)| async move {
+    let state = (input.fuse(), proposals, 0, Streak::default());
+    stream::unfold(state, |(mut input, proposals, told, mut streak)| async move {
         let mut request = input.next().await?;
-        if request.entries.is_empty() && proposals.is_busy() {
+        if request.entries.is_empty() && (streak.is_long() || proposals.is_busy()) {
             let until = Instant::now() + COMMIT_WAIT_MAX;
             while request.entries.is_empty() {
                 tokio::select! {
@@ -143,8 +167,11 @@ fn together(
                 }
             }
         }
+        if !request.entries.is_empty() {
+            streak.note();
+        }
         let told = request.leader_commit.map_or(told, |committed| committed.index);
-        Some((request, (input, proposals, told)))
+        Some((request, (input, proposals, told, streak)))
     })
 }
 
@@ -428,5 +455,22 @@ mod tests {
         let begun = Instant::now();
         assert_eq!(committed(sent.next().await), Some((5, 0)));
         assert!(begun.elapsed() >= COMMIT_WAIT_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn news_of_a_commit_waits_for_a_steady_writer_until_it_has_waited_in_vain() {
+        let (input, requests) = mpsc::unbounded();
+        let mut sent = Box::pin(together(requests, Arc::default()));
+        let mut waits_after_an_entry = async || {
+            input.unbounded_send(request(1, 1)).unwrap();
+            assert_eq!(sent.next().await.unwrap().entries.len(), 1);
+            input.unbounded_send(request(2, 0)).unwrap();
+            let begun = Instant::now();
+            assert!(sent.next().await.unwrap().entries.is_empty());
+            begun.elapsed() >= COMMIT_WAIT_MAX
+        };
+        for message in 1..=2 * STREAK_MESSAGES_MIN {
+            assert_eq!(waits_after_an_entry().await, message % STREAK_MESSAGES_MIN == 0, "message {message}");
+        }
     }
 }
