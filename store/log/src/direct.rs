@@ -5,7 +5,8 @@
 //! (three members on two cores, ext4 on a virtual disk, 2026-12-21).
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, IoSlice, Seek, SeekFrom, Write},
     ops::Range,
     os::{
         fd::AsRawFd,
@@ -20,10 +21,20 @@ use nix::{
 
 /// What is written past the page cache begins and ends at multiples of so many bytes, in the file and in memory. No common disk has larger
 /// blocks, and one that has refuses.
-const BLOCK_BYTES: usize = 4096;
+pub(crate) const BLOCK_BYTES: usize = 4096;
+
+/// Zeros that begin at a multiple of [`BLOCK_BYTES`] in memory.
+#[repr(align(4096))]
+struct Zeros([u8; 16 * BLOCK_BYTES]);
+static ZEROS: Zeros = Zeros([0; _]);
 
 /// More than this at once goes through the page cache: the copy into blocks would cost more than the way saves.
 const WRITE_BYTES_MAX: usize = 256 * 1024;
+
+/// Whether the disk wants other blocks, or has no way past the page cache at all.
+pub(crate) fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
+}
 
 /// The zeros that were written ahead in a file, and the way past the page cache to write over them.
 #[derive(Debug)]
@@ -65,6 +76,24 @@ impl Direct {
             self.zeros.end = zeros.end;
         }
         follow
+    }
+
+    /// Writes zeros, if they are whole blocks, and says where they end: the rest is the caller's. In the page cache each would take a page,
+    /// which the entry that is written over it has to throw out again.
+    ///
+    /// # Errors
+    /// The operating system's.
+    pub fn write_zeros(&mut self, zeros: Range<u64>) -> io::Result<u64> {
+        if ![zeros.start, zeros.end].iter().all(|at| at.is_multiple_of(BLOCK_BYTES as u64)) {
+            return Ok(zeros.start);
+        }
+        let piece = |at| IoSlice::new(&ZEROS.0[..ZEROS.0.len().min((zeros.end - at) as usize)]);
+        let pieces: Vec<_> = zeros.clone().step_by(ZEROS.0.len()).map(piece).collect();
+        self.file.seek(SeekFrom::Start(zeros.start))?;
+        match self.file.write_vectored(&pieces) {
+            Err(error) if is_refusal(&error) => Ok(zeros.start),
+            written => Ok(zeros.start + written? as u64),
+        }
     }
 
     /// Whether this can be written here: at the first of the zeros, and in blocks that have nothing else behind it.

@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::direct::Direct;
+use crate::direct::{Direct, is_refusal};
 
 /// Modes of what a member keeps, which may be anybody's secrets: nobody else on the machine reads it (etcd `client/pkg/fileutil`,
 /// `PrivateDirMode` and `PrivateFileMode`).
@@ -208,7 +208,7 @@ impl File for LocalFile {
         let mut direct = self.direct.lock();
         let Some(ready) = direct.as_mut().filter(|ready| ready.takes(bytes, offset)) else { return Ok(false) };
         match ready.write(bytes) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+            Err(error) if is_refusal(&error) => {
                 *direct = None;
                 Ok(false)
             }
@@ -228,14 +228,14 @@ impl File for LocalFile {
     fn prepare(&self, from: u64, to: u64) -> io::Result<()> {
         // Page by page: of larger pieces the kernel makes larger pages, and takes each for written as a whole with every entry.
         const ZEROS: &[u8] = &[0; 4096];
-        let mut at = from;
+        let mut direct = self.direct.lock();
+        let mut at = direct.as_mut().map_or(Ok(from), |ready| ready.write_zeros(from..to))?;
         while at < to {
             let bytes = (to - at).min(ZEROS.len() as u64 - at % ZEROS.len() as u64);
             self.file.write_all_at(&ZEROS[..bytes as usize], at)?;
             at += bytes;
         }
         self.file.sync_data()?;
-        let mut direct = self.direct.lock();
         if !direct.as_mut().is_some_and(|ready| ready.extend(&(from..to))) {
             // Without it everything goes through the page cache, which every file system has.
             *direct = Direct::open(&self.file, from..to).ok();
@@ -272,7 +272,7 @@ mod tests {
         prop_oneof![
             8 => (1usize..9_000).prop_map(Step::Append),
             1 => Just(Step::Append(300_000)),
-            3 => (1u64..40_000).prop_map(Step::Prepare),
+            3 => (1u64..140_000).prop_map(Step::Prepare),
             1 => (1u64..5_000).prop_map(Step::Cut),
         ]
     }
@@ -296,8 +296,10 @@ mod tests {
                     }
                     Step::Prepare(length) => {
                         let from = prepared.max(written.len() as u64);
-                        prepared = from + length;
+                        // Most end with a block, as the log's do.
+                        prepared = (from + length).next_multiple_of(if length % 4 == 0 { 1 } else { 4096 });
                         file.prepare(from, prepared).unwrap();
+                        prop_assert_eq!(fs::metadata(&path).unwrap().len(), prepared);
                     }
                     Step::Cut(length) => {
                         written.truncate(written.len().saturating_sub(length as usize));

@@ -12,6 +12,7 @@ use xebec_planted::{PlantedBug, is_planted};
 
 use crate::{
     commit_hint::CommitHint,
+    direct::BLOCK_BYTES,
     entry::LogEntry,
     error::LogError,
     files::{File, Files, Work},
@@ -258,7 +259,9 @@ impl<E: LogEntry> Writer<E> {
     fn prepare(&mut self) -> Result<(), LogError> {
         let step = PREPARED_BYTES_MAX.min(self.segment_bytes_max / PREPARED_SEGMENT_PART);
         let Some((file, path, size)) = self.active() else { return Ok(()) };
-        let (from, to) = (self.prepared_bytes.max(size), (size + step).min(self.segment_bytes_max));
+        // Whole blocks can go past the page cache.
+        let end = (size + step).next_multiple_of(step.clamp(1, BLOCK_BYTES as u64));
+        let (from, to) = (self.prepared_bytes.max(size), end.min(self.segment_bytes_max));
         // The planted bug's entries would be synced with the zeros.
         if from - size >= step / PREPARED_LEFT_PART || to <= from || is_planted(PlantedBug::SkipFsync) {
             return Ok(());
