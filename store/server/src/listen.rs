@@ -277,6 +277,8 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     builder
         .http2()
         .timer(TokioTimer::new())
+        // grpc-go sends none either, and both ends pay for a header with every call.
+        .auto_date_header(false)
         .max_concurrent_streams(limits.streams_max)
         .max_pending_accept_reset_streams(limits.resets_max())
         .max_local_error_reset_streams(limits.resets_max())

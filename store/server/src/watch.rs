@@ -3,7 +3,10 @@
 //! A slow client fills its own response queue and then holds up its own task, nobody else: events stay in the shared
 //! log, and what falls out of it is read from disk later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+};
 
 use bytes::Bytes;
 use tokio::{
@@ -125,12 +128,13 @@ impl WatchStream {
         let interval = self.context.limits.progress_interval;
         let mut progress_at = Instant::now() + interval;
         let mut requests_open = true;
-        let stopped = self.context.member.stopped().clone();
+        // Once, not for every event: all streams wait for it under one lock.
+        let mut stopped = pin!(self.context.member.stopped().clone().cancelled_owned());
         loop {
             tokio::select! {
                 // A watcher that is behind makes the last branch ready again and again.
                 biased;
-                () = stopped.cancelled() => return Err(status::stopped().into()),
+                () = &mut stopped => return Err(status::stopped().into()),
                 () = self.responses.closed() => return Err(End::Gone),
                 request = requests.message(), if requests_open => match request {
                     Ok(Some(request)) => self.request(request).await?,
