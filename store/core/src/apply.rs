@@ -6,6 +6,9 @@ use crate::{
     Response, Revision, ViewError, Write, validate,
 };
 
+/// Commands whose keys are [prefetched](ReadView::prefetch) together: what is fetched has to stay in the processor's cache until it is read.
+const PREFETCHED_COMMANDS_MAX: usize = 32;
+
 /// What a committed command comes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -42,15 +45,29 @@ pub fn apply_all<'c>(
     commands: impl IntoIterator<Item = &'c Command>,
 ) -> Result<Vec<Applied>, ViewError> {
     let mut overlay = Overlay::new(view);
-    let mut all = Vec::new();
-    for command in commands {
-        let applied = apply(&overlay, command)?;
-        for write in &applied.writes {
-            overlay.absorb(write);
+    let commands: Vec<&Command> = commands.into_iter().collect();
+    let mut all = Vec::with_capacity(commands.len());
+    for commands in commands.chunks(PREFETCHED_COMMANDS_MAX) {
+        view.prefetch(&commands.iter().filter_map(|command| first_key(command)).collect::<Vec<_>>());
+        for command in commands {
+            let applied = apply(&overlay, command)?;
+            for write in &applied.writes {
+                overlay.absorb(write);
+            }
+            all.push(applied);
         }
-        all.push(applied);
     }
     Ok(all)
+}
+
+/// The key that a put or a transaction reads first; for most it is the only one.
+fn first_key(command: &Command) -> Option<&[u8]> {
+    match command {
+        Command::Put(put) => Some(&put.key),
+        Command::Txn(txn) => txn.compares.first().map(|compare| compare.range.start().as_ref()),
+        Command::Authorized(authorized) => first_key(&authorized.command),
+        _ => None,
+    }
 }
 
 fn evaluate(evaluation: &mut Evaluation<'_>, command: &Command) -> Evaluated<Response> {

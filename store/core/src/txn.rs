@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+
 use crate::{
     Compare, CompareOperator, CompareTarget, DeleteRange, DeleteRangeResponse, Event, KeyRange, KeyValue, LeaseId, Op,
     OpResponse, Overlay, Put, PutResponse, Range, RangeResponse, ReadView, RequestError, Revision, Txn, TxnResponse,
@@ -53,6 +55,8 @@ pub(crate) struct Evaluation<'v> {
     overlaid: usize,
     revision: Revision,
     next_sub: u32,
+    /// The key that was compared last, and its version before the command. Most transactions go on to write it.
+    compared: Option<(Bytes, Option<KeyValue>)>,
     /// Only where nothing is written: what is committed is applied by every member alike, whatever it has to spare.
     charge: Option<&'v mut Charge<'v>>,
     pub(crate) writes: Vec<Write>,
@@ -67,6 +71,7 @@ impl<'v> Evaluation<'v> {
             overlaid: 0,
             revision: before.current_revision().next(),
             next_sub: 0,
+            compared: None,
             charge: None,
             writes: Vec::new(),
             events: Vec::new(),
@@ -124,6 +129,11 @@ impl<'v> Evaluation<'v> {
     }
 
     fn current(&mut self, key: &[u8]) -> Result<Option<KeyValue>, ViewError> {
+        if self.writes.is_empty()
+            && let Some((_, version)) = self.compared.take_if(|(compared, _)| compared == key)
+        {
+            return Ok(version);
+        }
         let now = self.now();
         now.get(key, now.current_revision())
     }
@@ -198,7 +208,7 @@ impl<'v> Evaluation<'v> {
     fn txn_level(&mut self, txn: &Txn) -> Evaluated<TxnResponse> {
         let mut succeeded = true;
         for compare in &txn.compares {
-            succeeded = succeeded && holds(self.before, compare)?;
+            succeeded = succeeded && self.holds(compare)?;
         }
         let ops = if succeeded { &txn.success } else { &txn.failure };
         let mut responses = Vec::with_capacity(ops.len());
@@ -207,6 +217,24 @@ impl<'v> Evaluation<'v> {
         }
         // etcd leaves the header of a nested response empty.
         Ok(Ok(TxnResponse { revision: Revision(0), succeeded, responses }))
+    }
+
+    /// Whether a compare held before the command (etcd `txn.applyCompare`). Over a range of several keys it must hold for each.
+    fn holds(&mut self, compare: &Compare) -> Result<bool, ViewError> {
+        let at = self.before.current_revision();
+        let mut holds = None;
+        if let KeyRange::Key(key) = &compare.range {
+            let (_, version) = match &mut self.compared {
+                Some(compared) if compared.0 == key => compared,
+                other => other.insert((key.clone(), self.before.get(key, at)?)),
+            };
+            holds = version.as_ref().map(|kv| relates(compare, kv));
+        } else {
+            self.before.scan(&compare.range, at, &mut |kv| {
+                if *holds.insert(relates(compare, &kv)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+        }
+        Ok(holds.unwrap_or_else(|| holds_without_keys(compare)))
     }
 
     fn read(&mut self, range: &Range) -> Evaluated<RangeResponse> {
@@ -240,28 +268,9 @@ impl<'v> Evaluation<'v> {
     }
 }
 
-/// Whether a compare holds in `view` (etcd `txn.applyCompare`). Over a range of several keys it must hold for each; if
-/// the range has no keys, a missing key stands in, except for a VALUE compare, which is then false.
-fn holds(view: &dyn ReadView, compare: &Compare) -> Result<bool, ViewError> {
-    let at = view.current_revision();
-    let mut any = false;
-    let mut all = true;
-    if let KeyRange::Key(key) = &compare.range {
-        if let Some(kv) = view.get(key, at)? {
-            any = true;
-            all = relates(compare, &kv);
-        }
-    } else {
-        view.scan(&compare.range, at, &mut |kv| {
-            any = true;
-            all = relates(compare, &kv);
-            if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-    }
-    if any {
-        return Ok(all);
-    }
-    Ok(!matches!(compare.target, CompareTarget::Value(_)) && relates(compare, &KeyValue::default()))
+/// Where a compare finds no key, a missing one stands in, except for a VALUE compare, which is then false.
+fn holds_without_keys(compare: &Compare) -> bool {
+    !matches!(compare.target, CompareTarget::Value(_)) && relates(compare, &KeyValue::default())
 }
 
 fn relates(compare: &Compare, kv: &KeyValue) -> bool {

@@ -52,6 +52,9 @@ pub trait ReadView {
     /// The version of `key` that was true at `at`.
     fn get(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, ViewError>;
 
+    /// These keys are about to be read. A hint: a view may fetch them together, where that is quicker than one by one.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
+
     /// Visits the key-values of `range` that were true at `at`, in key order, until the visitor breaks.
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError>;
 

@@ -87,6 +87,10 @@ impl ReadView for Immediate<'_> {
         Ok(found)
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.view.prefetch(keys);
+    }
+
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError> {
         let KeyRange::Key(key) = range else { return would_wait() };
         if let Some(kv) = self.get(key, at)? {

@@ -1,8 +1,10 @@
 use std::hash::{BuildHasher as _, RandomState};
+use std::hint::black_box;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use quick_cache::Weighter;
-use quick_cache::sync::Cache;
+use quick_cache::unsync::Cache;
 use xebec_store_core::{Applied, KeyValue, Revision, Write};
 
 use crate::encoding;
@@ -21,14 +23,19 @@ const ENTRY_BYTES: u64 = 64;
 /// Entries the cache expects; it grows beyond.
 const ENTRIES_EXPECTED: usize = 16 * 1024;
 
+/// Bytes that a processor fetches from memory at once, and how many such lines of a record are prefetched: it finds the rest by itself.
+const LINE_BYTES: usize = 64;
+const PREFETCHED_LINES_MAX: usize = 8;
+
 /// The newest versions of keys that were written lately, of one database.
 ///
 /// Invariant: an entry is the newest committed version of its key. Only the writer puts entries in, before it publishes
 /// the view that shows them, so that a view at revision R may take an entry made at or before R for its own: had there
 /// been a later version that R shows, the entry would be that one.
 pub(crate) struct Recent {
-    /// By the hash of the key. Of two keys with one hash the later has the place.
-    records: Cache<u64, Record, Weight>,
+    /// By the hash of the key. Of two keys with one hash the later has the place. One lock for all, so that
+    /// [`Recent::prefetch`] needs none between two keys; the writer holds it for one record at a time.
+    records: RwLock<Cache<u64, Record, Weight>>,
     /// Its seed is this process's own, so that nobody can choose keys that take each other's places.
     hasher: RandomState,
 }
@@ -69,22 +76,42 @@ impl Weighter<u64, Record> for Weight {
 impl Recent {
     pub(crate) fn new() -> Recent {
         let records = Cache::with_weighter(ENTRIES_EXPECTED, RECENT_BYTES_MAX, Weight);
-        Recent { records, hasher: RandomState::new() }
+        Recent { records: RwLock::new(records), hasher: RandomState::new() }
     }
 
     /// The version of `key` at `at`, if it is here; `None` says nothing.
     pub(crate) fn get(&self, key: &[u8], at: Revision) -> Option<KeyValue> {
-        let record = self.records.get(&self.hasher.hash_one(key))?;
+        let hash = self.hasher.hash_one(key);
+        let record = self.records.read().get(&hash)?.clone();
         record.into_version_of(key).filter(|kv| kv.mod_revision <= at)
+    }
+
+    /// Brings the records of these keys into the processor's cache. A lookup waits for memory several times in a row; in loops as short as
+    /// these the processor waits for several keys at once (group prefetching).
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        if keys.len() < 2 {
+            return;
+        }
+        let hashes: Vec<u64> = keys.iter().map(|key| self.hasher.hash_one(key)).collect();
+        let records = self.records.read();
+        let found: Vec<Option<&Record>> = hashes.iter().map(|hash| records.peek(hash)).collect();
+        for record in found.into_iter().flatten() {
+            for byte in record.0.iter().step_by(LINE_BYTES).take(PREFETCHED_LINES_MAX) {
+                black_box(*byte);
+            }
+        }
     }
 
     /// Follows what the writer has committed, before it is published.
     pub(crate) fn observe(&self, applied: &[Applied]) {
         for write in applied.iter().flat_map(|applied| &applied.writes) {
             match write {
-                Write::Put { kv, .. } => self.records.insert(self.hasher.hash_one(&*kv.key), Record::new(kv)),
+                Write::Put { kv, .. } => {
+                    let (hash, record) = (self.hasher.hash_one(&*kv.key), Record::new(kv));
+                    self.records.write().insert(hash, record);
+                }
                 Write::Delete { prev, .. } => {
-                    self.records.remove(&self.hasher.hash_one(&*prev.key));
+                    self.records.write().remove(&self.hasher.hash_one(&*prev.key));
                 }
                 _ => {}
             }

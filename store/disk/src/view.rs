@@ -215,6 +215,10 @@ impl ReadView for View {
         Ok(self.version_at(key, at)?)
     }
 
+    fn prefetch(&self, keys: &[&[u8]]) {
+        self.database().recent().prefetch(keys);
+    }
+
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError> {
         if let KeyRange::Key(key) = range {
             if let Some(kv) = self.version_at(key, at)? {
