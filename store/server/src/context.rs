@@ -1,6 +1,7 @@
 //! What all services share.
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -133,10 +134,16 @@ impl Context {
     /// that clients were told, but compactions and changes of users and alarms have none. They have happened, whatever becomes of the wait; a member
     /// without room applies nothing.
     pub async fn apply_here(&self) {
-        if !self.member.lacks_room()
-            && let Err(failure) = self.member.linearizable().await
-        {
-            tracing::debug!(%failure, "a change is acknowledged before this member has applied it");
+        let mut applied = pin!(self.member.linearizable());
+        // It may be this very change for which room is lacking.
+        while !self.member.lacks_room() {
+            match timeout(CATCH_UP_MAX, &mut applied).await {
+                Ok(Ok(())) => return,
+                Ok(Err(failure)) => {
+                    return tracing::debug!(%failure, "a change is acknowledged before this member has applied it");
+                }
+                Err(_) => {}
+            }
         }
     }
 

@@ -9,13 +9,13 @@ use futures::{TryStreamExt, future::try_join_all};
 use processes::{Cluster, PATIENCE, get, put, watch};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, transport::Channel};
+use tonic::Code;
 use xebec_proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, HashKvRequest, HashRequest, LeaseGrantRequest,
-    LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest, RequestOp, SnapshotRequest, StatusRequest,
-    TxnRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse, cluster_client::ClusterClient,
-    compare::TargetUnion, kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
-    request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
+    LeaseTimeToLiveRequest, MemberListRequest, PutRequest, RangeRequest, RequestOp, SnapshotRequest, SnapshotResponse,
+    StatusRequest, TxnRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    cluster_client::ClusterClient, compare::TargetUnion, kv_client::KvClient, lease_client::LeaseClient,
+    maintenance_client::MaintenanceClient, request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
 };
 
 /// How long a member waits for its clients' own writes where they do not ask for the latest.
@@ -85,8 +85,7 @@ async fn a_client_finds_its_own_writes_at_a_follower() {
     assert_eq!(next(&mut responses).await.events[0].kv.as_ref().unwrap().value.as_ref(), b"after");
 }
 
-async fn is_in_snapshot(maintenance: &mut MaintenanceClient<Channel>, value: &[u8]) -> bool {
-    let parts = maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
+async fn is_in_snapshot(parts: tonic::Streaming<SnapshotResponse>, value: &[u8]) -> bool {
     let file: Vec<u8> = parts.map_ok(|part| part.blob.to_vec()).try_concat().await.unwrap();
     file.windows(value.len()).any(|bytes| bytes == value)
 }
@@ -105,15 +104,18 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
         for round in 0..60 {
             let value = format!("client {client}, round {round}.").into_bytes();
             let written = kv.put(put(b"own", &value)).await.unwrap().into_inner().header.unwrap().revision;
-            let begun = Instant::now();
+            let (begun, mut answered) = (Instant::now(), None);
             let seen = match round % 4 {
                 0 => maintenance.status(StatusRequest {}).await.unwrap().into_inner().header.unwrap().revision,
                 1 => maintenance.hash(HashRequest {}).await.unwrap().into_inner().header.unwrap().revision,
                 2 => maintenance.hash_kv(HashKvRequest::default()).await.unwrap().into_inner().hash_revision,
-                _ if is_in_snapshot(&mut maintenance, &value).await => written,
-                _ => 0,
+                _ => {
+                    let parts = maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
+                    answered = Some(Instant::now());
+                    if is_in_snapshot(parts, &value).await { written } else { 0 }
+                }
             };
-            if begun.elapsed() >= CATCH_UP_MAX {
+            if answered.unwrap_or_else(Instant::now) - begun >= CATCH_UP_MAX {
                 // It has given up waiting, for everybody.
                 return Err(());
             }
