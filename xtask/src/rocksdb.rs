@@ -6,6 +6,7 @@
 
 use std::{
     env, fs,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicUsize, Ordering},
@@ -44,12 +45,18 @@ const FLAGS: [&str; 20] = [
     "-c",
 ];
 
+/// What makes it quicker than that build script does. No other library replaces its functions, so that they may be inlined though the code is
+/// position-independent; and nobody reads the counters that it would keep for each thread, with every comparison of two keys.
+const TUNING: [&str; 3] = ["-fno-semantic-interposition", "-DNPERF_CONTEXT", "-DNIOSTATS_CONTEXT"];
+
 /// The folder of `librocksdb.a`, which is built first if it is not there.
 pub fn ensure() -> Result<PathBuf> {
-    let dir = cache_dir().join("rocksdb");
     let version = locked_version("librocksdb-sys")?;
-    let (library, stamp) = (dir.join("librocksdb.a"), dir.join("VERSION"));
-    if library.exists() && fs::read_to_string(&stamp).is_ok_and(|text| text.trim() == version) {
+    // Another library has another folder: only by that does cargo notice it.
+    let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING));
+    let dir = cache_dir().join(format!("rocksdb-{version}-{flags:016x}"));
+    let library = dir.join("librocksdb.a");
+    if library.exists() {
         return Ok(dir);
     }
     eprintln!("building RocksDB {version} once; this takes five to ten minutes on two cores");
@@ -62,7 +69,6 @@ pub fn ensure() -> Result<PathBuf> {
     archive.arg("crs").arg(&staged).args(parts.iter().map(|part| part.object()));
     succeed(&mut archive)?;
     fs::rename(&staged, &library)?;
-    fs::write(&stamp, version)?;
     fs::remove_dir_all(&work)?;
     Ok(dir)
 }
@@ -127,7 +133,7 @@ fn compile(parts: &[Part]) -> Result<()> {
     let work = || {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
             let mut compiler = Command::new(env::var_os("CXX").unwrap_or_else(|| "c++".into()));
-            compiler.args(FLAGS).arg(&part.source).arg("-o").arg(part.object());
+            compiler.args(FLAGS).args(TUNING).arg(&part.source).arg("-o").arg(part.object());
             part.includes.iter().for_each(|dir| {
                 compiler.arg("-I").arg(dir);
             });
