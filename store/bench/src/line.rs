@@ -2,7 +2,8 @@
 //!
 //! The load generator runs on the cores it measures, so what it spends is missing from both sides and levels their
 //! ratio. The general gRPC client passes a request through a queue, a reconnecting service and a dispatcher; this one
-//! writes the frames itself, with the same HTTP/2 library.
+//! writes the frames itself, with the same HTTP/2 library. Requests that are ready together leave in one write, as with etcd's own
+//! client (grpc-go `internal/transport/controlbuf.go`, `loopyWriter.run`).
 
 use std::{future::poll_fn, sync::Arc};
 
@@ -16,6 +17,7 @@ use http::{HeaderMap, Request, Uri, header};
 use prost::Message;
 use tokio::{net::TcpStream, sync::Mutex};
 use tonic::{Code, Status};
+use xebec_store_gathering::Gathering;
 
 /// Bytes of answers under way for one request, and for one connection: enough for a list, so that neither side waits for
 /// the other's leave to send.
@@ -129,7 +131,7 @@ impl Place {
         let (sender, connection) = Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .handshake(socket)
+            .handshake(Gathering::new(socket))
             .await?;
         // Whoever waits for an answer on it hears of its end.
         tokio::spawn(connection);

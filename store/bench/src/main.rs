@@ -24,6 +24,10 @@ use clap::Parser;
 
 use crate::{rows::Row, side::Measured};
 
+/// What the load generator takes of the cores is missing from both sides, and this allocator takes less than the C library's.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// What to measure, and against whom.
 #[derive(Debug, Parser)]
 #[command(name = "store-bench")]
