@@ -167,7 +167,7 @@ impl Kv for KvService {
             return Err(mismatch());
         };
         if request.physical {
-            // The leader has applied it, this member may not have.
+            // The proposal has waited for this member to apply it, but gives up in silence; here that has to be an error.
             self.0.view(false).await?;
             let keyspace = self.0.member.keyspace().clone();
             blocking(move || {

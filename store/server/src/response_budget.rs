@@ -185,9 +185,8 @@ impl Reservation {
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use futures::FutureExt;
+    use tonic::Code;
 
     use super::*;
 
