@@ -12,7 +12,11 @@ use nix::{
     unistd::Pid,
 };
 use tempfile::TempDir;
-use tokio::time::timeout;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
 use tonic::{
     Response, Status,
     transport::{Channel, Endpoint},
@@ -254,6 +258,23 @@ impl Members {
     /// It does not answer.
     pub async fn status(&self, number: usize) -> Result<StatusResponse> {
         Ok(MaintenanceClient::new(self.connect(number)?).status(StatusRequest {}).await?.into_inner())
+    }
+
+    /// The value of a member's metric that has no labels.
+    ///
+    /// # Errors
+    /// It does not answer, or has none of that name.
+    pub async fn metric(&self, number: usize, name: &str) -> Result<f64> {
+        let mut page = String::new();
+        let ask = async {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.client_ports[number])).await?;
+            // With HTTP/1.0 the page comes in one piece, and ends with the connection.
+            stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").await?;
+            stream.read_to_string(&mut page).await
+        };
+        timeout(LOOK_LIMIT, ask).await.context("a member does not answer")??;
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("member {number} has no metric {name}"))?.parse()?)
     }
 
     /// Waits until a member answers a linearizable read.

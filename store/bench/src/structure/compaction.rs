@@ -1,12 +1,21 @@
-//! Writes in a window with a compaction of a long history, and in one without.
+//! Writes in windows with a compaction, and in windows without, in turn.
+//!
+//! One window beside one other says little: on a shared host, the 99th percentiles of two in which nothing happens may differ by more than a
+//! compaction adds. So the history is compacted piece by piece, as kube-apiserver does it, and medians are compared.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use xebec_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 
-use super::{bulk::Bulk, findings::Findings, sizes::Sizes, steady::Steady, trial::Side};
-use crate::members::MEMBERS;
+use super::{
+    bulk::Bulk,
+    findings::Findings,
+    sizes::Sizes,
+    steady::{Steady, Window},
+    trial::Side,
+};
+use crate::members::{MEMBERS, Members};
 
 /// Keys that the history is about.
 const KEYS: u64 = 20_000;
@@ -14,36 +23,122 @@ const KEYS: u64 = 20_000;
 const OPERATIONS: u64 = 4;
 /// Bytes of a version.
 const VERSION_BYTES: usize = 256;
+/// From the load to the first window, so that tables are merged.
+const AFTER_LOAD: Duration = Duration::from_secs(20);
+/// How many versions a member has removed since its start.
+const REMOVED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
+/// Longest wait for the versions of one compaction to be gone.
+const REMOVAL_LIMIT: Duration = Duration::from_secs(900);
+/// Pause between two looks at that, and after the last: what was removed is written out then.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+/// A window without a compaction, and the one after it, which began with one.
+struct Turn {
+    without: Window,
+    with: Window,
+}
 
 /// Runs the trial.
 ///
 /// # Errors
-/// A request fails that is no steady put.
+/// A request fails that is no steady put, or old versions are not removed.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
-    let mut found = Findings::default();
     let members = side.start(MEMBERS).await?;
     let everywhere: Vec<usize> = (0..MEMBERS).collect();
-    let puts = KEYS + sizes.history_versions;
+    let (compactions, revisions_each) = (sizes.compactions.get(), sizes.history_versions / OPERATIONS);
+    let puts = KEYS + compactions * revisions_each * OPERATIONS;
     let bulk = Bulk { puts, operations: OPERATIONS, ..Bulk::new("history/", KEYS, VERSION_BYTES) };
     bulk.load(&members, &everywhere).await?;
+    let loaded = members.status(members.leader().await?).await?.header.unwrap_or_default().revision;
     let mut steady = Steady::start(&members, &everywhere, sizes.steady_rate)?;
-    steady.watch(sizes.window()).await?;
-    let without = steady.watch(sizes.window()).await?;
-    found.millis("write p50 without", without.p50);
-    found.millis("write p99 without", without.p99);
-    found.millis("longest gap without", without.gap);
-    let revision = members.status(0).await?.header.unwrap_or_default().revision;
-    let from = Instant::now();
-    // As kube-apiserver asks for it: not physical, answered at once, the work is done in the background.
-    KvClient::new(members.connect(0)?).compact(CompactionRequest { revision, physical: false }).await?;
-    found.seconds("answer to the compaction", from.elapsed());
-    tokio::time::sleep(sizes.window()).await;
-    let with = steady.window(from, Instant::now()).await?;
-    found.millis("write p50 with", with.p50);
-    found.millis("write p99 with", with.p99);
-    found.millis("longest gap with", with.gap);
-    found.add("p99 with / without", "", with.p99.as_secs_f64() / without.p99.as_secs_f64());
-    found.add("failed writes", "", (without.failed + with.failed) as f64);
+    steady.watch(AFTER_LOAD).await?;
+
+    let mut turns = Vec::new();
+    for number in 1..=compactions {
+        let without = steady.watch(sizes.window()).await?;
+        let revision = loaded - i64::try_from((compactions - number) * revisions_each)?;
+        let from = Instant::now();
+        // As kube-apiserver asks for it: not physical, answered at once, the work is done in the background.
+        KvClient::new(members.connect(0)?).compact(CompactionRequest { revision, physical: false }).await?;
+        tokio::time::sleep(sizes.window()).await;
+        let with = steady.window(from, Instant::now()).await?;
+        eprintln!("    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with", without.p99, with.p99);
+        turns.push(Turn { without, with });
+        if number < compactions {
+            wait_until_removed(&members, number * revisions_each * OPERATIONS).await?;
+        }
+    }
     steady.end().await?;
-    Ok(found)
+    Ok(judge(&turns))
+}
+
+/// Waits until every member has removed so many versions, so that the next window is without a compaction.
+async fn wait_until_removed(members: &Members, versions: u64) -> Result<()> {
+    let started = Instant::now();
+    for number in 0..members.count() {
+        while members.metric(number, REMOVED).await? < versions as f64 {
+            ensure!(started.elapsed() < REMOVAL_LIMIT, "old versions are still there after {REMOVAL_LIMIT:?}");
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+    tokio::time::sleep(LOOK_PAUSE).await;
+    Ok(())
+}
+
+fn judge(turns: &[Turn]) -> Findings {
+    let millis = |time: Duration| time.as_secs_f64() * 1_000.0;
+    let of_turns = |figure: &dyn Fn(&Turn) -> f64| turns.iter().map(figure).collect::<Vec<_>>();
+    let mut found = Findings::default();
+    found.add("write p50 without, median", "ms", median(of_turns(&|turn| millis(turn.without.p50))));
+    found.add("write p50 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p50))));
+    let without = of_turns(&|turn| millis(turn.without.p99));
+    found.add("write p99 without, median", "ms", median(without.clone()));
+    found.add("write p99 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p99))));
+    let ratios = of_turns(&|turn| turn.with.p99.div_duration_f64(turn.without.p99));
+    found.add("p99 with / without, median", "", median(ratios.clone()));
+    found.add("p99 with / without, at most", "", most(ratios));
+    if turns.len() > 1 {
+        // What the host does by itself.
+        let ratios = without.windows(2).map(|pair| pair[0].max(pair[1]) / pair[0].min(pair[1]));
+        found.add("p99 of two windows without, larger / smaller, at most", "", most(ratios));
+    }
+    found.add("longest gap without", "ms", most(of_turns(&|turn| millis(turn.without.gap))));
+    found.add("longest gap with", "ms", most(of_turns(&|turn| millis(turn.with.gap))));
+    found.add("failed writes", "", turns.iter().map(|turn| turn.without.failed + turn.with.failed).sum::<u64>() as f64);
+    found
+}
+
+/// Of at least one figure.
+fn median(mut figures: Vec<f64>) -> f64 {
+    figures.sort_unstable_by(f64::total_cmp);
+    figures[(figures.len() - 1) / 2].midpoint(figures[figures.len() / 2])
+}
+
+fn most(figures: impl IntoIterator<Item = f64>) -> f64 {
+    figures.into_iter().fold(0.0, f64::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(p99s_millis: &[(u64, u64)]) -> Findings {
+        let window = |millis| Window { p99: Duration::from_millis(millis), ..Window::default() };
+        let turns = p99s_millis.iter().map(|&(without, with)| Turn { without: window(without), with: window(with) });
+        judge(&turns.collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn one_slow_window_is_reported_and_is_not_taken_for_what_compactions_cost() {
+        let found = judged(&[(4, 5), (4, 40), (12, 6), (4, 5)]);
+        assert_eq!(found.of("p99 with / without, median"), Some(1.25));
+        assert_eq!(found.of("p99 with / without, at most"), Some(10.0));
+        assert_eq!(found.of("p99 of two windows without, larger / smaller, at most"), Some(3.0));
+    }
+
+    #[test]
+    fn what_compactions_cost_shows_while_the_host_slows_down() {
+        let found = judged(&[(2, 4), (4, 8), (8, 16)]);
+        assert_eq!(found.of("p99 with / without, median"), Some(2.0));
+    }
 }

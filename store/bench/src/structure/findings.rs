@@ -36,7 +36,8 @@ impl Findings {
         self.add(what, "MiB", bytes as f64 / 1_048_576.0);
     }
 
-    fn of(&self, what: &str) -> Option<f64> {
+    /// The figure of that name.
+    pub fn of(&self, what: &str) -> Option<f64> {
         self.0.iter().find(|finding| finding.what == what).map(|finding| finding.value)
     }
 }

@@ -1,6 +1,6 @@
 //! What to try, and how large.
 
-use std::time::Duration;
+use std::{num::NonZeroU64, time::Duration};
 
 use clap::{Args, ValueEnum};
 
@@ -59,8 +59,11 @@ pub struct Sizes {
     /// Leases that are granted
     #[arg(long, default_value_t = 100_000)]
     pub leases: u64,
-    /// Old versions that are compacted
-    #[arg(long, default_value_t = 1_000_000)]
+    /// Compactions, each after a window without one
+    #[arg(long, default_value = "7")]
+    pub compactions: NonZeroU64,
+    /// Old versions that each of them removes; with too few, it is over long before its window
+    #[arg(long, default_value_t = 25_000)]
     pub history_versions: u64,
     /// The quota that is filled, in MB (10^6 bytes)
     #[arg(long, default_value_t = 100)]

@@ -107,7 +107,7 @@ fn title(trial: Trial, sizes: &Sizes) -> String {
         Trial::Scale => format!("{} GB on one member", sizes.scale_gb),
         Trial::BigList => format!("list of {} MB", sizes.list_mb),
         Trial::Leases => format!("{} leases", sizes.leases),
-        Trial::Compaction => format!("compaction of {} versions", sizes.history_versions),
+        Trial::Compaction => format!("{} compactions of {} versions", sizes.compactions, sizes.history_versions),
         Trial::CatchUp => format!("catching up with {} MB", sizes.behind_mb),
         Trial::Full => format!("a quota of {} MB, filled and emptied", sizes.full_mb),
         Trial::Stall => "a leader that stalls".to_owned(),
