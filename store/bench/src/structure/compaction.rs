@@ -36,6 +36,8 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 struct Turn {
     without: Window,
     with: Window,
+    /// How long the compaction took to be answered.
+    answered: Duration,
 }
 
 /// Runs the trial.
@@ -58,12 +60,13 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
         let without = steady.watch(sizes.window()).await?;
         let revision = loaded - i64::try_from((compactions - number) * revisions_each)?;
         let from = Instant::now();
-        // As kube-apiserver asks for it: not physical, answered at once, the work is done in the background.
-        KvClient::new(members.connect(0)?).compact(CompactionRequest { revision, physical: false }).await?;
-        tokio::time::sleep(sizes.window()).await;
+        let request = CompactionRequest { revision, physical: sizes.physical };
+        KvClient::new(members.connect(0)?).compact(request).await?;
+        let answered = from.elapsed();
+        tokio::time::sleep(sizes.window().saturating_sub(answered)).await;
         let with = steady.window(from, Instant::now()).await?;
         eprintln!("    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with", without.p99, with.p99);
-        turns.push(Turn { without, with });
+        turns.push(Turn { without, with, answered });
         if number < compactions {
             wait_until_removed(&members, number * revisions_each * OPERATIONS).await?;
         }
@@ -89,6 +92,7 @@ fn judge(turns: &[Turn]) -> Findings {
     let millis = |time: Duration| time.as_secs_f64() * 1_000.0;
     let of_turns = |figure: &dyn Fn(&Turn) -> f64| turns.iter().map(figure).collect::<Vec<_>>();
     let mut found = Findings::default();
+    found.add("answer to a compaction, median", "ms", median(of_turns(&|turn| millis(turn.answered))));
     found.add("write p50 without, median", "ms", median(of_turns(&|turn| millis(turn.without.p50))));
     found.add("write p50 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p50))));
     let without = of_turns(&|turn| millis(turn.without.p99));
@@ -124,8 +128,8 @@ mod tests {
 
     fn judged(p99s_millis: &[(u64, u64)]) -> Findings {
         let window = |millis| Window { p99: Duration::from_millis(millis), ..Window::default() };
-        let turns = p99s_millis.iter().map(|&(without, with)| Turn { without: window(without), with: window(with) });
-        judge(&turns.collect::<Vec<_>>())
+        let turn = |&(without, with)| Turn { without: window(without), with: window(with), answered: Duration::ZERO };
+        judge(&p99s_millis.iter().map(turn).collect::<Vec<_>>())
     }
 
     #[test]
