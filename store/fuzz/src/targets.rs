@@ -1,5 +1,6 @@
 //! What is fuzzed.
 
+mod authority;
 mod certificate;
 mod checkpoint;
 mod config;
@@ -77,6 +78,9 @@ pub fn targets() -> Vec<Row> {
         row("kv", "KV requests: decoded, validated, applied to a store in memory", || Ok(Box::new(kv::Kv::new()))),
         row("member", "a whole member: every gRPC call, raw frames, the JSON gateway, other HTTP, metadata", || {
             Ok(Box::new(member::Calls::new()?))
+        }),
+        row("authority", "the first frames of a connection, in which an :authority is mended", || {
+            Ok(Box::new(authority::Authorities))
         }),
         row("peer", "values between members and in the log: commands, entries, votes, memberships", || {
             Ok(Box::new(peer::Peer))

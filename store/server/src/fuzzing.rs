@@ -13,6 +13,7 @@ use xebec_proto::etcdserverpb as pb;
 use xebec_store_core::{Command, Range, Revision, validate};
 use xebec_store_raft::Member;
 
+pub use crate::authority::mend_authorities;
 use crate::{
     Error, Flags, MAX_TXN_OPS_DEFAULT,
     auth::{self, Authenticator, TokenChecker},

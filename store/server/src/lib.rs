@@ -6,6 +6,7 @@
 mod access;
 mod auth;
 mod auth_records;
+mod authority;
 mod client_versions;
 mod cluster;
 mod concurrency;

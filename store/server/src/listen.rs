@@ -26,6 +26,7 @@ use xebec_store_gathering::Gathering;
 
 use crate::{
     auth::CommonName,
+    authority::Mending,
     direct::Door,
     endpoint::{Listener, Port, Security, Wire},
     flags::{CONCURRENT_STREAMS_DEFAULT, ConnectionFlags},
@@ -287,7 +288,8 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .keep_alive_interval(limits.probe_after)
         .keep_alive_timeout(limits.probe_timeout);
     builder.http1().timer(TokioTimer::new());
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(Gathering::new(stream)), door);
+    let stream = Mending::new(Gathering::new(stream));
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), door);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,

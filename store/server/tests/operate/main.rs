@@ -3,6 +3,7 @@
 
 mod comparison;
 mod damage;
+mod endpoints;
 mod etcd;
 mod full_disks;
 mod hash;

@@ -1,0 +1,290 @@
+//! HTTP/2 requests whose `:authority` is none.
+//!
+//! etcd's own clients have sent whole URLs there (etcdctl 3.4, in `endpoint status --cluster` and the like) and lists of endpoints (client
+//! 3.5.0, etcd-io/etcd issue 13192). Go's servers do not look at it. The HTTP/2 library here resets such a stream before any service sees it
+//! (RFC 3986, 3.2; hyperium/h2 issue 525), so it is mended in the bytes that the library reads.
+//!
+//! A client names the same authority in all requests of a connection. If the first is sound, or the connection is not HTTP/2, nothing more
+//! of it is looked at or copied.
+
+mod hpack;
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{BufMut as _, BytesMut};
+use http::uri::Authority;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// What a client of HTTP/2 begins with (RFC 9113, 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Bytes of a frame's head: three for the payload's length, type, flags, stream (RFC 9113, 4.1).
+const HEAD_BYTES: usize = 9;
+const LENGTH_BYTES: usize = 3;
+/// Bytes of the longest payload that the server takes, and so the most that is held back (`SETTINGS_MAX_FRAME_SIZE`).
+const PAYLOAD_BYTES_MAX: usize = 16_384;
+/// The type of frame that begins a request; its flags that put something before the header fields, and how many bytes (RFC 9113, 6.2).
+const HEADERS: u8 = 1;
+const BEFORE_FIELDS: [(u8, usize); 2] = [(0x08, 1), (0x20, 5)];
+
+/// A client's connection, whose requests are read with an `:authority` that is one. Writes pass through.
+pub(crate) struct Mending<S> {
+    stream: S,
+    /// `None` once there is nothing to mend.
+    mender: Option<Mender>,
+}
+
+impl<S> Mending<S> {
+    pub fn new(stream: S) -> Self {
+        Self { stream, mender: Some(Mender::default()) }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Mending<S> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while let Some(mender) = &mut this.mender {
+            if !mender.ready.is_empty() {
+                into.put_slice(&mender.ready.split_to(mender.ready.len().min(into.remaining())));
+                return Poll::Ready(Ok(()));
+            }
+            if mender.stage == Stage::Over {
+                this.mender = None;
+                break;
+            }
+            let before = into.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(cx, into))?;
+            match &into.filled()[before..] {
+                [] => mender.end(),
+                received => mender.feed(received),
+            }
+            into.set_filled(before);
+        }
+        Pin::new(&mut this.stream).poll_read(cx, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Mending<S> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
+}
+
+/// How far a connection has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// It may be HTTP/2.
+    #[default]
+    Preface,
+    /// It is, and has not made a request.
+    BeforeRequests,
+    /// Its first request was mended. Later ones refer to that, or spell the authority out again.
+    Mending,
+    /// Everything passes.
+    Over,
+}
+
+/// Turns what a client sends into what the server reads.
+#[derive(Default)]
+struct Mender {
+    stage: Stage,
+    /// The beginning of the preface or of a frame, of which the server could make nothing either.
+    held: BytesMut,
+    ready: BytesMut,
+}
+
+impl Mender {
+    fn feed(&mut self, received: &[u8]) {
+        self.held.extend_from_slice(received);
+        if self.stage == Stage::Preface {
+            if self.held.starts_with(PREFACE) {
+                self.pass(PREFACE.len());
+                self.stage = Stage::BeforeRequests;
+            } else if !PREFACE.starts_with(&self.held) {
+                self.stage = Stage::Over;
+            }
+        }
+        while matches!(self.stage, Stage::BeforeRequests | Stage::Mending)
+            && let [high, middle, low, kind, ..] = self.held[..]
+        {
+            let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
+            match HEAD_BYTES + payload_bytes {
+                // The server ends the connection for that.
+                _ if payload_bytes > PAYLOAD_BYTES_MAX => self.stage = Stage::Over,
+                frame_bytes if frame_bytes > self.held.len() => break,
+                frame_bytes if kind == HEADERS => self.pass_request(frame_bytes),
+                frame_bytes => self.pass(frame_bytes),
+            }
+        }
+        if self.stage == Stage::Over {
+            self.end();
+        }
+    }
+
+    /// Holds nothing back any more.
+    fn end(&mut self) {
+        self.stage = Stage::Over;
+        self.pass(self.held.len());
+    }
+
+    fn pass(&mut self, bytes: usize) {
+        self.ready.extend_from_slice(&self.held.split_to(bytes));
+    }
+
+    fn pass_request(&mut self, frame_bytes: usize) {
+        let frame = self.held.split_to(frame_bytes);
+        let mended = mend(&frame);
+        if self.stage == Stage::BeforeRequests {
+            self.stage = if mended.is_some() { Stage::Mending } else { Stage::Over };
+        }
+        self.ready.extend_from_slice(mended.as_deref().unwrap_or(&frame));
+    }
+}
+
+/// A whole HEADERS frame with a host's name in place of an authority that is none; `None` if it spells out no such thing.
+///
+/// The name is as long as what it replaces: by the lengths of fields, both ends work out which of them they still know (RFC 7541, 4.4).
+fn mend(frame: &[u8]) -> Option<Vec<u8>> {
+    let flags = frame[LENGTH_BYTES + 1];
+    let before: usize = BEFORE_FIELDS.iter().filter(|(flag, _)| flags & flag != 0).map(|(_, bytes)| bytes).sum();
+    let hpack::Literal { place, text } = hpack::authority(frame, HEAD_BYTES + before)?;
+    if text.is_empty() || Authority::try_from(&text[..]).is_ok() {
+        return None;
+    }
+    let name: Vec<u8> = text.iter().map(|&byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' }).collect();
+    let mut mended = frame[..place.start].to_vec();
+    hpack::put_literal(&mut mended, &name);
+    mended.extend_from_slice(&frame[place.end..]);
+    let payload_bytes = mended.len() - HEAD_BYTES;
+    (&mut mended[..LENGTH_BYTES]).put_uint(payload_bytes as u64, LENGTH_BYTES);
+    Some(mended)
+}
+
+/// What the server reads of a connection that brings these pieces and ends.
+pub fn mend_authorities<'p>(pieces: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
+    let mut mender = Mender::default();
+    pieces.into_iter().for_each(|piece| mender.feed(piece));
+    mender.end();
+    mender.ready.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{convert::Infallible, time::Duration};
+
+    use http::{Request, Response};
+    use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _, duplex},
+        sync::mpsc,
+        time::timeout,
+    };
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+    const DATA: u8 = 0;
+    const SETTINGS: u8 = 4;
+    const END_HEADERS: u8 = 4;
+    /// POST, http, / (RFC 7541, A).
+    const REQUEST: [u8; 3] = [0x83, 0x86, 0x84];
+    const URL: &str = "http://127.0.0.1:2379";
+    const URL_MENDED: &str = "http---127-0-0-1-2379";
+
+    fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    }
+
+    /// Header fields with an authority that both ends are to remember.
+    fn fields(authority: &str) -> Vec<u8> {
+        let mut fields = [&REQUEST[..], &[0x41]].concat();
+        hpack::put_literal(&mut fields, authority.as_bytes());
+        fields
+    }
+
+    fn request(stream: u32, authority: &str) -> Vec<u8> {
+        frame(HEADERS, END_HEADERS, stream, &fields(authority))
+    }
+
+    fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
+        [PREFACE.to_vec(), frame(SETTINGS, 0, 0, &[]), frames.concat()].concat()
+    }
+
+    #[tokio::test]
+    async fn the_library_takes_a_mended_request_and_those_that_refer_to_it() {
+        let endpoints = format!("#initially=[{}]", [URL; 8].join(";"));
+        for authority in [URL, "/run/etcd.sock", &endpoints] {
+            let as_before = frame(HEADERS, END_HEADERS, 3, &[&REQUEST[..], &[0xbe]].concat());
+            let sent = connection(&[request(1, authority), as_before, request(5, authority)]);
+            let (mut client, server) = duplex(4_096);
+            client.write_all(&sent).await.unwrap();
+            let (seen, mut hosts) = mpsc::channel(3);
+            let service = service_fn(move |request: Request<Incoming>| {
+                seen.try_send(request.uri().host().map(str::len)).unwrap();
+                async { Ok::<_, Infallible>(Response::new(String::new())) }
+            });
+            let server = TokioIo::new(Mending::new(server));
+            tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(server, service));
+            for _ in 0..3 {
+                let host_bytes = timeout(PATIENCE, hosts.recv()).await.expect("the request is not refused");
+                assert_eq!(host_bytes.flatten(), Some(authority.len()), "{authority}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_authorities_change_wherever_the_bytes_are_cut() {
+        let with = |authority| {
+            // A message that looks like a request, and a request with padding and a priority.
+            let message = frame(DATA, 0, 1, &request(7, URL));
+            let padded = [&[2, 0, 0, 0, 0, 15][..], &fields(authority), &[0, 0]].concat();
+            connection(&[request(1, authority), message, frame(HEADERS, END_HEADERS | 0x28, 3, &padded)])
+        };
+        let sent = with(URL);
+        for piece_bytes in 1..=sent.len() {
+            assert_eq!(mend_authorities(sent.chunks(piece_bytes)), with(URL_MENDED), "pieces of {piece_bytes}");
+        }
+    }
+
+    #[test]
+    fn a_frame_is_as_long_as_it_says_when_its_authority_was_packed() {
+        // `https://www.example.com` (RFC 7541, C.6.1).
+        let packed = b"\x41\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3";
+        let sent = connection(&[frame(HEADERS, END_HEADERS, 1, &[&REQUEST[..], packed].concat())]);
+        assert_eq!(mend_authorities([&sent[..]]), connection(&[request(1, "https---www-example-com")]));
+    }
+
+    #[test]
+    fn nothing_is_held_back_of_a_sound_client_or_of_what_the_server_will_refuse() {
+        let too_long = connection(&[frame(DATA, 0, 1, &[0; PAYLOAD_BYTES_MAX + 1])]);
+        let sound = connection(&[request(1, "[::1]:2379"), request(3, URL)]);
+        for sent in [b"PUT / HTTP/1.0\r\n\r\n", &sound[..sound.len() - 1], &too_long[..100]] {
+            let mut mender = Mender::default();
+            mender.feed(sent);
+            assert_eq!((mender.stage, &mender.ready[..]), (Stage::Over, sent));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_breaks_off_is_read_to_its_last_byte() {
+        let whole = connection(&[request(1, URL)]);
+        for sent in [&whole[..5], &whole[..whole.len() - 1]] {
+            let mut read = Vec::new();
+            Mending::new(sent).read_to_end(&mut read).await.unwrap();
+            assert_eq!(read, sent);
+        }
+    }
+}
