@@ -11,6 +11,10 @@ const REGIONS_MAX: usize = 8;
 static STARTS: [AtomicUsize; REGIONS_MAX] = [const { AtomicUsize::new(0) }; REGIONS_MAX];
 static ENDS: [AtomicUsize; REGIONS_MAX] = [const { AtomicUsize::new(0) }; REGIONS_MAX];
 
+/// A stretch of counters that an input has not reached, as nearly all of some 370,000 are. Compared with this they are passed over by
+/// `memcmp`: looking at each takes milliseconds in the tests' profile, far longer than most inputs run.
+const UNTOUCHED: [u8; 128] = [0; 128];
+
 /// LLVM's hook (SanitizerCoverage, inline 8-bit counters). All modules of one object name the same region.
 #[unsafe(no_mangle)]
 pub extern "C" fn __sanitizer_cov_8bit_counters_init(start: *mut u8, end: *mut u8) {
@@ -80,8 +84,8 @@ impl Coverage {
                 self.seen.push(vec![0; region.len()]);
             }
             let seen = &mut self.seen[place];
-            for (counts, known) in region.chunks(8).zip(seen.chunks_mut(8)) {
-                if counts.iter().all(|count| *count == 0) {
+            for (counts, known) in region.chunks(UNTOUCHED.len()).zip(seen.chunks_mut(UNTOUCHED.len())) {
+                if counts == UNTOUCHED {
                     continue;
                 }
                 for (count, known) in counts.iter().zip(known) {
