@@ -21,8 +21,6 @@ use crate::members::{MEMBERS, Members};
 const KEYS: u64 = 20_000;
 /// Puts in a transaction: few, as Kubernetes has them; a revision of a hundred changes is another case.
 const OPERATIONS: u64 = 4;
-/// Bytes of a version.
-const VERSION_BYTES: usize = 256;
 /// From the load to the first window, so that tables are merged.
 const AFTER_LOAD: Duration = Duration::from_secs(20);
 /// How many versions a member has removed since its start.
@@ -49,7 +47,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let everywhere: Vec<usize> = (0..MEMBERS).collect();
     let (compactions, revisions_each) = (sizes.compactions.get(), sizes.history_versions / OPERATIONS);
     let puts = KEYS + compactions * revisions_each * OPERATIONS;
-    let bulk = Bulk { puts, operations: OPERATIONS, ..Bulk::new("history/", KEYS, VERSION_BYTES) };
+    let bulk = Bulk { puts, operations: OPERATIONS, ..Bulk::new("history/", KEYS, sizes.loaded_value_bytes) };
     bulk.load(&members, &everywhere).await?;
     let loaded = members.status(members.leader().await?).await?.header.unwrap_or_default().revision;
     let mut steady = Steady::start(&members, &everywhere, sizes.steady_rate)?;
