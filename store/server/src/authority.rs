@@ -193,20 +193,11 @@ mod tests {
     };
 
     use super::*;
+    use crate::frames::{DATA, END_HEADERS, REQUEST, connection, frame};
 
     const PATIENCE: Duration = Duration::from_secs(60);
-    const DATA: u8 = 0;
-    const SETTINGS: u8 = 4;
-    const END_HEADERS: u8 = 4;
-    /// POST, http, / (RFC 7541, A).
-    const REQUEST: [u8; 3] = [0x83, 0x86, 0x84];
     const URL: &str = "http://127.0.0.1:2379";
     const URL_MENDED: &str = "http---127-0-0-1-2379";
-
-    fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-        [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-    }
 
     /// Header fields with an authority that both ends are to remember.
     fn fields(authority: &str) -> Vec<u8> {
@@ -217,10 +208,6 @@ mod tests {
 
     fn request(stream: u32, authority: &str) -> Vec<u8> {
         frame(HEADERS, END_HEADERS, stream, &fields(authority))
-    }
-
-    fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
-        [PREFACE.to_vec(), frame(SETTINGS, 0, 0, &[]), frames.concat()].concat()
     }
 
     #[tokio::test]

@@ -21,6 +21,8 @@ mod endpoint;
 mod exposition;
 mod flags;
 mod fragments;
+#[cfg(test)]
+mod frames;
 mod front;
 pub mod fuzzing;
 mod gateway;

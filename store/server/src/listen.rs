@@ -312,27 +312,12 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
-
-    // Types of HTTP/2's frames (RFC 9113, 6).
-    const HEADERS: u8 = 1;
-    const RST_STREAM: u8 = 3;
-    const SETTINGS: u8 = 4;
-    const PING: u8 = 6;
-    const GOAWAY: u8 = 7;
-
-    fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
-        [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-    }
+    use crate::frames::{END_HEADERS, GOAWAY, HEADERS, PING, REQUEST, RST_STREAM, connection, frame};
 
     #[tokio::test]
     async fn a_client_that_cancels_many_calls_at_once_keeps_its_connection() {
-        const END_HEADERS: u8 = 4;
         const CANCEL: u32 = 8;
-        // POST, http, / (RFC 7541, A).
-        const REQUEST: [u8; 3] = [0x83, 0x86, 0x84];
-        let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        sent.extend(frame(SETTINGS, 0, 0, &[]));
+        let mut sent = connection(&[]);
         for stream in (1..1_000).step_by(2) {
             sent.extend(frame(HEADERS, END_HEADERS, stream, &REQUEST));
             sent.extend(frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes()));
