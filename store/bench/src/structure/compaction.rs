@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use xebec_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 
 use super::{
@@ -49,7 +49,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let puts = KEYS + compactions * revisions_each * OPERATIONS;
     let bulk = Bulk { puts, operations: OPERATIONS, ..Bulk::new("history/", KEYS, sizes.loaded_value_bytes) };
     bulk.load(&members, &everywhere).await?;
-    let loaded = members.status(members.leader().await?).await?.header.unwrap_or_default().revision;
+    let loaded = members.status(members.leader().await?).await?.header.context("a status without a header")?.revision;
     let mut steady = Steady::start(&members, &everywhere, sizes.steady_rate)?;
     steady.watch(AFTER_LOAD).await?;
 
