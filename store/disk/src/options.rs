@@ -5,12 +5,17 @@ use rocksdb::{
 /// Bytes of table blocks that are kept in memory, indexes and filters included, for all column families together.
 pub const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Bytes of commits that wait in memory for a flush, for all column families together. Also bounds what Raft has to
-/// apply again after a crash.
+/// Bytes of commits in memory, for all column families together, at which a flush begins. With the number of write buffers it also bounds
+/// what Raft has to apply again after a crash.
 pub const WRITE_BUFFERS_BYTES: usize = 16 * 1024 * 1024;
 
 /// Bytes of one column family's write buffer.
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
+
+/// Write buffers of one column family, those that wait for a flush included; when all wait, so do writes. With RocksDB's own two, 26,000 puts
+/// a second stood still about once a second, and the slowest of a thousand took five times as long. A small disk keeps two: it has no
+/// room for larger flushes.
+const WRITE_BUFFERS_MAX: i32 = 3;
 
 /// Steps in which a write buffer grows. Six columns have one each, and most of them little in it.
 const WRITE_BUFFER_BLOCK_BYTES: usize = 256 * 1024;
@@ -223,6 +228,7 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
             options.set_level_zero_stop_writes_trigger(SMALL_DISK_STOP);
         }
     } else {
+        options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
         options.set_level_zero_file_num_compaction_trigger(TABLES_MERGED);
         let (slowdown, stop) = match column {
             Column::Current | Column::ByRevision => (TABLES_SLOWDOWN, TABLES_STOP),
