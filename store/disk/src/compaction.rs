@@ -15,6 +15,8 @@ use crate::{DiskError, Keyspace, View};
 
 /// Changes that one [`Keyspace::compact_step`] looks at, so that commits wait for it less than a millisecond.
 pub const COMPACTION_STEP_EVENTS_MAX: usize = 100;
+/// Changes that a step looks at between two pauses: about a tenth of a millisecond's work.
+const EVENTS_BETWEEN_PAUSES: usize = 8;
 
 /// How long whoever wants space back waits until tables are written without what was removed. RocksDB goes on with it in any case.
 const REWRITE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -51,13 +53,22 @@ impl Keyspace {
     /// # Errors
     /// If the disk refuses.
     pub fn compact_step(&self) -> Result<CompactionStep, DiskError> {
+        self.compact_step_pausing(|| {})
+    }
+
+    /// As [`Keyspace::compact_step`], and calls `pause` every few changes while it decides what to remove, which is most of its work. No lock is
+    /// held then: a pause delays this step and nobody else.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn compact_step_pausing(&self, pause: impl FnMut()) -> Result<CompactionStep, DiskError> {
         let view = self.view();
         let state = view.state();
         if state.cleaning.done >= state.compacted {
             return Ok(CompactionStep::Done);
         }
         // Decided without the writer's lock: nothing but this step changes entries that old.
-        let plan = plan(&view, state.compacted)?;
+        let plan = plan(&view, state.compacted, pause)?;
         let _writer = self.writer.lock();
         let latest = self.view();
         let is_same = latest.state().cleaning == state.cleaning && latest.state().compacted == state.compacted;
@@ -118,7 +129,7 @@ impl Keyspace {
     }
 }
 
-fn plan(view: &View, compacted: Revision) -> Result<Plan, DiskError> {
+fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Plan, DiskError> {
     let Cleaning { next_revision, next_sub, done } = view.state().cleaning;
     let malformed = || view.database().malformed(Column::ByRevision);
     let upper = encoding::revision_key(compacted.next(), 0).to_vec();
@@ -126,7 +137,10 @@ fn plan(view: &View, compacted: Revision) -> Result<Plan, DiskError> {
     iterator.seek(encoding::revision_key(next_revision, next_sub));
     let cleaning = Cleaning { done, next_revision, next_sub };
     let mut plan = Plan { changes: Vec::new(), waypoints: Vec::new(), freed_bytes: 0, cleaning };
-    for _ in 0..COMPACTION_STEP_EVENTS_MAX {
+    for number in 1..=COMPACTION_STEP_EVENTS_MAX {
+        if number.is_multiple_of(EVENTS_BETWEEN_PAUSES) {
+            pause();
+        }
         let Some((entry, value)) = iterator.item() else {
             view.database().finished(&iterator)?;
             // The changes at the compacted revision itself stay until the next compaction.

@@ -1,18 +1,21 @@
 //! What keeps log and keyspace short, and the keys counted.
 
-use std::{future::poll_fn, time::Duration};
+use std::{future::poll_fn, thread, time::Duration};
 
+use tokio::time::{Instant, sleep_until};
 use xebec_store_core::{AlarmKind, ReadView};
-use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
+use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep, DiskError, Keyspace};
 
 use crate::{blocking::blocking, member::Member, room::disk_error, types::TypeConfig};
 
-/// Longest pause between two steps of removing old versions, so that writes get the processor and the disk: a step takes about
+/// Longest time from one step of removing old versions to the next, so that writes get the processor and the disk: a step takes about
 /// one millisecond of both. With 8 ms, three members on two cores kept a third of a core busy for nothing that anybody waits for.
-const CLEANING_REST_MAX: Duration = Duration::from_millis(50);
-/// Within this time what is left should be removed: where that is much, the pauses become shorter, so that versions do not come
+const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
+/// Within this time what is left should be removed: where that is much, steps follow each other sooner, so that versions do not come
 /// faster than they go.
 const CLEANING_GOAL: Duration = Duration::from_secs(120);
+/// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
+const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
 /// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
 /// it does not merge.
 const CLEANED_VERSIONS_FLUSHED: usize = 10_000;
@@ -63,12 +66,17 @@ impl Member {
     pub(crate) async fn clean_keyspace(self) {
         let mut cleaned = 0;
         loop {
+            let keyspace = self.keyspace();
+            // Whoever waits for space has no writes that could be held up.
+            let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
+            let period = if is_awaited { Duration::ZERO } else { cleaning_period(keyspace.revisions_to_clean()) };
+            let next_step = Instant::now() + period;
             let attempt = || {
                 let machine = self.machine().clone();
                 async move {
                     let step = move || {
                         machine.waiting.admit()?;
-                        machine.keyspace.compact_step().map_err(disk_error)
+                        step_giving_way(&machine.keyspace, period.min(GIVING_WAY_MAX)).map_err(disk_error)
                     };
                     blocking(step).await?
                 }
@@ -76,11 +84,8 @@ impl Member {
             match self.machine().waiting.until_room(attempt).await {
                 Ok(CompactionStep::More { removed }) => {
                     cleaned += removed;
-                    let keyspace = &self.machine().keyspace;
-                    // Whoever waits for space has no writes that could be held up.
-                    let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
                     if !is_awaited {
-                        tokio::time::sleep(cleaning_rest(keyspace.revisions_to_clean())).await;
+                        sleep_until(next_step).await;
                     }
                 }
                 Ok(CompactionStep::Done) => {
@@ -95,6 +100,16 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// Removes old versions without a rest and gives their space back, for whoever has asked for a physical compaction. Blocks until then.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn clean_keyspace_now(&self) -> Result<(), DiskError> {
+        while step_giving_way(self.keyspace(), GIVING_WAY_MAX)? != CompactionStep::Done {}
+        self.keyspace().reclaim();
+        Ok(())
     }
 
     /// Counts keys block by block, after a start all of them, so that no Range has to.
@@ -116,10 +131,24 @@ impl Member {
     }
 }
 
-/// How long to rest before the next step, with so many revisions to go.
-fn cleaning_rest(revisions: u64) -> Duration {
+/// A step of removing old versions that lets other threads have its core, for `patience` at most.
+///
+/// A write wakes threads many times on its way, and where cores are few, each would wait for a step's end. A thread of low priority would not
+/// do: it could be put aside for long while it holds one of RocksDB's locks, and under load it would never finish.
+fn step_giving_way(keyspace: &Keyspace, patience: Duration) -> Result<CompactionStep, DiskError> {
+    // The machine's time, also in a simulation: it decides who runs first, and nothing that can be observed there.
+    let begun = std::time::Instant::now();
+    keyspace.compact_step_pausing(|| {
+        if begun.elapsed() < patience {
+            thread::yield_now();
+        }
+    })
+}
+
+/// How long from the beginning of a step to that of the next, with so many revisions to go.
+fn cleaning_period(revisions: u64) -> Duration {
     let steps = revisions / COMPACTION_STEP_EVENTS_MAX as u64 + 1;
-    CLEANING_GOAL.div_f64(steps as f64).min(CLEANING_REST_MAX)
+    CLEANING_GOAL.div_f64(steps as f64).min(CLEANING_PERIOD_MAX)
 }
 
 #[cfg(test)]
@@ -127,11 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rests_become_shorter_when_much_is_left() {
-        assert_eq!(cleaning_rest(0), CLEANING_REST_MAX);
-        assert_eq!(cleaning_rest(200_000), CLEANING_REST_MAX);
+    fn steps_follow_each_other_sooner_when_much_is_left() {
+        assert_eq!(cleaning_period(0), CLEANING_PERIOD_MAX);
+        assert_eq!(cleaning_period(200_000), CLEANING_PERIOD_MAX);
         // Five minutes of 30,000 puts a second.
-        let rest = cleaning_rest(9_000_000);
-        assert!(rest < Duration::from_millis(4), "{rest:?}");
+        let period = cleaning_period(9_000_000);
+        assert!(period < Duration::from_millis(4), "{period:?}");
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 use xebec_proto::etcdserverpb::{self as pb, kv_server::Kv};
 use xebec_store_core::{Command, Range, Response as Outcome, Revision, Txn, TxnResponse, validate};
-use xebec_store_disk::{CompactionStep, View};
+use xebec_store_disk::View;
 
 use crate::{
     auth::{Credentials, Demand, permit},
@@ -169,13 +169,8 @@ impl Kv for KvService {
         if request.physical {
             // The proposal has waited for this member to apply it, but gives up in silence; here that has to be an error.
             self.0.view(false).await?;
-            let keyspace = self.0.member.keyspace().clone();
-            blocking(move || {
-                while keyspace.compact_step().map_err(IntoStatus::into_status)? != CompactionStep::Done {}
-                keyspace.reclaim();
-                Ok(())
-            })
-            .await?;
+            let member = self.0.member.clone();
+            blocking(move || member.clean_keyspace_now().map_err(IntoStatus::into_status)).await?;
         }
         Ok(Response::new(pb::CompactionResponse { header: Some(self.0.header(response.revision)) }))
     }

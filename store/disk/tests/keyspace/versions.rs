@@ -112,6 +112,31 @@ fn a_history_is_the_same_however_much_of_what_was_compacted_is_removed() {
 }
 
 #[test]
+fn commits_and_further_compactions_go_on_in_the_pauses_of_a_step() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyspace = open(dir.path());
+    let mut writes = fill(&keyspace);
+    let mut compacted = Revision(keyspace.view().current_revision().0 / 2);
+    commit(&keyspace, &[compact(compacted.0)]);
+    let (mut steps, mut pauses) = (0, 0);
+    let mut write_meanwhile = || {
+        pauses += 1;
+        let mut commands = vec![change(COMMANDS + pauses)];
+        if pauses % 50 == 0 {
+            compacted = compacted.next();
+            commands.push(compact(compacted.0));
+        }
+        writes.extend(commit(&keyspace, &commands).into_iter().flat_map(|applied| applied.writes));
+    };
+    while keyspace.compact_step_pausing(&mut write_meanwhile).unwrap() != CompactionStep::Done {
+        steps += 1;
+    }
+    assert!(steps > 10 && pauses > 10 * steps, "{pauses} pauses in {steps} steps");
+    assert!(keyspace.is_clean());
+    assert_same(&visited(&keyspace.view(), usize::MAX), &kept(&writes, compacted));
+}
+
+#[test]
 fn a_view_visits_its_own_history_whatever_happens_later() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
