@@ -179,3 +179,53 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
     }
     Ok(plan)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use xebec_store_core::{Command, Put, ReadView};
+
+    use super::*;
+    use crate::Options;
+    use crate::testing::commit;
+
+    /// A put whose value cannot be compressed.
+    fn put(key: u32, value_words: u32) -> Command {
+        let mut crc = key;
+        let words = (0..value_words).flat_map(|word| {
+            crc = crc32c::crc32c_append(crc, &word.to_be_bytes());
+            crc.to_be_bytes()
+        });
+        Command::Put(Put { key: key.to_string().into(), value: words.collect(), ..Put::default() })
+    }
+
+    /// The tables of the history, once RocksDB has nothing more to do.
+    fn history_tables(keyspace: &Keyspace) -> BTreeSet<String> {
+        keyspace.make_durable().unwrap();
+        let view = keyspace.view();
+        view.database().settle().unwrap();
+        let tables = view.database().db().live_files().unwrap().into_iter();
+        tables.filter(|table| table.column_family_name == Column::ByRevision.name()).map(|table| table.name).collect()
+    }
+
+    #[test]
+    fn removing_the_oldest_versions_leaves_the_tables_of_later_ones_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let keyspace = Keyspace::open(dir.path(), Options { table_bytes_max: 1 << 20, ..Options::default() }).unwrap();
+        commit(&keyspace, &vec![put(0, 1); 5_000]);
+        let revision = keyspace.view().current_revision();
+        for table in 0..8 {
+            commit(&keyspace, &(1..=200).map(|key| put(table * 200 + key, 1_000)).collect::<Vec<_>>());
+            keyspace.make_durable().unwrap();
+        }
+        keyspace.reclaim();
+        let before = history_tables(&keyspace);
+        assert!(before.len() >= 6, "{before:?}");
+
+        commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);
+        while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+        let after = history_tables(&keyspace);
+        assert_eq!(before.difference(&after).count(), 1, "{before:?} became {after:?}");
+    }
+}

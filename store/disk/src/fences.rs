@@ -297,9 +297,10 @@ mod tests {
     use std::task::{Wake, Waker};
 
     use proptest::prelude::*;
-    use xebec_store_core::{Command, DeleteRange, LogPosition, Op, Put, ReadView, Txn, apply_all};
+    use xebec_store_core::{Command, DeleteRange, Op, Put, ReadView, Txn};
 
     use super::*;
+    use crate::testing::commit;
     use crate::{CompactionStep, Options};
 
     const KEYS: u32 = 60;
@@ -331,13 +332,6 @@ mod tests {
         let keyspace = Keyspace::open(&dir.join("keyspace"), Options::default()).unwrap();
         shrink_blocks(&keyspace);
         keyspace
-    }
-
-    fn commit(keyspace: &Keyspace, commands: &[Command]) {
-        let view = keyspace.view();
-        let applied = apply_all(&*view, commands).unwrap();
-        let index = view.position().map_or(1, |position| position.index + 1);
-        keyspace.commit(LogPosition { term: 1, node: 0, index }, None, &applied).unwrap();
     }
 
     /// Replaces the keyspace by what it was before a last commit.

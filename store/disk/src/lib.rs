@@ -47,6 +47,8 @@ mod scan;
 mod sizes;
 mod state;
 mod stretch;
+#[cfg(test)]
+mod testing;
 mod verify;
 mod versions;
 mod view;

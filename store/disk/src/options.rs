@@ -38,6 +38,11 @@ const SMALL_DISK_SLOWDOWN: i32 = 6;
 const SMALL_DISK_STOP: i32 = 8;
 const SMALL_DISK_JOBS_MAX: i32 = 2;
 
+/// Tables that one merge of `by_revision` should read, on any disk. A new table has removals at the history's one end and puts at the other,
+/// and so spans all of it. RocksDB moves such a table down as it is, and next merges it with all that it spans: 750 MB were written anew to
+/// remove 36. Where it spans more than this bound, it is cut into its two ends first (`Compaction::IsTrivialMove`).
+const HISTORY_MERGE_TABLES_MAX: u64 = 2;
+
 /// Where compaction is inline, this many new tables of a column family are worth it: RocksDB's own default.
 pub(crate) const INLINE_COMPACTION_TABLES: u64 = 4;
 
@@ -240,6 +245,9 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
         if column != Column::ByRevision {
             options.set_compression_per_level(&COMPRESSION);
         }
+    }
+    if column == Column::ByRevision {
+        options.set_max_compaction_bytes(keyspace.table_bytes_max * HISTORY_MERGE_TABLES_MAX);
     }
     if matches!(column, Column::ByRevision | Column::Waypoints) {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW_ENTRIES, DELETIONS_IN_WINDOW_MIN, 0.0);
