@@ -209,23 +209,37 @@ mod tests {
         tables.filter(|table| table.column_family_name == Column::ByRevision.name()).map(|table| table.name).collect()
     }
 
-    #[test]
-    fn removing_the_oldest_versions_leaves_the_tables_of_later_ones_alone() {
+    /// How many of the tables of a history are written anew for the removal of its oldest versions. All tables up to the one with the
+    /// number `settled_after` are in the lowest level.
+    fn tables_rewritten(settled_after: u32) -> usize {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = Keyspace::open(dir.path(), Options { table_bytes_max: 1 << 20, ..Options::default() }).unwrap();
         commit(&keyspace, &vec![put(0, 1); 5_000]);
         let revision = keyspace.view().current_revision();
-        for table in 0..8 {
-            commit(&keyspace, &(1..=200).map(|key| put(table * 200 + key, 1_000)).collect::<Vec<_>>());
-            keyspace.make_durable().unwrap();
+        let mut before = BTreeSet::new();
+        for table in 0..16 {
+            commit(&keyspace, &(1..=100).map(|key| put(table * 100 + key, 1_000)).collect::<Vec<_>>());
+            before = history_tables(&keyspace);
+            if table == settled_after {
+                keyspace.reclaim();
+                before = history_tables(&keyspace);
+            }
         }
-        keyspace.reclaim();
-        let before = history_tables(&keyspace);
         assert!(before.len() >= 6, "{before:?}");
 
         commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);
         while keyspace.compact_step().unwrap() != CompactionStep::Done {}
-        let after = history_tables(&keyspace);
-        assert_eq!(before.difference(&after).count(), 1, "{before:?} became {after:?}");
+        before.difference(&history_tables(&keyspace)).count()
+    }
+
+    #[test]
+    fn removing_the_oldest_versions_leaves_the_tables_of_later_ones_alone() {
+        assert_eq!(tables_rewritten(15), 1);
+    }
+
+    #[test]
+    fn removing_the_oldest_versions_leaves_most_new_tables_alone() {
+        let rewritten = tables_rewritten(9);
+        assert!((1..=2).contains(&rewritten), "{rewritten}");
     }
 }

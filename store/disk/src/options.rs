@@ -42,6 +42,9 @@ const SMALL_DISK_JOBS_MAX: i32 = 2;
 /// and so spans all of it. RocksDB moves such a table down as it is, and next merges it with all that it spans: 750 MB were written anew to
 /// remove 36. Where it spans more than this bound, it is cut into its two ends first (`Compaction::IsTrivialMove`).
 const HISTORY_MERGE_TABLES_MAX: u64 = 2;
+/// Such a table also spans the whole first level that it is merged into, which is written anew at every flush while versions are removed. So
+/// that level has only this part of a table. Tables without removals sink through any number of levels without being read.
+const HISTORY_FIRST_LEVEL_PART: u64 = 2;
 
 /// Where compaction is inline, this many new tables of a column family are worth it: RocksDB's own default.
 pub(crate) const INLINE_COMPACTION_TABLES: u64 = 4;
@@ -248,6 +251,7 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
     }
     if column == Column::ByRevision {
         options.set_max_compaction_bytes(keyspace.table_bytes_max * HISTORY_MERGE_TABLES_MAX);
+        options.set_max_bytes_for_level_base(keyspace.table_bytes_max / HISTORY_FIRST_LEVEL_PART);
     }
     if matches!(column, Column::ByRevision | Column::Waypoints) {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW_ENTRIES, DELETIONS_IN_WINDOW_MIN, 0.0);
