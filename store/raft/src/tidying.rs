@@ -11,9 +11,9 @@ use crate::{blocking::blocking, member::Member, room::disk_error, types::TypeCon
 /// Longest time from one step of removing old versions to the next, so that writes get the processor and the disk: a step takes about
 /// one millisecond of both. With 8 ms, three members on two cores kept a third of a core busy for nothing that anybody waits for.
 const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
-/// Within this time what is left should be removed: where that is much, steps follow each other sooner, so that versions do not come
-/// faster than they go.
-const CLEANING_GOAL: Duration = Duration::from_secs(120);
+/// Within this time what was compacted should be removed: before kube-apiserver compacts again, which it does every five minutes. Where that
+/// is much, steps follow each other sooner, so that versions do not come faster than they go.
+const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
 const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
 /// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
@@ -64,12 +64,12 @@ impl Member {
 
     /// Removes old versions after compactions, in steps.
     pub(crate) async fn clean_keyspace(self) {
-        let mut cleaned = 0;
+        let (mut cleaned, mut pace) = (0, Pace::EASY);
         loop {
             let keyspace = self.keyspace();
             // Whoever waits for space has no writes that could be held up.
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
-            let period = if is_awaited { Duration::ZERO } else { cleaning_period(keyspace.revisions_to_clean()) };
+            let period = if is_awaited { Duration::ZERO } else { pace.period(keyspace.revisions_to_clean()) };
             let next_step = Instant::now() + period;
             let attempt = || {
                 let machine = self.machine().clone();
@@ -89,6 +89,7 @@ impl Member {
                     }
                 }
                 Ok(CompactionStep::Done) => {
+                    pace = Pace::EASY;
                     if std::mem::take(&mut cleaned) >= CLEANED_VERSIONS_FLUSHED {
                         self.shorten_log_soon();
                     }
@@ -145,10 +146,19 @@ fn step_giving_way(keyspace: &Keyspace, patience: Duration) -> Result<Compaction
     })
 }
 
-/// How long from the beginning of a step to that of the next, with so many revisions to go.
-fn cleaning_period(revisions: u64) -> Duration {
-    let steps = revisions / COMPACTION_STEP_EVENTS_MAX as u64 + 1;
-    CLEANING_GOAL.div_f64(steps as f64).min(CLEANING_PERIOD_MAX)
+/// How soon steps follow each other. It does not slacken before all is removed: a pace that went by what is left would have to begin several
+/// times as fast to end in time, and writes feel the fastest.
+struct Pace(Duration);
+
+impl Pace {
+    const EASY: Pace = Pace(CLEANING_PERIOD_MAX);
+
+    /// How long from the beginning of a step to that of the next, with so many revisions to go.
+    fn period(&mut self, revisions: u64) -> Duration {
+        let steps = revisions / COMPACTION_STEP_EVENTS_MAX as u64 + 1;
+        self.0 = self.0.min(CLEANING_GOAL.div_f64(steps as f64));
+        self.0
+    }
 }
 
 #[cfg(test)]
@@ -156,11 +166,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_follow_each_other_sooner_when_much_is_left() {
-        assert_eq!(cleaning_period(0), CLEANING_PERIOD_MAX);
-        assert_eq!(cleaning_period(200_000), CLEANING_PERIOD_MAX);
-        // Five minutes of 30,000 puts a second.
-        let period = cleaning_period(9_000_000);
-        assert!(period < Duration::from_millis(4), "{period:?}");
+    fn much_is_removed_in_time_at_an_even_pace() {
+        // The larger one is five minutes of 30,000 puts a second.
+        for revisions in [1_000_000, 9_000_000] {
+            let mut pace = Pace::EASY;
+            let left = (1..=revisions).rev().step_by(COMPACTION_STEP_EVENTS_MAX);
+            let periods: Vec<_> = left.map(|left| pace.period(left)).collect();
+            assert_eq!(periods.first(), periods.last());
+            let time: Duration = periods.iter().sum();
+            assert!(time <= CLEANING_GOAL && time > CLEANING_GOAL.mul_f64(0.99), "{time:?}");
+        }
+    }
+
+    #[test]
+    fn little_is_removed_at_ease_until_much_is_added() {
+        let mut pace = Pace::EASY;
+        assert_eq!(pace.period(0), CLEANING_PERIOD_MAX);
+        assert_eq!(pace.period(400_000), CLEANING_PERIOD_MAX);
+        assert!(pace.period(9_000_000) < Duration::from_millis(3));
     }
 }
