@@ -200,12 +200,16 @@ mod tests {
         Command::Put(Put { key: key.to_string().into(), value: words.collect(), ..Put::default() })
     }
 
-    /// The tables of the history, once RocksDB has nothing more to do.
-    fn history_tables(keyspace: &Keyspace) -> BTreeSet<String> {
+    /// Flushes, and waits until RocksDB has nothing more to do.
+    fn settle(keyspace: &Keyspace) {
         keyspace.make_durable().unwrap();
-        let view = keyspace.view();
-        view.database().settle().unwrap();
-        let tables = view.database().db().live_files().unwrap().into_iter();
+        keyspace.view().database().settle().unwrap();
+    }
+
+    /// The tables of the history, once they have settled.
+    fn history_tables(keyspace: &Keyspace) -> BTreeSet<String> {
+        settle(keyspace);
+        let tables = keyspace.view().database().db().live_files().unwrap().into_iter();
         tables.filter(|table| table.column_family_name == Column::ByRevision.name()).map(|table| table.name).collect()
     }
 
@@ -216,15 +220,14 @@ mod tests {
         let keyspace = Keyspace::open(dir.path(), Options { table_bytes_max: 1 << 20, ..Options::default() }).unwrap();
         commit(&keyspace, &vec![put(0, 1); 5_000]);
         let revision = keyspace.view().current_revision();
-        let mut before = BTreeSet::new();
         for table in 0..16 {
             commit(&keyspace, &(1..=100).map(|key| put(table * 100 + key, 1_000)).collect::<Vec<_>>());
-            before = history_tables(&keyspace);
+            settle(&keyspace);
             if table == settled_after {
                 keyspace.reclaim();
-                before = history_tables(&keyspace);
             }
         }
+        let before = history_tables(&keyspace);
         assert!(before.len() >= 6, "{before:?}");
 
         commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);

@@ -43,7 +43,7 @@ const SMALL_DISK_JOBS_MAX: i32 = 2;
 /// remove 36. Where it spans more than this bound, it is cut into its two ends first (`Compaction::IsTrivialMove`).
 const HISTORY_MERGE_TABLES_MAX: u64 = 2;
 /// Such a table also spans the whole first level that it is merged into, which is written anew at every flush while versions are removed. So
-/// that level has only this part of a table. Tables without removals sink through any number of levels without being read.
+/// that level has a table's bytes divided by this. Tables without removals sink through any number of levels without being read.
 const HISTORY_FIRST_LEVEL_PART: u64 = 2;
 
 /// Where compaction is inline, this many new tables of a column family are worth it: RocksDB's own default.
