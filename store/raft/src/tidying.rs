@@ -1,8 +1,8 @@
 //! What keeps log and keyspace short, and the keys counted.
 
-use std::{future::poll_fn, thread, time::Duration};
+use std::{future::poll_fn, io, thread, time::Duration};
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use xebec_store_core::{AlarmKind, ReadView};
 use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep, DiskError, Keyspace};
 
@@ -16,6 +16,8 @@ const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
 const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
+/// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
+const AWAITED_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
 /// it does not merge.
 const CLEANED_VERSIONS_FLUSHED: usize = 10_000;
@@ -71,17 +73,7 @@ impl Member {
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
             let period = if is_awaited { Duration::ZERO } else { pace.period(keyspace.revisions_to_clean()) };
             let next_step = Instant::now() + period;
-            let attempt = || {
-                let machine = self.machine().clone();
-                async move {
-                    let step = move || {
-                        machine.waiting.admit()?;
-                        step_giving_way(&machine.keyspace, period.min(GIVING_WAY_MAX)).map_err(disk_error)
-                    };
-                    blocking(step).await?
-                }
-            };
-            match self.machine().waiting.until_room(attempt).await {
+            match self.clean_step(period.min(GIVING_WAY_MAX)).await {
                 Ok(CompactionStep::More { removed }) => {
                     cleaned += removed;
                     if !is_awaited {
@@ -103,14 +95,28 @@ impl Member {
         }
     }
 
-    /// Removes old versions without a rest and gives their space back, for whoever has asked for a physical compaction. Blocks until then.
+    /// Removes old versions without a rest and gives their space back, for whoever has asked for a physical compaction.
     ///
     /// # Errors
-    /// If the disk refuses.
-    pub fn clean_keyspace_now(&self) -> Result<(), DiskError> {
-        while step_giving_way(self.keyspace(), GIVING_WAY_MAX)? != CompactionStep::Done {}
-        self.keyspace().reclaim();
-        Ok(())
+    /// [`io::ErrorKind::TimedOut`] if a step has waited half a minute for the disk or for room on it, [`io::ErrorKind::StorageFull`] if the
+    /// member stops meanwhile, and the disk's. The compaction stands in any case, and what is left is removed at the usual pace.
+    pub async fn clean_keyspace_now(&self) -> io::Result<()> {
+        while timeout(AWAITED_STEP_TIMEOUT, self.clean_step(GIVING_WAY_MAX)).await?? != CompactionStep::Done {}
+        let keyspace = self.keyspace().clone();
+        Ok(blocking(move || keyspace.reclaim()).await?)
+    }
+
+    /// Removes some old versions. Like every write to the keyspace it waits where the disk is full.
+    async fn clean_step(&self, patience: Duration) -> io::Result<CompactionStep> {
+        let attempt = || {
+            let machine = self.machine().clone();
+            let step = move || {
+                machine.waiting.admit()?;
+                step_giving_way(&machine.keyspace, patience).map_err(disk_error)
+            };
+            async move { blocking(step).await? }
+        };
+        self.machine().waiting.until_room(attempt).await
     }
 
     /// Counts keys block by block, after a start all of them, so that no Range has to.

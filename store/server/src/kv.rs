@@ -1,6 +1,6 @@
 //! The KV service.
 
-use std::{pin::Pin, sync::Arc};
+use std::{error::Error, io, pin::Pin, sync::Arc};
 
 use futures::Stream;
 use prost::Message;
@@ -11,7 +11,7 @@ use xebec_store_disk::View;
 
 use crate::{
     auth::{Credentials, Demand, permit},
-    context::{Context, blocking},
+    context::Context,
     convert, metered,
     proposal::Proposal,
     range_read,
@@ -25,6 +25,19 @@ pub(crate) struct KvService(pub Context);
 fn mismatch() -> Status {
     tracing::error!("a command got another command's response");
     Status::internal("etcdserver: internal error")
+}
+
+/// Why a physical compaction is not answered. Never with NOSPACE, which would say that it was refused: it has been applied.
+fn not_removed(error: io::Error) -> Status {
+    tracing::warn!(
+        error = &error as &dyn Error,
+        "a physical compaction is applied, but its old versions are not all removed"
+    );
+    match error.kind() {
+        io::ErrorKind::TimedOut => status::timed_out(),
+        io::ErrorKind::StorageFull => status::stopped(),
+        _ => Status::internal("etcdserver: old versions cannot be removed"),
+    }
 }
 
 impl KvService {
@@ -169,8 +182,7 @@ impl Kv for KvService {
         if request.physical {
             // The proposal has waited for this member to apply it, but gives up in silence; here that has to be an error.
             self.0.view(false).await?;
-            let member = self.0.member.clone();
-            blocking(move || member.clean_keyspace_now().map_err(IntoStatus::into_status)).await?;
+            self.0.member.clean_keyspace_now().await.map_err(not_removed)?;
         }
         Ok(Response::new(pb::CompactionResponse { header: Some(self.0.header(response.revision)) }))
     }

@@ -1,6 +1,7 @@
-//! Members without room in clusters of several: who is held up by them, and for how long.
+//! Members without room: who is held up by them, and for how long.
 
 use std::{
+    cell::Cell,
     fs::{self, File},
     io::Write,
     path::PathBuf,
@@ -9,13 +10,14 @@ use std::{
 use tonic::{Code, transport::Channel};
 use xebec_machine::shell;
 use xebec_proto::etcdserverpb::{
-    AlarmRequest, MemberRemoveRequest, MoveLeaderRequest, cluster_client::ClusterClient, kv_client::KvClient,
-    maintenance_client::MaintenanceClient,
+    AlarmRequest, DefragmentRequest, MemberRemoveRequest, MoveLeaderRequest, cluster_client::ClusterClient,
+    kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
 
 use crate::{
     processes::{Cluster, put, wait_for},
-    upkeep::{SmallDisk, fill, fill_up, noise, status, writes_again},
+    upkeep::{SmallDisk, fill, fill_up, gather_crowd, noise, status, writes_again},
+    workload::{all_at, compact, revision},
 };
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -118,6 +120,40 @@ async fn two_full_disks_of_three_stop_writes_until_one_has_room() {
     fs::remove_file(&filler).unwrap();
     writes_again(&with_room).await;
     (0..2).for_each(|number| cluster.kill(number));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_physical_compaction_waits_for_room_when_the_disk_runs_full_under_it() {
+    // So much that its removal takes seconds.
+    const CROWDS: usize = 4;
+    let mut cluster = Cluster::prepared(1, &[]);
+    let disk = SmallDisk::mount(&cluster.data_dir(0));
+    cluster.start(0);
+    cluster.ready(0).await;
+    let channel = cluster.channel(0);
+    for _ in 0..CROWDS {
+        gather_crowd(&channel).await;
+    }
+    let (upto, filler) = (revision(&channel).await, disk.0.join("filler"));
+    let is_answered = Cell::new(false);
+    let compaction = async {
+        compact(&channel, upto).await;
+        is_answered.set(true);
+    };
+    let shortage = async {
+        wait_for("the compaction to be applied", || async { all_at(&channel, 1).await.is_none().then_some(()) }).await;
+        wait_for("the keyspace to refuse writes", || async {
+            // Also what the member gives up of its reserve. Defragment begins a flush, which is what fails first.
+            fill_up(&filler);
+            MaintenanceClient::new(channel.clone()).defragment(DefragmentRequest {}).await.unwrap();
+            (is_answered.get() || cluster.log(0).contains("the keyspace waits for space")).then_some(())
+        })
+        .await;
+        fs::remove_file(&filler).unwrap();
+    };
+    tokio::join!(compaction, shortage);
+    writes_again(&channel).await;
+    cluster.kill(0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,7 +44,7 @@ pub fn noise(seed: u64) -> Vec<u8> {
 const CROWD: usize = 40_000;
 const CROWD_AT_ONCE: usize = 100;
 
-async fn gather_crowd(channel: &Channel) {
+pub async fn gather_crowd(channel: &Channel) {
     for first in (0..CROWD).step_by(CROWD_AT_ONCE) {
         let puts = (first..first + CROWD_AT_ONCE).map(|number| put(format!("crowd/{number:05}").as_bytes(), b""));
         let success = puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
