@@ -6,6 +6,7 @@
 //! another one lead.
 
 use std::{
+    error::Error,
     fmt, io,
     path::{Path, PathBuf},
     sync::{
@@ -134,7 +135,7 @@ impl Waiting {
             };
             waiter.get_or_insert_with(|| Waiter::new(self));
             if reminded.is_none_or(|at| at.elapsed() > REMINDER) {
-                tracing::error!(%error, "the disk is full: the keyspace waits for space");
+                tracing::error!(error = &error as &dyn Error, "the disk is full: the keyspace waits for space");
                 reminded = Some(Instant::now());
             }
             let has_room = self.room.make().unwrap_or_else(|error| {

@@ -1,6 +1,6 @@
 //! What keeps log and keyspace short, and the keys counted.
 
-use std::{future::poll_fn, io, thread, time::Duration};
+use std::{error::Error, future::poll_fn, io, thread, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
 use xebec_store_core::{AlarmKind, ReadView};
@@ -88,7 +88,7 @@ impl Member {
                     self.machine().compacted.notified().await;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "old versions cannot be removed");
+                    tracing::error!(error = &error as &dyn Error, "old versions cannot be removed");
                     self.machine().compacted.notified().await;
                 }
             }

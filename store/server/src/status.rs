@@ -1,6 +1,8 @@
 //! Errors as etcd's clients know them: exact codes and texts, since clients match both
 //! (etcd `api/v3rpc/rpctypes/error.go`).
 
+use std::error::Error;
+
 use http::HeaderMap;
 use tonic::{Code, Status};
 use xebec_store_core::{RequestError, ViewError, auth::AuthError};
@@ -124,7 +126,7 @@ impl IntoStatus for DiskError {
             let refusal = if revision < compacted { RequestError::Compacted } else { RequestError::FutureRevision };
             return refusal.into_status();
         }
-        tracing::error!(error = %self, "the keyspace cannot be read");
+        tracing::error!(error = &self as &dyn Error, "the keyspace cannot be read");
         Status::internal("etcdserver: the keyspace cannot be read")
     }
 }
