@@ -16,6 +16,7 @@ use xebec_proto::etcdserverpb::{
     auth_client::AuthClient, cluster_client::ClusterClient, downgrade_request::DowngradeAction, kv_client::KvClient,
     maintenance_client::MaintenanceClient, request_op::Request,
 };
+use xebec_store_raft::Reserve;
 
 use crate::{
     processes::{Cluster, get, put, wait_for, watch},
@@ -123,6 +124,15 @@ pub fn fill_up(path: &Path) {
     }
 }
 
+/// Leaves a paused member its reserve, or as much room if it has given that up already.
+fn fill_all_but_the_reserve(disk: &SmallDisk, filler: &Path) {
+    let reserve = Reserve::of(&disk.0).measure().unwrap();
+    let given_up_bytes = Reserve::size_bytes(reserve.total_bytes) - reserve.reserved_bytes;
+    fill_up(filler);
+    let file = File::options().write(true).open(filler).unwrap();
+    file.set_len(file.metadata().unwrap().len().saturating_sub(given_up_bytes)).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
     let mut cluster = Cluster::prepared(1, &[]);
@@ -137,7 +147,9 @@ async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
     assert_eq!(count(&channel).await, there);
     // Somebody else takes the rest.
     let filler = disk.0.join("filler");
-    fill_up(&filler);
+    cluster.pause(0);
+    fill_all_but_the_reserve(&disk, &filler);
+    cluster.resume(0);
     assert_eq!(count(&channel).await, there, "reads go on");
     let refused = KvClient::new(channel.clone()).put(put(b"more", b"value")).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
