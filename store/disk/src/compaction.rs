@@ -114,8 +114,8 @@ impl Keyspace {
         u64::try_from(state.compacted.0 - state.cleaning.next_revision.0).unwrap_or(0)
     }
 
-    /// Makes RocksDB give back the space of what compaction has removed, now and not in its own time. For a
-    /// compaction that was asked to be physical, after [`CompactionStep::Done`].
+    /// Makes RocksDB give back the space of what compaction has removed, now and not in its own time: after
+    /// [`CompactionStep::Done`]. It may write the whole history anew.
     pub fn reclaim(&self) {
         let view = self.view();
         let database = view.database();

@@ -16,6 +16,8 @@ const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
 const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
+/// From one step of a client's physical compaction to the next while there are writes. Without a rest, their 99th percentile doubled.
+const AWAITED_PERIOD: Duration = Duration::from_millis(8);
 /// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
 const AWAITED_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
@@ -95,15 +97,34 @@ impl Member {
         }
     }
 
-    /// Removes old versions without a rest and gives their space back, for whoever has asked for a physical compaction.
+    /// Removes all old versions, for whoever has asked for a physical compaction. Writes go first: it rests after each step beside which there was
+    /// one. Only where nobody has written at all does it also have the tables written anew, which gives their space back at once and not in
+    /// RocksDB's own time. etcd promises the removal and no space (`CompactionRequest.physical` in its `rpc.proto`).
     ///
     /// # Errors
     /// [`io::ErrorKind::TimedOut`] if a step has waited half a minute for the disk or for room on it, [`io::ErrorKind::StorageFull`] if the
     /// member stops meanwhile, and the disk's. The compaction stands in any case, and what is left is removed at the usual pace.
     pub async fn clean_keyspace_now(&self) -> io::Result<()> {
-        while timeout(AWAITED_STEP_TIMEOUT, self.clean_step(GIVING_WAY_MAX)).await?? != CompactionStep::Done {}
-        let keyspace = self.keyspace().clone();
-        Ok(blocking(move || keyspace.reclaim()).await?)
+        let revision = || self.keyspace().view().current_revision();
+        let begun_at = revision();
+        let mut seen = begun_at;
+        loop {
+            let next_step = Instant::now() + AWAITED_PERIOD;
+            if timeout(AWAITED_STEP_TIMEOUT, self.clean_step(GIVING_WAY_MAX)).await?? == CompactionStep::Done {
+                break;
+            }
+            let latest = revision();
+            if std::mem::replace(&mut seen, latest) != latest {
+                sleep_until(next_step).await;
+            }
+        }
+        if revision() == begun_at {
+            let keyspace = self.keyspace().clone();
+            blocking(move || keyspace.reclaim()).await?;
+        } else {
+            self.shorten_log_soon();
+        }
+        Ok(())
     }
 
     /// Removes some old versions. Like every write to the keyspace it waits where the disk is full.
