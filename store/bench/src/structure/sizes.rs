@@ -65,7 +65,7 @@ pub struct Sizes {
     /// Old versions that each of them removes; with too few, it is over long before its window
     #[arg(long, default_value_t = 25_000)]
     pub history_versions: u64,
-    /// Compactions are answered when their space is free, as with `etcdctl compact --physical`; kube-apiserver does not wait for that
+    /// Compactions are answered when their versions are gone, as with `etcdctl compact --physical`; kube-apiserver does not wait for that
     #[arg(long)]
     pub physical: bool,
     /// The quota that is filled, in MB (10^6 bytes)

@@ -50,6 +50,31 @@ async fn a_physical_compaction_is_answered_when_its_space_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_physical_compaction_beside_writes_is_answered_when_its_versions_are_gone() {
+    const WRITES_MAX: usize = 100_000;
+    let cluster = Cluster::with_flags(1, &["--quota-backend-bytes=1000000000"]);
+    cluster.ready(0).await;
+    let channel = cluster.channel(0);
+    overwrite(&channel, ROUNDS).await;
+    let full = status(&channel).await.db_size_in_use;
+    let upto = revision(&channel).await;
+    let writes = async {
+        for _ in 0..WRITES_MAX {
+            KvClient::new(channel.clone()).put(put(b"k", b"")).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = compact(&channel, upto) => {}
+        () = writes => panic!("writes keep the compaction from its end"),
+    }
+    let written = revision(&channel).await - upto;
+    assert!(written > 0, "writes go on");
+    // A version has less than 100 bytes beside its value.
+    let left = status(&channel).await.db_size_in_use - written * 100;
+    assert!(left < full / 50, "{left} bytes are left of {full}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_while_a_member_is_defragmented() {
     /// So much that merging it takes longer than some writes.
     const VALUES: usize = 128;
