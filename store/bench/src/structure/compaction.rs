@@ -15,7 +15,10 @@ use super::{
     steady::{Steady, Window},
     trial::Side,
 };
-use crate::members::{MEMBERS, Members};
+use crate::{
+    members::{MEMBERS, Members},
+    usage::ProcessorTime,
+};
 
 /// Keys that the history is about.
 const KEYS: u64 = 20_000;
@@ -55,7 +58,9 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
 
     let mut turns = Vec::new();
     for number in 1..=compactions {
+        let at_first = ProcessorTime::now()?;
         let without = steady.watch(sizes.window()).await?;
+        let between = ProcessorTime::now()?;
         let revision = loaded - i64::try_from((compactions - number) * revisions_each)?;
         let from = Instant::now();
         let request = CompactionRequest { revision, physical: sizes.physical };
@@ -63,7 +68,13 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
         let answered = from.elapsed();
         tokio::time::sleep(sizes.window().saturating_sub(answered)).await;
         let with = steady.window(from, Instant::now()).await?;
-        eprintln!("    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with", without.p99, with.p99);
+        eprintln!(
+            "    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with; the host took {:.1} % and {:.1} % of the processors",
+            without.p99,
+            with.p99,
+            between.stolen_percent_since(at_first),
+            ProcessorTime::now()?.stolen_percent_since(between)
+        );
         turns.push(Turn { without, with, answered });
         if number < compactions {
             wait_until_removed(&members, number * revisions_each * OPERATIONS).await?;
