@@ -11,15 +11,19 @@
 //! and however far each has come with removing what a compaction made unreadable: that is left out. Left out is
 //! also what a member notes for itself, and the membership: a cluster's first members each write it as their own flags have it,
 //! and know the others by other names, for instance out of DNS.
+//!
+//! The history is read from the compacted revision on. What is still needed of the part before lies among versions that await their removal,
+//! and to tell them apart takes up to 32 reads each, which only members make that have not removed them yet: no stretch that the leader
+//! chooses would bound that. So an [old version](View::old_version) is read with the one record that names it, by every member alike.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use xebec_store_core::EventKind;
+use xebec_store_core::Revision;
 
-use crate::encoding::{self, Malformed};
+use crate::encoding::{self, CurrentValue, Malformed};
 use crate::options::Column;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, STATE_NAME, State};
 use crate::{DiskError, Keyspace, View, auth, digest};
@@ -30,6 +34,8 @@ const ORDER: [Column; 6] =
 
 /// What a record weighs beside its bytes when a stretch is measured: many small ones take longer than a large one.
 const RECORD_BYTES: u64 = 64;
+/// The same for an old version, which is looked up by itself: a table's block is read for it.
+const OLD_VERSION_BYTES: u64 = 4 * 1024;
 
 /// A place has so many bytes of a key at most: it goes through the log.
 const PLACE_BYTES_MAX: usize = 1024;
@@ -103,6 +109,9 @@ impl View {
                 }
             }
             bytes += RECORD_BYTES + (key.len() + value.len()) as u64;
+            if let Some(old) = self.old_version(ORDER[column], key, value)? {
+                bytes += OLD_VERSION_BYTES + old.value.len() as u64;
+            }
             Ok(ControlFlow::Continue(()))
         })?;
         stretch.to = end;
@@ -118,26 +127,31 @@ impl View {
         let small = bincode::serialize(&(revision, compacted, cluster_time, alarms, digest))
             .expect("the state is plain data, which bincode can always write");
         let mut sums = BTreeMap::from([(SMALL_STATE, digest::of_record(&[], &small))]);
+        let mut add = |column, key: &[u8], value: &[u8]| {
+            let sum = sums.entry(part(column, key)).or_default();
+            *sum = sum.wrapping_add(digest::of_record(key, value));
+        };
         self.walk(stretch, &mut |column, key, value| {
             let column = ORDER[column];
-            if self.is_common(column, key, value)? {
-                let sum = sums.entry(part(column, key)).or_default();
-                *sum = sum.wrapping_add(digest::of_record(key, value));
+            if self.is_common(column, key)? {
+                add(column, key, value);
+            }
+            if let Some(old) = self.old_version(column, key, value)? {
+                add(Column::ByRevision, &old.key, &old.value);
             }
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(Sums(sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()))
     }
 
-    /// Visits the records of a stretch with the numbers of their column families.
+    /// Visits the records of a stretch with the numbers of their column families; of the history, those after the compacted revision.
     fn walk(&self, stretch: &Stretch, visit: &mut Visit<'_>) -> Result<(), DiskError> {
         let Stretch { from, to } = stretch;
+        let uncompacted = encoding::revision_key(self.state().compacted.next(), 0);
         for (number, column) in ORDER.into_iter().enumerate().skip(from.column) {
+            let first: &[u8] = if number == from.column { &from.key } else { &[] };
             let mut iterator = self.iterate_once(column);
-            match number == from.column {
-                true => iterator.seek(&from.key),
-                false => iterator.seek_to_first(),
-            }
+            iterator.seek(if column == Column::ByRevision { first.max(&uncompacted) } else { first });
             while let Some((key, value)) = iterator.item() {
                 let is_behind = to.as_ref().is_some_and(|to| (number, key) >= (to.column, to.key.as_slice()));
                 if is_behind || visit(number, key, value)?.is_break() {
@@ -150,23 +164,57 @@ impl View {
         Ok(())
     }
 
-    /// Whether every member has this record after the same entry of the log.
-    fn is_common(&self, column: Column, key: &[u8], value: &[u8]) -> Result<bool, DiskError> {
-        let compacted = self.state().compacted;
+    /// Whether every member has this record, which was walked to, after the same entry of the log.
+    fn is_common(&self, column: Column, key: &[u8]) -> Result<bool, DiskError> {
         let malformed = |Malformed| self.database().malformed(column);
         Ok(match column {
             Column::Meta => ![STATE_NAME, LOG_KEPT_NAME, MEMBERSHIP_NAME].contains(&key),
-            Column::Waypoints => encoding::parse_waypoint_key(key).map_err(malformed)?.1 > compacted,
-            Column::ByRevision => {
-                let (revision, _) = encoding::parse_revision_key(key).map_err(malformed)?;
-                let change = encoding::parse_change(value).map_err(malformed)?;
-                // Large values are nowhere else: also those of living versions, however old.
-                revision > compacted
-                    || (change.kind == EventKind::Put && self.was_true_at(change.key, revision, compacted)?)
-            }
-            Column::Leases | Column::LeaseKeys | Column::Current => true,
+            Column::Waypoints => encoding::parse_waypoint_key(key).map_err(malformed)?.1 > self.state().compacted,
+            Column::Leases | Column::LeaseKeys | Column::Current | Column::ByRevision => true,
         })
     }
+
+    /// The record of the version that this one names, if that was made no later than the compacted revision. Each version that was true
+    /// then is named once: by `current` if it still is, and else by the change that ended it.
+    fn old_version(&self, column: Column, key: &[u8], value: &[u8]) -> Result<Option<Record>, DiskError> {
+        // A record that makes no sense names nothing, and its own hash tells on it.
+        let Ok(Some((key, revision, likely_sub))) = named_version(column, key, value) else { return Ok(None) };
+        if revision.0 == 0 || revision > self.state().compacted {
+            return Ok(None);
+        }
+        self.put_at(key, revision, likely_sub, |sub, change| {
+            Ok(Record { key: encoding::revision_key(revision, sub), value: encoding::change_value(change) })
+        })
+    }
+}
+
+/// A record of `by_revision`.
+struct Record {
+    key: [u8; 12],
+    value: Vec<u8>,
+}
+
+/// The living version that a record of `current` tells of, or the version before a change: its key, its revision, and its likely place there.
+fn named_version<'r>(
+    column: Column,
+    key: &'r [u8],
+    value: &'r [u8],
+) -> Result<Option<(&'r [u8], Revision, u32)>, Malformed> {
+    Ok(match column {
+        Column::Current => {
+            let current = encoding::parse_current(value)?;
+            let sub = match current.value {
+                CurrentValue::ByRevision { sub, .. } => sub,
+                CurrentValue::AtHand(_) => 0,
+            };
+            Some((key, encoding::parse_numbers(current.header)?.mod_revision, sub))
+        }
+        Column::ByRevision => {
+            let change = encoding::parse_change(value)?;
+            Some((change.key, change.prev_mod, encoding::parse_revision_key(key)?.1))
+        }
+        Column::Meta | Column::Leases | Column::LeaseKeys | Column::Waypoints => None,
+    })
 }
 
 /// Takes the number of a column family, a key and a value.

@@ -80,9 +80,12 @@ fn fill(keyspace: &Keyspace) {
         lease(8),
         Command::Put(leased),
         put("large", &"x".repeat(600)),
-        put("other", "value"),
+        put("small", "value"),
+        put("replaced", "former"),
+        put("other", "gone"),
+        put("replaced", "latter"),
         delete("other"),
-        compact(3),
+        compact(6),
     ];
     commands.extend((0..20).map(|number| put(&format!("key{}", number % 4), &format!("value{number}"))));
     for command in &commands {
@@ -116,9 +119,13 @@ type Change = fn(&mut Vec<u8>, &mut Vec<u8>);
 
 #[test]
 fn whatever_is_changed_is_named_and_lies_in_one_stretch() {
-    let changes: [(&str, &str, Change, &str); 8] = [
+    let changes: [(&str, &str, Change, &str); 11] = [
         // A living value, older than the compaction, that is in no other place.
         ("by_revision", "large", |_, value| *value.last_mut().unwrap() ^= 1, "history"),
+        // Others as old: one that lives, and two that have been replaced and deleted since.
+        ("by_revision", "small", |_, value| *value.last_mut().unwrap() ^= 1, "history"),
+        ("by_revision", "former", |_, value| replace(value, b"former", b"farmer"), "history"),
+        ("by_revision", "gone", |key, _| key[7] = 1, "history"),
         ("by_revision", "value3", |_, value| replace(value, b"value3", b"valve3"), "history"),
         ("current", "key1", |_, value| *value.last_mut().unwrap() ^= 1, "keys"),
         ("waypoints", "other", |_, value| value[0] ^= 1, "waypoints"),
@@ -213,4 +220,28 @@ fn stretches_are_short_where_keys_are_long_unless_all_begin_alike() {
     // One each for five of the first and for all of the others, one for each of twelve changes, and what comes before.
     let pieces = in_pieces(&keyspace).len();
     assert!((19..=20).contains(&pieces), "{pieces}");
+}
+
+#[test]
+fn versions_that_await_their_removal_are_in_no_stretch() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyspace = open(dir.path());
+    // As many as have no waypoint.
+    commit(&keyspace, &vec![put("key", &"x".repeat(300)); 31]);
+    commit(&keyspace, &[compact(31)]);
+    let before = in_pieces(&keyspace);
+    while keyspace.compact_step().unwrap() != CompactionStep::Done {}
+    assert_eq!(keyspace.removed_versions(), 29);
+    assert_eq!(before, in_pieces(&keyspace));
+}
+
+#[test]
+fn stretches_are_short_where_old_versions_are_looked_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyspace = open(dir.path());
+    commit(&keyspace, &(0..100).map(|key| put(&key.to_string(), "value")).collect::<Vec<_>>());
+    let is_all = || keyspace.view().stretch(Place::default(), 100_000).unwrap().to.is_none();
+    assert!(is_all());
+    commit(&keyspace, &[compact(101)]);
+    assert!(!is_all());
 }
