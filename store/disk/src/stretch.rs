@@ -37,6 +37,9 @@ const RECORD_BYTES: u64 = 64;
 /// The same for an old version, which is looked up by itself: a table's block is read for it.
 const OLD_VERSION_BYTES: u64 = 4 * 1024;
 
+/// Records between two pauses of a reading: a third of a millisecond's work where each names an old version.
+const RECORDS_BETWEEN_PAUSES: u64 = 16;
+
 /// A place has so many bytes of a key at most: it goes through the log.
 const PLACE_BYTES_MAX: usize = 1024;
 
@@ -93,14 +96,14 @@ impl Keyspace {
 }
 
 impl View {
-    /// The stretch of about `bytes_max` that begins at `from`.
+    /// The stretch of about `bytes_max` that begins at `from`. Calls `pause` every few records.
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub fn stretch(&self, from: Place, bytes_max: u64) -> Result<Stretch, DiskError> {
+    pub fn stretch(&self, from: Place, bytes_max: u64, pause: impl FnMut()) -> Result<Stretch, DiskError> {
         let mut stretch = Stretch { from, to: None };
         let (mut bytes, mut end) = (0, None);
-        self.walk(&stretch, &mut |column, key, value| {
+        self.walk(&stretch, pause, &mut |column, key, value| {
             if bytes >= bytes_max {
                 // One that ended where it began would be read for ever.
                 end = Some(Place::before(column, key)).filter(|end| *end > stretch.from);
@@ -118,11 +121,11 @@ impl View {
         Ok(stretch)
     }
 
-    /// Reads a stretch and adds up what members have in common. Writers are not held up.
+    /// Reads a stretch and adds up what members have in common. Calls `pause` every few records. Writers are not held up.
     ///
     /// # Errors
     /// If the disk cannot be read, for instance because a block's checksum does not match.
-    pub fn sums(&self, stretch: &Stretch) -> Result<Sums, DiskError> {
+    pub fn sums(&self, stretch: &Stretch, pause: impl FnMut()) -> Result<Sums, DiskError> {
         let State { revision, compacted, cluster_time, alarms, digest, .. } = self.state();
         let small = bincode::serialize(&(revision, compacted, cluster_time, alarms, digest))
             .expect("the state is plain data, which bincode can always write");
@@ -131,7 +134,7 @@ impl View {
             let sum = sums.entry(part(column, key)).or_default();
             *sum = sum.wrapping_add(digest::of_record(key, value));
         };
-        self.walk(stretch, &mut |column, key, value| {
+        self.walk(stretch, pause, &mut |column, key, value| {
             let column = ORDER[column];
             if self.is_common(column, key)? {
                 add(column, key, value);
@@ -145,8 +148,9 @@ impl View {
     }
 
     /// Visits the records of a stretch with the numbers of their column families; of the history, those after the compacted revision.
-    fn walk(&self, stretch: &Stretch, visit: &mut Visit<'_>) -> Result<(), DiskError> {
+    fn walk(&self, stretch: &Stretch, mut pause: impl FnMut(), visit: &mut Visit<'_>) -> Result<(), DiskError> {
         let Stretch { from, to } = stretch;
+        let mut visited: u64 = 0;
         let uncompacted = encoding::revision_key(self.state().compacted.next(), 0);
         for (number, column) in ORDER.into_iter().enumerate().skip(from.column) {
             let first: &[u8] = if number == from.column { &from.key } else { &[] };
@@ -156,6 +160,10 @@ impl View {
                 let is_behind = to.as_ref().is_some_and(|to| (number, key) >= (to.column, to.key.as_slice()));
                 if is_behind || visit(number, key, value)?.is_break() {
                     return Ok(());
+                }
+                visited += 1;
+                if visited.is_multiple_of(RECORDS_BETWEEN_PAUSES) {
+                    pause();
                 }
                 iterator.next();
             }

@@ -1,5 +1,10 @@
 //! Where blocking work runs.
 
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     task::{self, JoinError},
@@ -15,6 +20,21 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         return Ok(work());
     }
     task::spawn_blocking(work).await
+}
+
+/// What long work calls now and then to let other threads have its core, for `patience` from now. After that it does nothing: the work must
+/// end also where no core is ever free.
+///
+/// A write wakes threads many times on its way, and where cores are few, each would wait for the work's end. A thread of low priority would not
+/// do: it could be put aside for long while it holds one of RocksDB's locks, and under load it would never finish.
+pub fn giving_way(patience: Duration) -> impl FnMut() {
+    // The machine's time, also in a simulation: it decides who runs first, and nothing that can be observed there.
+    let begun = Instant::now();
+    move || {
+        if begun.elapsed() < patience {
+            thread::yield_now();
+        }
+    }
 }
 
 /// As [`blocking`], for work that nobody waits for: also where there is no runtime.

@@ -58,7 +58,7 @@ mod types;
 mod vouching;
 mod wire;
 
-pub use blocking::blocking;
+pub use blocking::{blocking, giving_way};
 pub use check::{CheckReport, check_data};
 pub use counts::{Counts, Tally};
 pub use error::{RequestFailure, StartError};

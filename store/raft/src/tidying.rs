@@ -1,12 +1,17 @@
 //! What keeps log and keyspace short, and the keys counted.
 
-use std::{error::Error, future::poll_fn, io, thread, time::Duration};
+use std::{error::Error, future::poll_fn, io, time::Duration};
 
 use tokio::time::{Instant, sleep_until, timeout};
 use xebec_store_core::{AlarmKind, ReadView};
-use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep, DiskError, Keyspace};
+use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
 
-use crate::{blocking::blocking, member::Member, room::disk_error, types::TypeConfig};
+use crate::{
+    blocking::{blocking, giving_way},
+    member::Member,
+    room::disk_error,
+    types::TypeConfig,
+};
 
 /// Longest time from one step of removing old versions to the next, so that writes get the processor and the disk: a step takes about
 /// one millisecond of both. With 8 ms, three members on two cores kept a third of a core busy for nothing that anybody waits for.
@@ -133,7 +138,7 @@ impl Member {
             let machine = self.machine().clone();
             let step = move || {
                 machine.waiting.admit()?;
-                step_giving_way(&machine.keyspace, patience).map_err(disk_error)
+                machine.keyspace.compact_step_pausing(giving_way(patience)).map_err(disk_error)
             };
             async move { blocking(step).await? }
         };
@@ -157,20 +162,6 @@ impl Member {
             tokio::time::sleep(COUNTING_REST).await;
         }
     }
-}
-
-/// A step of removing old versions that lets other threads have its core, for `patience` at most.
-///
-/// A write wakes threads many times on its way, and where cores are few, each would wait for a step's end. A thread of low priority would not
-/// do: it could be put aside for long while it holds one of RocksDB's locks, and under load it would never finish.
-fn step_giving_way(keyspace: &Keyspace, patience: Duration) -> Result<CompactionStep, DiskError> {
-    // The machine's time, also in a simulation: it decides who runs first, and nothing that can be observed there.
-    let begun = std::time::Instant::now();
-    keyspace.compact_step_pausing(|| {
-        if begun.elapsed() < patience {
-            thread::yield_now();
-        }
-    })
 }
 
 /// How soon steps follow each other. It does not slacken before all is removed: a pace that went by what is left would have to begin several

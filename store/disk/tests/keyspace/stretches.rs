@@ -10,8 +10,12 @@ use xebec_store_disk::{CompactionStep, Keyspace, Place, Stretch, Sums, verify};
 
 use crate::commands::{at, bytes, command, commit, compact, delete, open, put};
 
+fn sums(keyspace: &Keyspace, stretch: &Stretch) -> Sums {
+    keyspace.view().sums(stretch, || {}).unwrap()
+}
+
 fn everything(keyspace: &Keyspace) -> Sums {
-    keyspace.view().sums(&Stretch::default()).unwrap()
+    sums(keyspace, &Stretch::default())
 }
 
 /// The whole state in stretches of a few records.
@@ -19,7 +23,7 @@ fn in_pieces(keyspace: &Keyspace) -> Vec<Stretch> {
     let view = keyspace.view();
     let (mut stretches, mut from) = (Vec::new(), Place::default());
     loop {
-        let stretch = view.stretch(from, 300).unwrap();
+        let stretch = view.stretch(from, 300, || {}).unwrap();
         stretches.push(stretch.clone());
         match stretch.to {
             Some(to) => from = to,
@@ -59,7 +63,7 @@ proptest! {
         prop_assert_eq!(&everything(&apart), &expected);
         prop_assert_eq!(&everything(&copy), &expected);
         for stretch in in_pieces(&together) {
-            prop_assert_eq!(apart.view().sums(&stretch).unwrap(), together.view().sums(&stretch).unwrap());
+            prop_assert_eq!(sums(&apart, &stretch), sums(&together, &stretch));
         }
         while together.compact_step().unwrap() != CompactionStep::Done {}
         prop_assert_eq!(everything(&together), expected, "removing old versions changes nothing");
@@ -147,7 +151,7 @@ fn whatever_is_changed_is_named_and_lies_in_one_stretch() {
         let changed = open(&dir);
         assert_eq!(everything(&changed).differing(&everything(&sound)), [named]);
         let pieces = in_pieces(&sound);
-        let differs = |stretch: &&Stretch| changed.view().sums(stretch).unwrap() != sound.view().sums(stretch).unwrap();
+        let differs = |stretch: &&Stretch| sums(&changed, stretch) != sums(&sound, stretch);
         assert!(pieces.len() > 5, "{pieces:?}");
         assert_eq!(pieces.iter().filter(differs).count(), 1, "{named}");
     }
@@ -193,7 +197,7 @@ fn a_marked_commit_is_handed_out_once_and_stays_as_it_was() {
     commit(&keyspace, &[put("a", "2")]);
     assert_ne!(everything(&keyspace), expected);
     let marked = keyspace.take_marked().unwrap();
-    assert_eq!(marked.sums(&Stretch::default()).unwrap(), expected);
+    assert_eq!(marked.sums(&Stretch::default(), || {}).unwrap(), expected);
     assert!(keyspace.take_marked().is_none());
 }
 
@@ -240,7 +244,7 @@ fn stretches_are_short_where_old_versions_are_looked_up() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &(0..100).map(|key| put(&key.to_string(), "value")).collect::<Vec<_>>());
-    let is_all = || keyspace.view().stretch(Place::default(), 100_000).unwrap().to.is_none();
+    let is_all = || keyspace.view().stretch(Place::default(), 100_000, || {}).unwrap().to.is_none();
     assert!(is_all());
     commit(&keyspace, &[compact(101)]);
     assert!(!is_all());

@@ -20,7 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_disk::{DiskError, Scrub, View};
-use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking};
+use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, giving_way};
 
 use crate::context::Context;
 use comparison::{Choice, Judgement, Published, Reading, Verdict, judge_digests, judge_readings};
@@ -30,8 +30,10 @@ const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
 /// Of the choices that would come while nothing is written, so many are passed over between two: one a minute is left.
 const CHOICES_PASSED_OVER_MAX: u32 = 11;
 /// Bytes of everything that are read for one comparison, by every member: some milliseconds of a core every five seconds. Small
-/// clusters are read whole each time; a gibibyte takes 21 minutes.
+/// clusters are read whole each time; a gibibyte takes 21 minutes, and every thousand versions from before the last compaction five seconds more.
 const STRETCH_BYTES: u64 = 4 * 1024 * 1024;
+/// For so long at most a reading gives way to other threads. All members read at the same moment, so that no quorum is without one who does.
+const GIVING_WAY_MAX: Duration = Duration::from_millis(100);
 /// How often a member looks whether there is something to publish or to compare: all must have done so before the next
 /// choice. Costs a few reads.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -126,7 +128,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     }
     // On from where the last one ended, and then from the beginning again.
     let from = last.and_then(|last| last.stretch?.to).unwrap_or_default();
-    let stretch = told(blocking(move || view.stretch(from, STRETCH_BYTES)).await);
+    let stretch = told(blocking(move || view.stretch(from, STRETCH_BYTES, giving_way(GIVING_WAY_MAX))).await);
     record(context, COMPARISON_RECORD.to_owned(), &Choice { revision, stretch }).await;
     0
 }
@@ -204,7 +206,7 @@ impl Comparing {
 async fn read_through(marked: Arc<View>) -> Option<Reading> {
     let stretch = read::<Choice>(&marked, COMPARISON_RECORD)?.stretch?;
     let index = marked.position()?.index;
-    let sums = told(blocking(move || marked.sums(&stretch)).await)?;
+    let sums = told(blocking(move || marked.sums(&stretch, giving_way(GIVING_WAY_MAX))).await)?;
     let program = blocking(program::own_name).await.map_err(|error| error.to_string());
     match program.and_then(|name| name.map_err(ToString::to_string)) {
         Ok(program) => Some(Reading { index, version: program.to_owned(), sums }),

@@ -226,7 +226,7 @@ impl RaftChecks {
         let unreadable = |error: xebec_store_disk::DiskError| {
             Violation::new("a keyspace that can be read", format!("m{host}: {error}"))
         };
-        let sums = view.sums(&Stretch::default()).map_err(unreadable)?;
+        let sums = view.sums(&Stretch::default(), || {}).map_err(unreadable)?;
         let (known, other) = self.sums.entry(index).or_insert_with(|| (sums.clone(), host));
         let differing = known.differing(&sums);
         if !differing.is_empty() {
