@@ -38,12 +38,15 @@ const SMALL_DISK_SLOWDOWN: i32 = 6;
 const SMALL_DISK_STOP: i32 = 8;
 const SMALL_DISK_JOBS_MAX: i32 = 2;
 
+/// Bytes of a table that a merge of `by_revision` writes, at most. Where a removal ends in the middle of a table, the rest of it is written anew.
+/// And a file system that is mounted with `discard` holds the log's fsync while it frees a table: for 30 ms with tables of 64 MB.
+const HISTORY_TABLE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Tables that one merge of `by_revision` should read, on any disk. A new table has removals at the history's one end and puts at the other,
 /// and so spans all of it. RocksDB moves such a table down as it is, and next merges it with all that it spans: 750 MB were written anew to
 /// remove 36. Where it spans more than this bound, it is cut into its two ends first (`Compaction::IsTrivialMove`).
 const HISTORY_MERGE_TABLES_MAX: u64 = 2;
 /// Such a table also spans the whole first level that it is merged into, which is written anew at every flush while versions are removed. So
-/// that level has a table's bytes divided by this. Tables without removals sink through any number of levels without being read.
+/// that level has [`Options::table_bytes_max`] divided by this. Tables without removals sink through any number of levels without being read.
 const HISTORY_FIRST_LEVEL_PART: u64 = 2;
 
 /// Where compaction is inline, this many new tables of a column family are worth it: RocksDB's own default.
@@ -250,7 +253,9 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
         }
     }
     if column == Column::ByRevision {
-        options.set_max_compaction_bytes(keyspace.table_bytes_max * HISTORY_MERGE_TABLES_MAX);
+        let table_bytes = keyspace.table_bytes_max.min(HISTORY_TABLE_BYTES_MAX);
+        options.set_target_file_size_base(table_bytes);
+        options.set_max_compaction_bytes(table_bytes * HISTORY_MERGE_TABLES_MAX);
         options.set_max_bytes_for_level_base(keyspace.table_bytes_max / HISTORY_FIRST_LEVEL_PART);
     }
     if matches!(column, Column::ByRevision | Column::Waypoints) {
