@@ -21,8 +21,9 @@ const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
 const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
-/// From one step of a client's physical compaction to the next while there are writes. Without a rest, their 99th percentile doubled.
-const AWAITED_PERIOD: Duration = Duration::from_millis(8);
+/// From one step of a client's physical compaction to the next while there are writes. They hardly feel the steps, but the merges that follow,
+/// and so those must be rare: the 99th percentile rose 1.8 times without a rest, 1.6 times with 8 ms, and 1.4 times with this.
+const AWAITED_PERIOD: Duration = Duration::from_millis(16);
 /// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
 const AWAITED_STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
