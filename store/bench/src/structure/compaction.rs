@@ -30,13 +30,17 @@ const AFTER_LOAD: Duration = Duration::from_secs(20);
 const REMOVED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
 /// Longest wait for the versions of one compaction to be gone.
 const REMOVAL_LIMIT: Duration = Duration::from_secs(900);
-/// Pause between two looks at that, and after the last: what was removed is written out then.
+/// Pause between two looks at that.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// From the end of a removal to the next window: what was removed is written out then, and tables are merged and deleted.
+const AFTER_REMOVAL: Duration = Duration::from_secs(5);
 
 /// A window without a compaction, and the one after it, which began with one.
 struct Turn {
     without: Window,
     with: Window,
+    /// From the compaction until every member is done with it. The last one is not waited for.
+    throughout: Option<Window>,
     /// How long the compaction took to be answered.
     answered: Duration,
 }
@@ -75,10 +79,14 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
             between.stolen_percent_since(at_first),
             ProcessorTime::now()?.stolen_percent_since(between)
         );
-        turns.push(Turn { without, with, answered });
+        let mut throughout = None;
         if number < compactions {
             wait_until_removed(&members, number * revisions_each * OPERATIONS).await?;
+            let p99 = throughout.insert(steady.window(from, Instant::now()).await?).p99;
+            let stolen = ProcessorTime::now()?.stolen_percent_since(between);
+            eprintln!("      until all is removed, {:.0?}: p99 {p99:.1?}; the host took {stolen:.1} %", from.elapsed());
         }
+        turns.push(Turn { without, with, throughout, answered });
     }
     steady.end().await?;
     Ok(judge(&turns))
@@ -93,7 +101,7 @@ async fn wait_until_removed(members: &Members, versions: u64) -> Result<()> {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
     }
-    tokio::time::sleep(LOOK_PAUSE).await;
+    tokio::time::sleep(AFTER_REMOVAL).await;
     Ok(())
 }
 
@@ -110,6 +118,10 @@ fn judge(turns: &[Turn]) -> Findings {
     let ratios = of_turns(&|turn| turn.with.p99.div_duration_f64(turn.without.p99));
     found.add("p99 with / without, median", "", median(ratios.clone()));
     found.add("p99 with / without, at most", "", most(ratios));
+    let throughout = turns.iter().filter_map(|turn| Some(turn.throughout?.p99.div_duration_f64(turn.without.p99)));
+    if let Some(most) = throughout.reduce(f64::max) {
+        found.add("p99 until all is removed / without, at most", "", most);
+    }
     if turns.len() > 1 {
         // What the host does by itself.
         let ratios = without.windows(2).map(|pair| pair[0].max(pair[1]) / pair[0].min(pair[1]));
@@ -135,10 +147,23 @@ fn most(figures: impl IntoIterator<Item = f64>) -> f64 {
 mod tests {
     use super::*;
 
+    fn window(p99_millis: u64) -> Window {
+        Window { p99: Duration::from_millis(p99_millis), ..Window::default() }
+    }
+
+    fn turn(without: u64, with: u64) -> Turn {
+        Turn { without: window(without), with: window(with), throughout: None, answered: Duration::ZERO }
+    }
+
     fn judged(p99s_millis: &[(u64, u64)]) -> Findings {
-        let window = |millis| Window { p99: Duration::from_millis(millis), ..Window::default() };
-        let turn = |&(without, with)| Turn { without: window(without), with: window(with), answered: Duration::ZERO };
-        judge(&p99s_millis.iter().map(turn).collect::<Vec<_>>())
+        judge(&p99s_millis.iter().map(|&(without, with)| turn(without, with)).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn what_a_compaction_costs_after_its_window_is_reported() {
+        let found = judge(&[Turn { throughout: Some(window(12)), ..turn(4, 4) }, turn(4, 4)]);
+        assert_eq!(found.of("p99 with / without, at most"), Some(1.0));
+        assert_eq!(found.of("p99 until all is removed / without, at most"), Some(3.0));
     }
 
     #[test]
