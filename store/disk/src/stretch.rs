@@ -202,12 +202,11 @@ struct Record {
     value: Vec<u8>,
 }
 
-/// The living version that a record of `current` tells of, or the version before a change: its key, its revision, and its likely place there.
-fn named_version<'r>(
-    column: Column,
-    key: &'r [u8],
-    value: &'r [u8],
-) -> Result<Option<(&'r [u8], Revision, u32)>, Malformed> {
+/// A version's key, its revision, and its likely place there.
+type VersionName<'r> = (&'r [u8], Revision, u32);
+
+/// The living version that a record of `current` tells of, or the version before a change.
+fn named_version<'r>(column: Column, key: &'r [u8], value: &'r [u8]) -> Result<Option<VersionName<'r>>, Malformed> {
     Ok(match column {
         Column::Current => {
             let current = encoding::parse_current(value)?;
