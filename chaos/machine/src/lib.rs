@@ -4,11 +4,13 @@
 
 mod ports;
 pub mod preflight;
+mod processors;
 pub mod shell;
 
 use std::{env, fs, thread};
 
 pub use ports::free_ports;
+pub use processors::ProcessorTime;
 
 /// Names the command that people type for `xebec cluster`, if it is another one: what hints begin with.
 pub const ENTRANCE_VARIABLE: &str = "XEBEC_CLUSTER_COMMAND";

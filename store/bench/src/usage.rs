@@ -43,36 +43,6 @@ impl Usage {
     }
 }
 
-/// The time of all the machine's processors since it started, in clock ticks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProcessorTime {
-    all: u64,
-    /// What a virtual machine had work for while its host ran other guests: `steal` in proc_stat(5).
-    stolen: u64,
-}
-
-impl ProcessorTime {
-    /// As it is now.
-    ///
-    /// # Errors
-    /// `/proc/stat` cannot be read.
-    pub fn now() -> Result<Self> {
-        Self::parse(&fs::read_to_string("/proc/stat")?).context("/proc/stat has no sum of all processors")
-    }
-
-    fn parse(stat: &str) -> Option<Self> {
-        // Stolen time is the eighth figure. Those after it are parts of the first two.
-        let figures = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().take(8);
-        let ticks: Vec<u64> = figures.map(|figure| figure.parse().ok()).collect::<Option<_>>()?;
-        Some(Self { all: ticks.iter().sum(), stolen: *ticks.get(7)? })
-    }
-
-    /// How much of the time since `before` was stolen, in per cent.
-    pub fn stolen_percent_since(self, before: Self) -> f64 {
-        100.0 * self.stolen.saturating_sub(before.stolen) as f64 / self.all.saturating_sub(before.all).max(1) as f64
-    }
-}
-
 fn field(path: &str, name: &str) -> Result<u64> {
     let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
     let line = text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("{path}: no {name}"))?;
@@ -84,17 +54,4 @@ fn cpu_seconds(pid: u32) -> Result<f64> {
     let fields: Vec<_> = stat.rsplit_once(')').context("no command name")?.1.split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok()).context("short stat");
     Ok((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stolen_time_is_a_part_of_all_time_in_which_guests_count_once() {
-        let before = ProcessorTime::parse("cpu  10 0 10 70 5 0 0 5 7 0\ncpu0 1 1 1 1 1 1 1 1 1 1").unwrap();
-        let after = ProcessorTime::parse("cpu  60 0 30 150 5 0 0 55 50 0").unwrap();
-        assert_eq!(after.stolen_percent_since(before), 25.0);
-        assert_eq!(ProcessorTime::parse("cpu  10 0 10 70"), None);
-    }
 }

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use xebec_machine::ProcessorTime;
 use xebec_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 
 use super::{
@@ -15,10 +16,7 @@ use super::{
     steady::{Steady, Window},
     trial::Side,
 };
-use crate::{
-    members::{MEMBERS, Members},
-    usage::ProcessorTime,
-};
+use crate::members::{MEMBERS, Members};
 
 /// Keys that the history is about.
 const KEYS: u64 = 20_000;
@@ -32,8 +30,10 @@ const REMOVED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
 const REMOVAL_LIMIT: Duration = Duration::from_secs(900);
 /// Pause between two looks at that.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// From the end of a removal to the next window: what was removed is written out then, and tables are merged and deleted.
+/// For so long after a removal it is judged still: what was removed is written out then, and tables are merged and deleted.
 const AFTER_REMOVAL: Duration = Duration::from_secs(5);
+/// From then to the next window, which must not have the rest of those tables being freed in it.
+const BETWEEN_TURNS: Duration = Duration::from_secs(5);
 
 /// A window without a compaction, and the one after it, which began with one.
 struct Turn {
@@ -85,6 +85,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
             let p99 = throughout.insert(steady.window(from, Instant::now()).await?).p99;
             let stolen = ProcessorTime::now()?.stolen_percent_since(between);
             eprintln!("      until all is removed, {:.0?}: p99 {p99:.1?}; the host took {stolen:.1} %", from.elapsed());
+            tokio::time::sleep(BETWEEN_TURNS).await;
         }
         turns.push(Turn { without, with, throughout, answered });
     }
