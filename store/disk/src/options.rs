@@ -1,6 +1,10 @@
+use std::sync::Arc;
+
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, Env, WriteBufferManager,
 };
+
+use crate::replaced::{self, ReplacedTables};
 
 /// Bytes of table blocks that are kept in memory, indexes and filters included, for all column families together.
 pub const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
@@ -39,14 +43,15 @@ const SMALL_DISK_STOP: i32 = 8;
 const SMALL_DISK_JOBS_MAX: i32 = 2;
 
 /// Bytes of a table that a merge of `by_revision` writes, at most. Where a removal ends in the middle of a table, the rest of it is written anew.
-/// And a file system that is mounted with `discard` holds the log's fsync while it frees a table: for 30 ms with tables of 64 MB.
 const HISTORY_TABLE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Tables that one merge of `by_revision` should read, on any disk. A new table has removals at the history's one end and puts at the other,
 /// and so spans all of it. RocksDB moves such a table down as it is, and next merges it with all that it spans: 750 MB were written anew to
 /// remove 36. Where it spans more than this bound, it is cut into its two ends first (`Compaction::IsTrivialMove`).
 const HISTORY_MERGE_TABLES_MAX: u64 = 2;
-/// Such a table also spans the whole first level that it is merged into, which is written anew at every flush while versions are removed. So
-/// that level has [`Options::table_bytes_max`] divided by this. Tables without removals sink through any number of levels without being read.
+/// Such a table also spans the whole first level that it is merged into, which would be written anew at every flush while versions are removed.
+/// So that level is too small to keep a flushed table. Tables without removals sink through any number of levels without being read.
+const HISTORY_FIRST_LEVEL_BYTES_MAX: u64 = 2 * 1024 * 1024;
+/// On a small disk it has no more than this part of a table.
 const HISTORY_FIRST_LEVEL_PART: u64 = 2;
 
 /// Where compaction is inline, this many new tables of a column family are worth it: RocksDB's own default.
@@ -55,17 +60,21 @@ pub(crate) const INLINE_COMPACTION_TABLES: u64 = 4;
 /// Files RocksDB keeps open.
 const OPEN_FILES_MAX: i32 = 1_024;
 
-/// Bytes of a new table after which the kernel is told to write them out. Otherwise a whole table waits in the page cache, and the
-/// log's next fsync waits for all of it: compacting a history took writes from 3 to 77 ms at the 99th percentile. Beside two writers of
-/// 32 MB a second, an fsync took 14 ms at the 99th percentile with this step and 22 with four times as much.
-const TABLE_SYNC_BYTES: u64 = 256 * 1024;
+/// Bytes of a new table that are gathered, handed to the kernel, and written out by it at a time. Left to itself it keeps a whole table in the
+/// page cache, and the log's next fsync waits for all of it: compacting a history took writes from 3 to 77 ms at the 99th percentile.
+///
+/// Writes feel how much is done in one go, not how much in a second. RocksDB's own buffer of 1 MiB makes bursts of that size at any rate.
+const TABLE_PIECE_BYTES: u64 = 64 * 1024;
+/// Bytes of a table that a merge reads at a time; RocksDB's own default is 2 MiB.
+const MERGE_READ_BYTES: usize = 256 * 1024;
 
 /// Bytes a second that flushes and merges may write at most. Where less will do, RocksDB spreads the work over time, down to a
 /// twentieth of this, and the log's fsyncs find the disk free: beside two writers of 80 MB a second they took 74 ms at the 99th
-/// percentile, beside two of 32 a third of that. It begins with half, and allows more by no more than a twentieth every two seconds
+/// percentile, beside two of 32 a third of that. It begins with half, and allows more by no more than a twentieth every hundred periods
 /// (`GenericRateLimiter::TuneLocked`), so that the least must be enough for a load that begins suddenly.
 const TABLE_BYTES_PER_SECOND_MAX: i64 = 512 * 1024 * 1024;
-const TABLE_RATE_PERIOD_MICROS: i64 = 20_000;
+/// What one period allows is written in one go: 100 kB at the least rate.
+const TABLE_RATE_PERIOD_MICROS: i64 = 4_000;
 /// A merge goes before a flush once in so many times.
 const FLUSHES_FIRST: i32 = 10;
 
@@ -125,6 +134,8 @@ pub struct Options {
     /// Bytes of one table. All else that decides how much room a merge of tables needs follows from it, so that on a
     /// small disk a merge needs no more than a small part of it.
     pub table_bytes_max: u64,
+    /// Who is told of tables before they are deleted.
+    pub replaced_tables: Option<Arc<dyn ReplacedTables>>,
 }
 
 impl Default for Options {
@@ -135,6 +146,7 @@ impl Default for Options {
             verify_bytes_max: VERIFY_BYTES_MAX_DEFAULT,
             compacts_inline: false,
             table_bytes_max: TABLE_BYTES_MAX,
+            replaced_tables: None,
         }
     }
 }
@@ -188,7 +200,9 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     } else {
         BACKGROUND_JOBS_MAX
     });
-    options.set_bytes_per_sync(TABLE_SYNC_BYTES);
+    options.set_writable_file_max_buffer_size(TABLE_PIECE_BYTES);
+    options.set_bytes_per_sync(TABLE_PIECE_BYTES);
+    options.set_compaction_readahead_size(MERGE_READ_BYTES);
     options.set_auto_tuned_ratelimiter(TABLE_BYTES_PER_SECOND_MAX, TABLE_RATE_PERIOD_MICROS, FLUSHES_FIRST);
     // Merges can wait for a moment and writes cannot: where cores are few, merges get what is left of them. Flushes keep theirs.
     let mut environment = Env::new().expect("RocksDB's default environment is there before anything else of it");
@@ -198,6 +212,9 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     options.set_max_log_file_size(INFO_LOG_FILE_BYTES_MAX);
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_stats_dump_period_sec(0);
+    if let Some(listener) = &keyspace.replaced_tables {
+        replaced::listen(&mut options, Arc::clone(listener));
+    }
     options
 }
 
@@ -256,7 +273,7 @@ pub(crate) fn column_options(column: Column, cache: &Cache, keyspace: &Options) 
         let table_bytes = keyspace.table_bytes_max.min(HISTORY_TABLE_BYTES_MAX);
         options.set_target_file_size_base(table_bytes);
         options.set_max_compaction_bytes(table_bytes * HISTORY_MERGE_TABLES_MAX);
-        options.set_max_bytes_for_level_base(keyspace.table_bytes_max / HISTORY_FIRST_LEVEL_PART);
+        options.set_max_bytes_for_level_base(HISTORY_FIRST_LEVEL_BYTES_MAX.min(table_bytes / HISTORY_FIRST_LEVEL_PART));
     }
     if matches!(column, Column::ByRevision | Column::Waypoints) {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW_ENTRIES, DELETIONS_IN_WINDOW_MIN, 0.0);

@@ -54,6 +54,7 @@ mod testing;
 mod tidying;
 mod traffic;
 mod transfers;
+mod trash;
 mod types;
 mod vouching;
 mod wire;

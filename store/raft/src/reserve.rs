@@ -20,7 +20,7 @@ use std::{
 
 use xebec_store_log::{File, Files, LocalFiles, Lock, Work, create_private};
 
-use crate::room::Room;
+use crate::{room::Room, trash::Trash};
 
 const FILE_NAME: &str = "reserve";
 const START_FILE_NAME: &str = "reserve-to-start";
@@ -183,6 +183,8 @@ fn remove(path: &Path) -> io::Result<()> {
 #[derive(Clone, Debug)]
 pub(crate) struct ReservedFiles {
     reserve: Reserve,
+    /// What is removed is freed there.
+    trash: Trash,
     /// Set when the member stops: then nothing waits any more.
     stops: Arc<AtomicBool>,
 }
@@ -199,8 +201,8 @@ impl fmt::Debug for ReservedFile {
 }
 
 impl ReservedFiles {
-    pub fn new(reserve: Reserve) -> Self {
-        Self { reserve, stops: Arc::default() }
+    pub fn new(reserve: Reserve, trash: Trash) -> Self {
+        Self { reserve, trash, stops: Arc::default() }
     }
 
     fn guard(&self, file: Arc<dyn File>) -> Arc<dyn File> {
@@ -291,6 +293,7 @@ impl Files for ReservedFiles {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.trash.hold(path);
         LocalFiles.remove(path)
     }
 
@@ -354,7 +357,7 @@ mod tests {
     fn a_write_to_a_full_disk_uses_the_reserve_and_then_waits() {
         let (_dir, reserve) = reserve();
         reserve.take().unwrap();
-        let files = ReservedFiles::new(reserve.clone());
+        let files = ReservedFiles::new(reserve.clone(), Trash::start().unwrap());
         let mut attempts = 0;
         let outcome = files.until_room(|| {
             attempts += 1;
@@ -366,7 +369,7 @@ mod tests {
     #[test]
     fn nothing_waits_for_room_once_the_member_stops() {
         let (_dir, reserve) = reserve();
-        let files = ReservedFiles::new(reserve);
+        let files = ReservedFiles::new(reserve, Trash::start().unwrap());
         files.stop_waiting();
         let outcome = files.until_room(|| Err::<(), _>(io::ErrorKind::StorageFull.into()));
         assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::StorageFull);

@@ -49,6 +49,7 @@ use crate::{
     roster::Roster,
     state_machine::{Machine, StateMachine},
     surroundings::Surroundings,
+    trash::Trash,
     types::{MemberId, MemberNode},
 };
 
@@ -124,8 +125,13 @@ async fn start_apart(config: MemberConfig) -> Result<Member, StartError> {
         Err(error) => tracing::warn!(%error, "no room could be made to start"),
     }
     let surroundings = Surroundings::on_disk(reserve.disk_bytes());
-    let log_files = Arc::new(ReservedFiles::new(reserve.clone()));
-    let surroundings = Surroundings { log_files, room: Arc::new(reserve), ..surroundings };
+    let trash = Trash::start().map_err(|error| StartError::Raft(error.to_string()))?;
+    let surroundings = Surroundings {
+        log_files: Arc::new(ReservedFiles::new(reserve.clone(), trash.clone())),
+        replaced_tables: Some(Arc::new(trash)),
+        room: Arc::new(reserve),
+        ..surroundings
+    };
     let started = handle.spawn(start_on(config, surroundings, Handle::current(), RuntimeGuard(Some(runtime)))).await;
     started.map_err(|error| StartError::Raft(error.to_string()))?
 }
@@ -363,7 +369,7 @@ fn open(
     make_dirs(dir).map_err(file(dir))?;
     find_log(dir)?;
     let log_dir = dir.join(LOG_DIR);
-    let Surroundings { log_files, retention, compacts_inline, table_bytes_max, room } = surroundings;
+    let Surroundings { log_files, retention, compacts_inline, table_bytes_max, replaced_tables, room } = surroundings;
     let log_options = LogOptions {
         dir: log_dir.clone(),
         segment_bytes_max: retention.segment_bytes_max,
@@ -375,7 +381,13 @@ fn open(
     if snapshots_dir.exists() {
         fs::remove_dir_all(&snapshots_dir).map_err(file(&snapshots_dir))?;
     }
-    let options = Options { cluster_id: identity.cluster, compacts_inline, table_bytes_max, ..Options::default() };
+    let options = Options {
+        cluster_id: identity.cluster,
+        compacts_inline,
+        table_bytes_max,
+        replaced_tables,
+        ..Options::default()
+    };
     let keyspace = Keyspace::open(&dir.join(KEYSPACE_DIR), options)?;
     let view = keyspace.view();
     let applied = view.position().map_or(0, |position| position.index);

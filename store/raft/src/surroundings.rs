@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use xebec_store_core::EventLogOptions;
-use xebec_store_disk::TABLE_BYTES_MAX;
+use xebec_store_disk::{ReplacedTables, TABLE_BYTES_MAX};
 use xebec_store_log::{Files, LocalFiles, LogOptions};
 
 use crate::room::{Room, UnknownRoom};
@@ -85,6 +85,8 @@ pub struct Surroundings {
     pub compacts_inline: bool,
     /// Bytes of one of the keyspace's tables.
     pub table_bytes_max: u64,
+    /// Who is told of the keyspace's tables before they are deleted.
+    pub replaced_tables: Option<Arc<dyn ReplacedTables>>,
     /// The space on the keyspace's disk.
     pub room: Arc<dyn Room>,
 }
@@ -96,6 +98,7 @@ impl Default for Surroundings {
             retention: Retention::default(),
             compacts_inline: false,
             table_bytes_max: TABLE_BYTES_MAX,
+            replaced_tables: None,
             room: Arc::new(UnknownRoom),
         }
     }

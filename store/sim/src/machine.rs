@@ -220,6 +220,7 @@ impl Machine {
             retention: SMALL,
             compacts_inline: true,
             table_bytes_max: TABLE_BYTES_MAX,
+            replaced_tables: None,
             room: Arc::new(self.keyspace_room.clone()),
         };
         let starting = runtime.spawn(start_here(config, surroundings));

@@ -1,0 +1,146 @@
+//! Word of the tables that a merge has replaced, before RocksDB deletes them. Its Rust binding has no listeners; its C interface has.
+
+use std::ffi::{OsStr, c_char, c_void};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, slice};
+
+use librocksdb_sys as ffi;
+use rocksdb::AsRawPtr;
+
+type MergeInfo = ffi::rocksdb_compactionjobinfo_t;
+
+/// Who wants to know of tables before they are deleted.
+pub trait ReplacedTables: fmt::Debug + Send + Sync {
+    /// A merge has read `table`, which is still there. It is deleted once nobody reads it, unless the merge has failed.
+    ///
+    /// Called on the merge's thread, which waits meanwhile. A panic ends the process.
+    fn expect_deletion(&self, table: &Path);
+}
+
+/// Has every database that is opened with `options` tell `listener`.
+pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn ReplacedTables>) {
+    let state = Box::into_raw(Box::new(listener)).cast();
+    // SAFETY: `state` is what `merged` and `release` take it for, and RocksDB calls `release` once, after all else. It calls each of the
+    // functions without asking whether it is there. The options own the listener from here on.
+    unsafe {
+        let listener = ffi::rocksdb_eventlistener_create(
+            state,
+            Some(release),
+            Some(ignore_in_database), // a flush begins
+            Some(ignore_in_database), // and ends
+            Some(ignore_in_database), // a merge begins
+            Some(merged),
+            Some(ignore),             // a part of one begins
+            Some(ignore),             // and ends
+            Some(ignore_in_database), // a table is ingested
+            Some(ignore_error),
+            Some(ignore), // writes stall
+            Some(ignore), // a write buffer is full
+        );
+        ffi::rocksdb_options_add_eventlistener(options.as_raw_ptr(), listener);
+    }
+}
+
+/// `DBImpl::BackgroundCompaction` calls this while it still holds the version that has the merge's inputs.
+unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *const MergeInfo) {
+    // SAFETY: `state` is from `listen`, and `info` lives until this returns.
+    let (listener, read, written) = unsafe {
+        (
+            &*state.cast::<Arc<dyn ReplacedTables>>(),
+            paths(info, ffi::rocksdb_compactionjobinfo_input_files_count, ffi::rocksdb_compactionjobinfo_input_file_at),
+            paths(
+                info,
+                ffi::rocksdb_compactionjobinfo_output_files_count,
+                ffi::rocksdb_compactionjobinfo_output_file_at,
+            ),
+        )
+    };
+    // A table that has only moved to another level is among both.
+    for table in read.into_iter().filter(|table| !written.contains(table)) {
+        listener.expect_deletion(table);
+    }
+}
+
+/// One of a merge's lists of tables.
+///
+/// # Safety
+/// `info` must outlive the result, and the two functions must be about the same list.
+unsafe fn paths<'info>(
+    info: *const MergeInfo,
+    count: unsafe extern "C" fn(*const MergeInfo) -> usize,
+    at: unsafe extern "C" fn(*const MergeInfo, usize, *mut usize) -> *const c_char,
+) -> Vec<&'info Path> {
+    let path = |index| {
+        let mut length = 0;
+        // SAFETY: the index is within the list, whose strings are `info`'s own.
+        let bytes = unsafe {
+            let start = at(info, index, &raw mut length);
+            slice::from_raw_parts(start.cast::<u8>(), length)
+        };
+        Path::new(OsStr::from_bytes(bytes))
+    };
+    // SAFETY: as the caller has promised.
+    (0..unsafe { count(info) }).map(path).collect()
+}
+
+unsafe extern "C" fn release(state: *mut c_void) {
+    // SAFETY: `state` is from `listen`, and is not used again.
+    drop(unsafe { Box::from_raw(state.cast::<Arc<dyn ReplacedTables>>()) });
+}
+
+extern "C" fn ignore<Info>(_: *mut c_void, _: *const Info) {}
+
+extern "C" fn ignore_in_database<Info>(_: *mut c_void, _: *mut ffi::rocksdb_t, _: *const Info) {}
+
+extern "C" fn ignore_error(_: *mut c_void, _: u32, _: *mut ffi::rocksdb_status_ptr_t) {}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::PathBuf;
+
+    use parking_lot::Mutex;
+    use xebec_store_core::{Command, Put};
+
+    use super::*;
+    use crate::testing::commit;
+    use crate::{Keyspace, Options};
+
+    /// The tables that were announced while they were still there.
+    #[derive(Debug, Default)]
+    struct Announced(Mutex<BTreeSet<PathBuf>>);
+
+    impl ReplacedTables for Announced {
+        fn expect_deletion(&self, table: &Path) {
+            self.0.lock().extend(table.exists().then(|| table.to_owned()));
+        }
+    }
+
+    fn tables(keyspace: &Keyspace) -> BTreeSet<PathBuf> {
+        let entries = keyspace.view().database().dir().read_dir().unwrap();
+        let paths = entries.map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
+    }
+
+    #[test]
+    fn tables_are_announced_before_they_are_deleted_and_those_that_only_move_are_not() {
+        let (dir, announced) = (tempfile::tempdir().unwrap(), Arc::new(Announced::default()));
+        let options = Options { replaced_tables: Some(announced.clone()), ..Options::default() };
+        let keyspace = Keyspace::open(dir.path(), options).unwrap();
+        for _ in 0..3 {
+            commit(&keyspace, &[Command::Put(Put { key: "again".into(), ..Put::default() })]);
+            keyspace.make_durable().unwrap();
+        }
+        let before = tables(&keyspace);
+        keyspace.reclaim();
+        let (after, announced_tables) = (tables(&keyspace), announced.0.lock().clone());
+        assert!(!before.is_subset(&after), "some are deleted");
+        assert!(before.difference(&after).all(|table| announced_tables.contains(table)));
+        assert!(announced_tables.is_disjoint(&after), "{announced_tables:?}");
+
+        drop(keyspace);
+        assert_eq!(Arc::strong_count(&announced), 1, "RocksDB has let go of it");
+    }
+}
