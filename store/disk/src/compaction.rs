@@ -114,6 +114,14 @@ impl Keyspace {
         u64::try_from(state.compacted.0 - state.cleaning.next_revision.0).unwrap_or(0)
     }
 
+    /// Writes removals to tables, so that RocksDB gives their space back in its own time: what is in memory it does not merge.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn flush_removals(&self) -> Result<(), DiskError> {
+        self.view().database().flush()
+    }
+
     /// Makes RocksDB give back the space of what compaction has removed, now and not in its own time: after
     /// [`CompactionStep::Done`]. It may write the whole history anew.
     pub fn reclaim(&self) {

@@ -21,14 +21,12 @@ const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
 const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
-/// From one step of a client's physical compaction to the next while there are writes. They hardly feel the steps, but the merges that follow,
-/// and so those must be rare: the 99th percentile rose 1.8 times without a rest, 1.6 times with 8 ms, and 1.4 times with this.
-const AWAITED_PERIOD: Duration = Duration::from_millis(16);
+/// From one step of a client's physical compaction to the next while there are writes: a step's millisecond leaves them most of a core.
+const AWAITED_PERIOD: Duration = Duration::from_millis(8);
 /// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
 const AWAITED_STEP_TIMEOUT: Duration = Duration::from_secs(30);
-/// So many versions removed are worth a flush: RocksDB gives their space back when it merges tables, and what is in memory
-/// it does not merge.
-const CLEANED_VERSIONS_FLUSHED: usize = 10_000;
+/// So many versions removed are worth a flush of their own. Fewer wait for the next one.
+const CLEANED_VERSIONS_FLUSHED: u64 = 10_000;
 /// Pause between two blocks of keys that are counted. One takes about as long to read where values have 1 KiB: after a start,
 /// 20 GB are counted in a few minutes, and the disk is left to others for half of that time.
 const COUNTING_REST: Duration = Duration::from_millis(10);
@@ -74,7 +72,7 @@ impl Member {
 
     /// Removes old versions after compactions, in steps.
     pub(crate) async fn clean_keyspace(self) {
-        let (mut cleaned, mut pace) = (0, Pace::EASY);
+        let (mut flushed, mut pace) = (0, Pace::EASY);
         loop {
             let keyspace = self.keyspace();
             // Whoever waits for space has no writes that could be held up.
@@ -82,16 +80,15 @@ impl Member {
             let period = if is_awaited { Duration::ZERO } else { pace.period(keyspace.revisions_to_clean()) };
             let next_step = Instant::now() + period;
             match self.clean_step(period.min(GIVING_WAY_MAX)).await {
-                Ok(CompactionStep::More { removed }) => {
-                    cleaned += removed;
-                    if !is_awaited {
-                        sleep_until(next_step).await;
-                    }
-                }
+                Ok(CompactionStep::More { .. }) if is_awaited => {}
+                Ok(CompactionStep::More { .. }) => sleep_until(next_step).await,
                 Ok(CompactionStep::Done) => {
                     pace = Pace::EASY;
-                    if std::mem::take(&mut cleaned) >= CLEANED_VERSIONS_FLUSHED {
-                        self.shorten_log_soon();
+                    // What a physical compaction has removed counts, too.
+                    let removed = keyspace.removed_versions();
+                    if removed - flushed >= CLEANED_VERSIONS_FLUSHED {
+                        flushed = removed;
+                        self.flush_removals().await;
                     }
                     self.machine().compacted.notified().await;
                 }
@@ -127,10 +124,16 @@ impl Member {
         if revision() == begun_at {
             let keyspace = self.keyspace().clone();
             blocking(move || keyspace.reclaim()).await?;
-        } else {
-            self.shorten_log_soon();
         }
         Ok(())
+    }
+
+    /// The log is left as it is: shortening it reads all new tables and holds appends for a few fsyncs, and frees nothing that was compacted.
+    async fn flush_removals(&self) {
+        let keyspace = self.keyspace().clone();
+        if let Ok(Err(error)) = blocking(move || keyspace.flush_removals()).await {
+            tracing::warn!(%error, "old versions keep their space until the next flush");
+        }
     }
 
     /// Removes some old versions. Like every write to the keyspace it waits where the disk is full.
