@@ -142,8 +142,10 @@ mod tests {
     use std::{fs, path::PathBuf};
 
     use tempfile::TempDir;
+    use xebec_store_log::Files;
 
     use super::*;
+    use crate::reserve::{Reserve, ReservedFiles};
 
     const FILE_BYTES: u64 = 3 * STEP_BYTES_MIN;
 
@@ -223,6 +225,21 @@ mod tests {
         scene.delete("first");
         step(&mut scene.files, scene.now, u64::MAX);
         assert!(scene.files.is_empty());
+    }
+
+    #[test]
+    fn what_the_log_removes_loses_its_name_at_once_and_is_held_unless_it_is_small() {
+        let dir = TempDir::new().unwrap();
+        let (sender, arrivals) = mpsc::sync_channel(HELD_FILES_MAX);
+        let files = ReservedFiles::new(Reserve::of(dir.path()), Trash(sender));
+        for bytes in [STEP_BYTES_MIN, FILE_BYTES] {
+            let path = dir.path().join("segment");
+            files.create(&path).unwrap().set_len(bytes).unwrap();
+            files.remove(&path).unwrap();
+            assert!(!path.exists());
+        }
+        let held: Vec<_> = arrivals.try_iter().map(|held| (held.bytes, held.is_abandoned())).collect();
+        assert_eq!(held, [(FILE_BYTES, true)]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tonic::transport::Channel;
 use xebec_machine::shell;
 use xebec_proto::etcdserverpb::{
-    DefragmentRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, kv_client::KvClient,
+    CompactionRequest, DefragmentRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, kv_client::KvClient,
     maintenance_client::MaintenanceClient, request_op::Request,
 };
 
@@ -72,6 +72,28 @@ async fn a_physical_compaction_beside_writes_is_answered_when_its_versions_are_g
     // A version has less than 100 bytes beside its value.
     let left = status(&channel).await.db_size_in_use - written * 100;
     assert!(left < full / 50, "{left} bytes are left of {full}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_shrink_after_a_compaction_though_nobody_writes_any_more() {
+    let cluster = Cluster::new(1);
+    cluster.ready(0).await;
+    let channel = cluster.channel(0);
+    let mut kv = KvClient::new(channel.clone());
+    // What compresses would take no space in the first place.
+    let mut value = [0; 1_000];
+    let mut op = |number| {
+        SystemRandom::new().fill(&mut value).unwrap();
+        RequestOp { request: Some(Request::RequestPut(put(format!("key/{number:03}").as_bytes(), &value))) }
+    };
+    // Enough to be worth a flush when they are removed.
+    for _ in 0..100 {
+        kv.txn(TxnRequest { success: (0..KEYS).map(&mut op).collect(), ..Default::default() }).await.unwrap();
+    }
+    let size = || async { status(&channel).await.db_size };
+    let full = wait_for("a table", || async { Some(size().await).filter(|bytes| *bytes > 6_000_000) }).await;
+    kv.compact(CompactionRequest { revision: revision(&channel).await, physical: false }).await.unwrap();
+    wait_for("the files to shrink", || async { (size().await < full / 2).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
