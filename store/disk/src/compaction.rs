@@ -15,6 +15,8 @@ use crate::{DiskError, Keyspace, View};
 
 /// Changes that one [`Keyspace::compact_step`] looks at, so that commits wait for it less than a millisecond.
 pub const COMPACTION_STEP_EVENTS_MAX: usize = 100;
+/// A step also ends once it has read so many bytes of changes and of the versions before them: a hundred values may have 150 MB.
+const STEP_READ_BYTES_MAX: usize = 512 * 1024;
 /// Changes that a step looks at between two pauses: about a tenth of a millisecond's work.
 const EVENTS_BETWEEN_PAUSES: usize = 8;
 
@@ -26,8 +28,10 @@ const REWRITE_TIME_MAX: Duration = Duration::from_secs(60);
 pub enum CompactionStep {
     /// Nothing is left to remove.
     Done,
-    /// There is more; this step removed so much.
+    /// There is more; this step did so much.
     More {
+        /// Changes looked at: [`COMPACTION_STEP_EVENTS_MAX`], or fewer where values are large.
+        looked_at: usize,
         /// Versions and deletions removed.
         removed: usize,
     },
@@ -39,6 +43,7 @@ struct Plan {
     changes: Vec<[u8; 12]>,
     waypoints: Vec<Vec<u8>>,
     freed_bytes: u64,
+    looked_at: usize,
     cleaning: Cleaning,
 }
 
@@ -74,7 +79,7 @@ impl Keyspace {
         let is_same = latest.state().cleaning == state.cleaning && latest.state().compacted == state.compacted;
         if !Arc::ptr_eq(latest.database(), view.database()) || !is_same {
             // A snapshot was installed, more was compacted, or another thread has done this step.
-            return Ok(CompactionStep::More { removed: 0 });
+            return Ok(CompactionStep::More { looked_at: 0, removed: 0 });
         }
         let mut batch = Batch::new(latest.database(), latest.state().clone());
         for key in &plan.changes {
@@ -90,7 +95,8 @@ impl Keyspace {
         let done = state.cleaning.done >= state.compacted;
         self.publish(Arc::clone(latest.database()), state);
         self.removed.fetch_add(plan.changes.len() as u64, Ordering::Relaxed);
-        Ok(if done { CompactionStep::Done } else { CompactionStep::More { removed: plan.changes.len() } })
+        let more = CompactionStep::More { looked_at: plan.looked_at, removed: plan.changes.len() };
+        Ok(if done { CompactionStep::Done } else { more })
     }
 
     /// Versions and deletions that compaction has removed since the start: etcd's database has a key for each.
@@ -144,9 +150,11 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
     let mut iterator = view.iterate(Column::ByRevision, Some(upper));
     iterator.seek(encoding::revision_key(next_revision, next_sub));
     let cleaning = Cleaning { done, next_revision, next_sub };
-    let mut plan = Plan { changes: Vec::new(), waypoints: Vec::new(), freed_bytes: 0, cleaning };
-    for number in 1..=COMPACTION_STEP_EVENTS_MAX {
-        if number.is_multiple_of(EVENTS_BETWEEN_PAUSES) {
+    let mut plan = Plan { changes: Vec::new(), waypoints: Vec::new(), freed_bytes: 0, looked_at: 0, cleaning };
+    let mut read_bytes = 0;
+    while plan.looked_at < COMPACTION_STEP_EVENTS_MAX && read_bytes < STEP_READ_BYTES_MAX {
+        plan.looked_at += 1;
+        if plan.looked_at.is_multiple_of(EVENTS_BETWEEN_PAUSES) {
             pause();
         }
         let Some((entry, value)) = iterator.item() else {
@@ -158,11 +166,13 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
         let (revision, sub) = encoding::parse_revision_key(entry).map_err(|Malformed| malformed())?;
         let change = encoding::parse_change(value).map_err(|Malformed| malformed())?;
         let key = change.key;
+        read_bytes += value.len();
         if change.prev_mod.0 != 0 {
             let before = view.put_at(key, change.prev_mod, sub, |sub, before| {
                 Ok((sub, before.value().len(), before.numbers()?.version))
             })?;
             if let Some((sub, value_bytes, version)) = before {
+                read_bytes += value_bytes;
                 if past::has_waypoint(version) {
                     // It is there still if the version came from elsewhere.
                     plan.waypoints.push(encoding::waypoint_key(key, change.prev_mod));
@@ -241,6 +251,18 @@ mod tests {
         commit(&keyspace, &[Command::Compact { revision }, put(0, 1)]);
         while keyspace.compact_step().unwrap() != CompactionStep::Done {}
         before.difference(&history_tables(&keyspace)).count()
+    }
+
+    #[test]
+    fn a_step_looks_at_fewer_changes_where_values_are_large() {
+        let dir = tempfile::tempdir().unwrap();
+        let keyspace = Keyspace::open(dir.path(), Options::default()).unwrap();
+        // Three of these are more than a step reads, and a change that replaces one counts as two.
+        commit(&keyspace, &vec![put(0, 50_000); 6]);
+        commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
+        let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step().unwrap()).collect();
+        let more = |removed| CompactionStep::More { looked_at: 2, removed };
+        assert_eq!(steps, [more(1), more(2), more(2), CompactionStep::Done]);
     }
 
     #[test]

@@ -77,11 +77,12 @@ impl Member {
             let keyspace = self.keyspace();
             // Whoever waits for space has no writes that could be held up.
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
-            let period = if is_awaited { Duration::ZERO } else { pace.period(keyspace.revisions_to_clean()) };
-            let next_step = Instant::now() + period;
-            match self.clean_step(period.min(GIVING_WAY_MAX)).await {
+            pace.keep_up_with(keyspace.revisions_to_clean());
+            let patience = if is_awaited { Duration::ZERO } else { pace.period(COMPACTION_STEP_EVENTS_MAX) };
+            let begun = Instant::now();
+            match self.clean_step(patience.min(GIVING_WAY_MAX)).await {
                 Ok(CompactionStep::More { .. }) if is_awaited => {}
-                Ok(CompactionStep::More { .. }) => sleep_until(next_step).await,
+                Ok(CompactionStep::More { looked_at, .. }) => sleep_until(begun + pace.period(looked_at)).await,
                 Ok(CompactionStep::Done) => {
                     pace = Pace::EASY;
                     // What a physical compaction has removed counts, too.
@@ -170,16 +171,22 @@ impl Member {
 
 /// How soon steps follow each other. It does not slacken before all is removed: a pace that went by what is left would have to begin several
 /// times as fast to end in time, and writes feel the fastest.
-struct Pace(Duration);
+struct Pace {
+    /// The time that one change may take.
+    for_change: Duration,
+}
 
 impl Pace {
-    const EASY: Pace = Pace(CLEANING_PERIOD_MAX);
+    const EASY: Pace = Pace { for_change: CLEANING_PERIOD_MAX };
 
-    /// How long from the beginning of a step to that of the next, with so many revisions to go.
-    fn period(&mut self, revisions: u64) -> Duration {
-        let steps = revisions / COMPACTION_STEP_EVENTS_MAX as u64 + 1;
-        self.0 = self.0.min(CLEANING_GOAL.div_f64(steps as f64));
-        self.0
+    /// So many revisions are to go.
+    fn keep_up_with(&mut self, revisions: u64) {
+        self.for_change = self.for_change.min(CLEANING_GOAL.div_f64(revisions.max(1) as f64));
+    }
+
+    /// How long from the beginning of a step that looks at so many changes to that of the next.
+    fn period(&self, changes: usize) -> Duration {
+        self.for_change.mul_f64(changes as f64).min(CLEANING_PERIOD_MAX)
     }
 }
 
@@ -187,24 +194,30 @@ impl Pace {
 mod tests {
     use super::*;
 
+    fn period(pace: &mut Pace, revisions: u64, changes: usize) -> Duration {
+        pace.keep_up_with(revisions);
+        pace.period(changes)
+    }
+
     #[test]
     fn much_is_removed_in_time_at_an_even_pace() {
-        // The larger one is five minutes of 30,000 puts a second.
-        for revisions in [1_000_000, 9_000_000] {
+        // The second is five minutes of 30,000 puts a second, and the third has values of 100 kB.
+        for (revisions, changes) in [(1_000_000, 100), (9_000_000, 100), (30_000, 3)] {
             let mut pace = Pace::EASY;
-            let left = (1..=revisions).rev().step_by(COMPACTION_STEP_EVENTS_MAX);
-            let periods: Vec<_> = left.map(|left| pace.period(left)).collect();
+            let left = (1..=revisions).rev().step_by(changes);
+            let periods: Vec<_> = left.map(|left| period(&mut pace, left, changes)).collect();
             assert_eq!(periods.first(), periods.last());
             let time: Duration = periods.iter().sum();
-            assert!(time <= CLEANING_GOAL && time > CLEANING_GOAL.mul_f64(0.99), "{time:?}");
+            assert!(time.abs_diff(CLEANING_GOAL) < CLEANING_GOAL / 100, "{time:?}");
         }
     }
 
     #[test]
     fn little_is_removed_at_ease_until_much_is_added() {
         let mut pace = Pace::EASY;
-        assert_eq!(pace.period(0), CLEANING_PERIOD_MAX);
-        assert_eq!(pace.period(400_000), CLEANING_PERIOD_MAX);
-        assert!(pace.period(9_000_000) < Duration::from_millis(3));
+        assert_eq!(period(&mut pace, 0, 100), CLEANING_PERIOD_MAX);
+        assert_eq!(period(&mut pace, 4_000, 1), CLEANING_PERIOD_MAX);
+        assert_eq!(period(&mut pace, 400_000, 100), CLEANING_PERIOD_MAX);
+        assert!(period(&mut pace, 9_000_000, 100) < Duration::from_millis(3));
     }
 }

@@ -165,7 +165,7 @@ fn compaction_comes_in_bounded_steps_survives_a_reopen_and_returns_space() {
     let last = keyspace.view().current_revision();
     commit(&keyspace, &[compact(last.0)]);
     let before = keyspace.sizes().unwrap();
-    let CompactionStep::More { removed } = keyspace.compact_step().unwrap() else { panic!("more is left") };
+    let CompactionStep::More { removed, .. } = keyspace.compact_step().unwrap() else { panic!("more is left") };
     assert!(removed <= COMPACTION_STEP_EVENTS_MAX);
     drop(keyspace);
     let keyspace = open(dir.path());
