@@ -1,4 +1,4 @@
-//! Entrances for `store/fuzz`: every decoder of this crate that takes bytes from another member or from the disk, as it
+//! Entrances for `fuzz/`: every decoder of this crate that takes bytes from another member or from the disk, as it
 //! is used, without a member around it.
 
 use std::{collections::BTreeMap, path::Path, path::PathBuf, sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! Entrances for `store/fuzz`: what decodes bytes from clients and operators, as the server uses it.
+//! Entrances for `fuzz/`: what decodes bytes from clients and operators, as the server uses it.
 
 use std::{
     path::{Path, PathBuf},

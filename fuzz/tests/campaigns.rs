@@ -33,7 +33,7 @@ fn find(planted: &str, expected: &str) -> String {
 
 #[test]
 fn a_planted_panic_is_found_made_small_and_replayed() {
-    let text = find("panic", "panic at store/fuzz/src/targets/planted.rs");
+    let text = find("panic", "panic at fuzz/src/targets/planted.rs");
     let part = text.lines().last().unwrap();
     assert!(part.len() <= 2 + 2 * 4, "not minimal: {text}");
 }
