@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 use xebec_api::GroupVersionKind;
@@ -11,11 +11,6 @@ use xebec_api::codec;
 /// Kinds whose `after_roundtrip` only types of a later release write: two have gained fields, one a field's default.
 const GAINED: [&str; 3] = [".CSINode", ".ListOptions", ".PodCertificateRequest"];
 
-fn testdata() -> PathBuf {
-    Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("cargo says which checkout is tested"))
-        .join("../../shared/oracles/kubernetes-api-testdata")
-}
-
 /// One object as JSON and as protobuf.
 #[derive(Default)]
 struct Fixture {
@@ -23,9 +18,9 @@ struct Fixture {
     pb: Vec<u8>,
 }
 
-fn fixtures() -> BTreeMap<String, Fixture> {
+fn fixtures(testdata: &Path) -> BTreeMap<String, Fixture> {
     let mut fixtures: BTreeMap<String, Fixture> = BTreeMap::new();
-    for entry in std::fs::read_dir(testdata()).expect("the oracles stand beside the checkout") {
+    for entry in std::fs::read_dir(testdata).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         let (stem, extension) = name.rsplit_once('.').unwrap();
@@ -79,7 +74,8 @@ fn difference(ours: &Value, theirs: &Value, path: &str, out: &mut Vec<String>) {
 
 /// Collects failures over all fixtures, so that one look shows them all.
 fn check_all(check: impl Fn(&Fixture, &GroupVersionKind, &Value) -> Vec<String>) {
-    let fixtures = fixtures();
+    let Some(testdata) = xebec_machine::skip::shared("oracles/kubernetes-api-testdata") else { return };
+    let fixtures = fixtures(&testdata);
     assert!(fixtures.len() > 190, "only {} fixtures found", fixtures.len());
     let mut failures = Vec::new();
     for (name, fixture) in &fixtures {

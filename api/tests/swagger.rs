@@ -2,16 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use serde_json::Value;
 use xebec_api::facts::{Field, ListType, facts};
 use xebec_api::resource::resources;
 
-fn swagger() -> Value {
-    let path = Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("cargo says which checkout is tested"))
-        .join("../../shared/oracles/kubernetes-openapi/swagger.json");
-    serde_json::from_slice(&std::fs::read(path).expect("the oracles stand beside the checkout")).unwrap()
+fn swagger() -> Option<Value> {
+    let path = xebec_machine::skip::shared("oracles/kubernetes-openapi/swagger.json")?;
+    Some(serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap())
 }
 
 fn list_type(field: &Field) -> (Option<&'static str>, Vec<&'static str>) {
@@ -25,7 +23,7 @@ fn list_type(field: &Field) -> (Option<&'static str>, Vec<&'static str>) {
 
 #[test]
 fn fields_required_lists_and_merge_keys_are_upstreams() {
-    let swagger = swagger();
+    let Some(swagger) = swagger() else { return };
     let (mut differences, mut compared) = (Vec::new(), 0);
     for ty in facts().types().iter().filter(|ty| ty.special.is_none()) {
         let name = facts().openapi_name(ty.name);
@@ -69,7 +67,7 @@ fn fields_required_lists_and_merge_keys_are_upstreams() {
 
 #[test]
 fn every_kind_upstream_knows_has_facts() {
-    let swagger = swagger();
+    let Some(swagger) = swagger() else { return };
     let mut missing = Vec::new();
     for (name, schema) in swagger["definitions"].as_object().unwrap() {
         // `/version` answers with no API object.
@@ -110,7 +108,7 @@ fn parts(path: &str) -> Option<(String, String, bool, Option<String>)> {
 
 #[test]
 fn the_table_has_upstreams_names_scopes_and_subresources() {
-    let swagger = swagger();
+    let Some(swagger) = swagger() else { return };
     type Row = (bool, BTreeSet<String>, BTreeSet<String>);
     let mut theirs: BTreeMap<(String, String), Row> = BTreeMap::new();
     for (path, item) in swagger["paths"].as_object().unwrap() {

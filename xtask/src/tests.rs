@@ -1,9 +1,9 @@
 //! Every test, in one command.
 
-use std::process::Command;
+use std::{fs, io::Write as _, path::PathBuf, process::Command};
 
-use anyhow::Result;
-use xebec_machine::preflight;
+use anyhow::{Context as _, Result};
+use xebec_machine::{preflight, skip};
 
 use crate::{
     build::{self, Need, Profile, cargo, run_visibly},
@@ -13,8 +13,13 @@ use crate::{
 /// `cargo test`. An error that a test returns says by itself where it comes from: its backtrace would only push it out of sight.
 fn tests(args: &[&str]) -> Result<Command> {
     let mut command = cargo(&["test"])?;
-    command.args(args).env("RUST_LIB_BACKTRACE", "0");
+    command.args(args).env("RUST_LIB_BACKTRACE", "0").env(skip::LOG_VARIABLE, skip_log());
     Ok(command)
+}
+
+/// The file in which skipped tests leave their names.
+fn skip_log() -> PathBuf {
+    build::target_dir().join("skipped-tests.txt")
 }
 
 /// What is compared with etcd's newest release as well: answers, hashes, and snapshots and data that go from one to the other.
@@ -37,7 +42,10 @@ fn compare_with_newest_etcd() -> Result<()> {
     let programs = match build::etcd() {
         Ok(programs) => programs,
         Err(error) => {
-            eprintln!("PASSED OVER: nothing was compared with etcd {}: {error:#}", build::ETCD_VERSION);
+            // Listed, but no failure under XEBEC_NO_SKIP: the same tests have just run against the system's etcd, and this
+            // one depends on a download.
+            let mut log = fs::File::options().append(true).open(skip_log())?;
+            writeln!(log, "comparison with etcd {}: {error:#}", build::ETCD_VERSION)?;
             return Ok(());
         }
     };
@@ -49,9 +57,30 @@ fn compare_with_newest_etcd() -> Result<()> {
     Ok(())
 }
 
+/// Runs the tests, then lists those that were skipped.
+pub fn run(quick: bool) -> Result<()> {
+    let log = skip_log();
+    fs::create_dir_all(build::target_dir())?;
+    fs::write(&log, "").with_context(|| format!("failed to write {}", log.display()))?;
+    let result = run_all(quick);
+    let skipped = fs::read_to_string(&log).with_context(|| format!("failed to read {}", log.display()))?;
+    println!("{}", skip_summary(&skipped));
+    result
+}
+
+fn skip_summary(log: &str) -> String {
+    let mut lines: Vec<_> = log.lines().collect();
+    lines.sort_unstable();
+    lines.dedup();
+    if lines.is_empty() {
+        return "no test was skipped".to_owned();
+    }
+    format!("{} skipped:\n  {}", lines.len(), lines.join("\n  "))
+}
+
 /// Runs the tests of every crate, some twice to compare with two versions of etcd, then the reference cluster with real
 /// containers, the chaos runs' disks, five minutes of chaos, and chaos runs that must find a bug each.
-pub fn run(quick: bool) -> Result<()> {
+fn run_all(quick: bool) -> Result<()> {
     build::install_missing(Need::Tests)?;
     run_visibly(&mut tests(&["--workspace", "--quiet"])?)?;
     compare_with_newest_etcd()?;
@@ -79,4 +108,15 @@ pub fn run(quick: bool) -> Result<()> {
     command.env("XEBEC_BINARY", binary);
     run_visibly(&mut command)?;
     mutations::run(mutations::Extent::Quick, None)
+}
+
+#[cfg(test)]
+mod summary_tests {
+    use super::skip_summary;
+
+    #[test]
+    fn skipped_tests_are_listed_once_each() {
+        assert_eq!(skip_summary(""), "no test was skipped");
+        assert_eq!(skip_summary("b: x\na: y\nb: x\n"), "2 skipped:\n  a: y\n  b: x");
+    }
 }

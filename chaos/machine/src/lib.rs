@@ -6,6 +6,7 @@ mod ports;
 pub mod preflight;
 mod processors;
 pub mod shell;
+pub mod skip;
 
 use std::{env, fs, thread};
 

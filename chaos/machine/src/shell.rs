@@ -1,7 +1,9 @@
 //! Running the system's own commands.
 
 use std::{
+    env,
     io::Write as _,
+    path::PathBuf,
     process::{Command, Output, Stdio},
 };
 
@@ -48,6 +50,11 @@ pub fn succeeds(program: &str, args: &[&str]) -> bool {
         .stderr(Stdio::null())
         .status()
         .is_ok_and(|status| status.success())
+}
+
+/// Returns the first file with this name in the directories of `PATH`.
+pub fn find_program(name: &str) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 fn finish(program: &str, args: &[&str], output: Output) -> Result<String> {

@@ -155,7 +155,7 @@ fn nft_accepts_every_transaction() {
         child.wait_with_output().ok()
     };
     if !run("nft list ruleset").is_some_and(|output| output.status.success()) {
-        eprintln!("not root, or no nft: skipped");
+        xebec_machine::skip::report("needs root and nft");
         return;
     }
     let options = options();

@@ -1,5 +1,4 @@
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use serde_json::{Value, json};
 use xebec_api::GroupVersion;
@@ -7,10 +6,9 @@ use xebec_api::resource::group_versions;
 
 use super::*;
 
-fn swagger() -> Value {
-    let path = Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("cargo says which checkout is tested"))
-        .join("../../../shared/oracles/kubernetes-openapi/swagger.json");
-    serde_json::from_slice(&std::fs::read(path).expect("the oracles stand beside the checkout")).unwrap()
+fn swagger() -> Option<Value> {
+    let path = xebec_machine::skip::shared("oracles/kubernetes-openapi/swagger.json")?;
+    Some(serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap())
 }
 
 /// Paths of groups served by default.
@@ -24,7 +22,8 @@ fn served(path: &str) -> bool {
 
 #[test]
 fn v2_has_upstreams_paths_and_operations() {
-    let (ours, theirs) = (v2_document(&[]), swagger());
+    let Some(theirs) = swagger() else { return };
+    let ours = v2_document(&[]);
     let mut differences = Vec::new();
     let describe = |document: &Value, path: &str| -> BTreeSet<String> {
         let operations =
@@ -60,7 +59,8 @@ fn v2_has_upstreams_paths_and_operations() {
 
 #[test]
 fn v2_has_upstreams_schemas() {
-    let (ours, theirs) = (v2_document(&[]), swagger());
+    let Some(theirs) = swagger() else { return };
+    let ours = v2_document(&[]);
     let mut differences = Vec::new();
     for (name, schema) in ours["definitions"].as_object().unwrap() {
         let upstream = &theirs["definitions"][name];
