@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use xebec_api::Status;
+use xebec_api::selector::FieldSelector;
+
 use super::options::Query;
 
 /// Names under `namespaces/{name}/` that are subresources of the Namespace itself, not resources in it.
@@ -111,6 +114,49 @@ impl RequestInfo {
         info
     }
 
+    /// Checks that the URL is a route of a resource with this scope.
+    ///
+    /// Authorization sees the namespace, name and verb of the URL. A handler that ignored one of them would do more
+    /// than was authorized: a RoleBinding would reach a cluster-scoped object through `/namespaces/{name}/`.
+    ///
+    /// # Errors
+    /// 404 for a URL that the resource does not have, 405 for a method that the URL does not have, 400 for a name
+    /// that cannot be a path segment.
+    pub fn check_route(&self, namespaced: bool) -> Result<(), Status> {
+        let segments: Vec<&str> = self.path.trim_matches('/').split('/').collect();
+        let (prefix, parts) = segments.split_at(segments.len().saturating_sub(self.parts.len()));
+        // What follows `proxy` belongs to the backend.
+        let own = if self.subresource == "proxy" { &parts[..parts.len().min(3)] } else { parts };
+        if own.len() > 3 || prefix.iter().chain(own).any(|segment| segment.is_empty()) {
+            return Err(Status::path_not_found());
+        }
+        let after_version = prefix.get(if self.api_prefix == "api" { 2 } else { 3 }..).unwrap_or_default();
+        let (watch_prefix, below_namespace) = (after_version.first() == Some(&"watch"), after_version.len() >= 2);
+        if below_namespace != namespaced && (below_namespace || !own.get(1..).unwrap_or_default().is_empty()) {
+            return Err(Status::path_not_found());
+        }
+        if watch_prefix && !self.subresource.is_empty() {
+            return Err(Status::path_not_found());
+        }
+        let spans_namespaces = namespaced && !below_namespace;
+        if watch_prefix && self.verb != Verb::Watch || spans_namespaces && !self.verb.is_read_only() {
+            return Err(Status::method_not_allowed());
+        }
+        match [&self.namespace, &self.name].into_iter().find(|name| matches!(name.as_str(), "." | "..")) {
+            Some(name) => Err(Status::bad_request(format!("Name parameter invalid: {name:?}: may not be '{name}'"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the request is carried to a kubelet, pod or Service: admission's CONNECT.
+    pub fn is_connect(&self) -> bool {
+        self.api_group.is_empty()
+            && matches!(
+                (self.resource.as_str(), self.subresource.as_str()),
+                ("pods", "exec" | "attach" | "portforward") | ("pods" | "nodes" | "services", "proxy")
+            )
+    }
+
     fn bare(method: &str, path: &str) -> Self {
         Self {
             is_resource: false,
@@ -174,7 +220,7 @@ impl RequestInfo {
             Verb::Delete => Verb::DeleteCollection,
             other => other,
         };
-        if matches!(self.verb, Verb::List | Verb::Watch | Verb::DeleteCollection)
+        if matches!(self.verb, Verb::List | Verb::Watch)
             && let Some(name) = query.get("fieldSelector").and_then(name_in_field_selector)
         {
             self.name = name;
@@ -183,11 +229,9 @@ impl RequestInfo {
 }
 
 fn name_in_field_selector(selector: &str) -> Option<String> {
-    selector.split(',').find_map(|term| {
-        let value = term.strip_prefix("metadata.name=")?;
-        let value = value.strip_prefix('=').unwrap_or(value);
-        (!value.is_empty() && !value.contains(['/', '%'])).then(|| value.to_owned())
-    })
+    let selector = FieldSelector::parse(selector).ok()?;
+    let name = selector.exact("metadata.name")?;
+    (!matches!(name, "" | "." | "..") && !name.contains(['/', '%'])).then(|| name.to_owned())
 }
 
 #[cfg(test)]
@@ -207,6 +251,47 @@ mod tests {
             format!("{} {}", i.method_verb, i.path)
         };
         assert_eq!(got, expected, "{request}");
+    }
+
+    #[test]
+    fn a_url_must_fit_the_scope_of_its_resource() {
+        const CLUSTER: bool = false;
+        const NAMESPACED: bool = true;
+        for (request, namespaced, code) in [
+            ("GET /api/v1/nodes", CLUSTER, 200),
+            ("GET /api/v1/watch/nodes/n", CLUSTER, 200),
+            ("GET /api/v1/nodes/n/proxy/a//b/c", CLUSTER, 200),
+            ("PUT /api/v1/namespaces/a/finalize", CLUSTER, 200),
+            ("GET /api/v1/watch/namespaces/a", CLUSTER, 200),
+            ("GET /api/v1/namespaces/a/nodes", CLUSTER, 404),
+            ("GET /api/v1/watch/namespaces/a/nodes", CLUSTER, 404),
+            ("DELETE /api/v1/namespaces/a/namespaces/b", CLUSTER, 404),
+            ("DELETE /apis/rbac.authorization.k8s.io/v1/namespaces/a/clusterrolebindings/x", CLUSTER, 404),
+            ("GET /api/v1/pods", NAMESPACED, 200),
+            ("GET /api/v1/watch/namespaces/a/pods/p", NAMESPACED, 200),
+            ("GET /api/v1/namespaces/a/pods/", NAMESPACED, 200),
+            ("GET /api/v1/pods/p", NAMESPACED, 404),
+            ("POST /api/v1/pods", NAMESPACED, 405),
+            ("DELETE /api/v1/pods", NAMESPACED, 405),
+            ("GET /apis//v1/pods", NAMESPACED, 404),
+            ("GET /api/v1/namespaces//pods", NAMESPACED, 404),
+            ("GET /api/v1/namespaces/a/pods//exec", NAMESPACED, 404),
+            ("GET /api/v1/namespaces/a/pods/p/log/more", NAMESPACED, 404),
+            ("GET /api/v1/watch/namespaces/a/pods/p/exec", NAMESPACED, 404),
+            ("DELETE /api/v1/watch/namespaces/a/pods/p", NAMESPACED, 405),
+            ("GET /api/v1/namespaces/a/pods/..", NAMESPACED, 400),
+        ] {
+            let (method, path) = request.split_once(' ').expect("method and path");
+            let checked = RequestInfo::new(method, path, &Query::default()).check_route(namespaced);
+            assert_eq!(checked.map_or_else(|status| status.code, |()| 200), code, "{request}");
+        }
+    }
+
+    #[test]
+    fn only_a_selector_that_holds_for_every_item_names_the_object() {
+        check(r"GET /api/v1/pods?fieldSelector=spec.nodeName=x\,metadata.name\=a", "list /v1 ns= pods/ ");
+        check("GET /api/v1/pods?fieldSelector=metadata.name!=a", "list /v1 ns= pods/ ");
+        check("DELETE /api/v1/nodes?fieldSelector=metadata.name=a", "deletecollection /v1 ns= nodes/ ");
     }
 
     #[test]

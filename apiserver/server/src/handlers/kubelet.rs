@@ -41,6 +41,9 @@ async fn pod_stream(call: &Call, method: &Method, subresource: &str) -> Result<S
     if !allowed.contains(method) {
         return Err(Status::method_not_allowed());
     }
+    if subresource != "log" {
+        call.authorize_create()?;
+    }
     let pod = object(call, "pods", &call.info.name).await?;
     let path = stream_target(&pod, subresource, &call.query)?;
     let node = meta::str_at(&pod, &["spec", "nodeName"]);

@@ -37,6 +37,7 @@ use std::sync::Arc;
 use xebec_api::Status;
 use xebec_api::selector::{FieldSelector, LabelSelector};
 use xebec_apiserver_core::fields as core_fields;
+use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::request::{
     ListOptions, MediaType, NegotiationError, OptionsError, Query, RequestInfo, Transform, Verb, Wanted, WriteOptions,
     negotiate_output,
@@ -82,12 +83,7 @@ impl Call {
         served: Arc<Served>,
         request: &Request<Incoming>,
     ) -> Result<Self, Status> {
-        if served.row.namespaced
-            && info.namespace.is_empty()
-            && !matches!(info.verb, Verb::List | Verb::Watch | Verb::Create)
-        {
-            return Err(Status::path_not_found());
-        }
+        info.check_route(served.row.namespaced)?;
         let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (accept, agent) = (text("accept"), text("user-agent"));
         let accepts_json = accept.contains("application/json") || accept.contains("*/*");
@@ -161,6 +157,13 @@ impl Call {
         Ok(call)
     }
 
+    /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
+    /// exec, attach and port forwarding, which WebSocket clients open with a GET.
+    pub fn authorize_create(&self) -> Result<(), Status> {
+        let asked = Attributes { verb: "create", ..Attributes::of_request(&self.ctx.user, &self.info) };
+        self.app.authorizer.check_attributes(&asked)
+    }
+
     /// Options of a write; `kind` names them in refusals.
     pub fn write_options(&self, kind: &'static str) -> Result<WriteOptions, Status> {
         WriteOptions::parse(&self.query, kind).map_err(options_status)
@@ -199,17 +202,10 @@ impl Call {
 
 /// Answers a request for a resource.
 pub async fn dispatch(call: Call, request: Request<Incoming>) -> Result<Reply, Status> {
-    let group = call.info.api_group.as_str();
-    match (group, call.info.resource.as_str(), call.info.subresource.as_str()) {
-        ("", "pods", "log" | "exec" | "attach" | "portforward" | "proxy") | ("", "nodes" | "services", "proxy") => {
-            return kubelet::serve(&call, request).await;
-        }
-        _ => {}
-    }
-    if call.info.parts.len() > 3 {
-        return Err(Status::path_not_found());
-    }
     known_verb(&call)?;
+    if call.info.is_connect() || (call.info.api_group.is_empty() && call.info.subresource == "log") {
+        return kubelet::serve(&call, request).await;
+    }
     let reads = matches!(call.info.verb, Verb::Get | Verb::List | Verb::Watch);
     let payload = if reads { None } else { Some(body::Payload::read(request).await?) };
     let mut reply = match payload {
@@ -263,7 +259,8 @@ fn known_verb(call: &Call) -> Result<(), Status> {
         name => &offer.part(name).ok_or_else(Status::path_not_found)?.verbs,
     };
     let of_one = matches!(info.verb, Verb::Update | Verb::Patch | Verb::Delete);
-    let known = verbs.contains(&info.verb.as_str());
+    // A proxy passes on every method, OPTIONS too.
+    let known = verbs.contains(&info.verb.as_str()) || info.subresource == "proxy";
     if known && !(of_one && info.name.is_empty()) { Ok(()) } else { Err(Status::method_not_allowed()) }
 }
 

@@ -124,7 +124,10 @@ pub async fn update_object(
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let Some(stored) = call.app.objects.get(&call.served, &call.info.namespace, name).await? else {
             return match change.absent()? {
-                Some(object) => create_object(call, object, options).await,
+                Some(object) => {
+                    call.authorize_create()?;
+                    create_object(call, object, options).await
+                }
                 None => Err(Status::not_found(&row.resource, name)),
             };
         };

@@ -13,10 +13,6 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     if !call.info.name.is_empty() {
         return Err(Status::method_not_allowed());
     }
-    if call.served.row.namespaced && call.info.namespace.is_empty() {
-        // Over all namespaces one can list and watch, no more.
-        return Err(Status::method_not_allowed());
-    }
     let options = call.write_options("CreateOptions")?;
     let (mut object, warnings) = payload.object(call, options.field_validation)?;
     track_update(&call.served.row, &mut object, None, writer(call), &call.ctx);
