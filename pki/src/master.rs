@@ -108,7 +108,7 @@ impl ClusterAuthorities {
         let server = CertificateRequest { dns_names, addresses, ..server("kube-apiserver", vec![Usage::Server]) };
         let masters = Some("system:masters");
         issue_once(&self.cluster, dir, "apiserver", &server)?;
-        issue_once(&self.cluster, dir, "apiserver-kubelet-client", &client("kube-apiserver-kubelet-client", masters))?;
+        issue_once(&self.cluster, dir, "apiserver-kubelet-client", &client("kube-apiserver-kubelet-client", None))?;
         issue_once(&self.cluster, dir, "scheduler", &client("system:kube-scheduler", None))?;
         issue_once(&self.cluster, dir, "controller-manager", &client("system:kube-controller-manager", None))?;
         issue_once(&self.cluster, dir, "admin", &client("kubernetes-admin", masters))

@@ -12,6 +12,7 @@ mod context;
 pub mod conversion;
 pub mod custom;
 pub mod defaults;
+pub mod egress;
 pub mod eviction;
 mod expression;
 pub mod fields;

@@ -2,6 +2,7 @@
 
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
+use crate::egress::Egress;
 use crate::http::Metrics;
 use crate::objects::Objects;
 use crate::touch::Touch;
@@ -13,7 +14,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_api::Status;
-use xebec_pki::TlsConnector;
 
 /// Namespaces whose charged writes may be under way at once.
 const QUOTA_TURNS: usize = 64;
@@ -70,8 +70,8 @@ pub struct App {
     pub authorizer: Arc<Authorizer>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
-    /// Dials kubelets.
-    pub kubelets: TlsConnector,
+    /// Opens outgoing connections.
+    pub egress: Egress,
     /// Settings.
     pub settings: Settings,
     /// Counters.
@@ -90,13 +90,13 @@ pub struct App {
 impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
-        let AppParts { objects, authenticator, authorizer, signing_key, kubelets, settings, inflight, stop } = parts;
+        let AppParts { objects, authenticator, authorizer, signing_key, egress, settings, inflight, stop } = parts;
         Self {
             objects,
             authenticator,
             authorizer,
             signing_key,
-            kubelets,
+            egress,
             settings,
             metrics: Metrics::new(),
             inflight,
@@ -150,8 +150,8 @@ pub struct AppParts {
     pub authorizer: Arc<Authorizer>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
-    /// Dials kubelets.
-    pub kubelets: TlsConnector,
+    /// Opens outgoing connections.
+    pub egress: Egress,
     /// Settings.
     pub settings: Settings,
     /// Bounds.

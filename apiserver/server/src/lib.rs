@@ -9,6 +9,7 @@ mod authn;
 mod authz;
 mod cache;
 mod catalog;
+mod egress;
 mod error;
 mod flags;
 mod handlers;

@@ -4,6 +4,7 @@ use crate::app::{App, AppParts, Inflight, Settings};
 use crate::authn::{Authenticator, SigningKey, read_verifying_keys};
 use crate::authz::Authorizer;
 use crate::cache::Caches;
+use crate::egress::Egress;
 use crate::http::serve;
 use crate::objects::Objects;
 use crate::registry::Registry;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use xebec_pki::{ClientTls, ServerTls, TlsConnector};
+use xebec_pki::{ClientTls, ServerTls};
 
 /// Time that background work may take to end after the last request.
 const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
@@ -114,7 +115,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     };
     let authenticator =
         Authenticator { keys, issuers, audiences, anonymous: flags.anonymous_auth, objects: Arc::clone(&objects) };
-    let kubelets = kubelet_connector(flags)?;
+    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?);
     let settings = Settings {
         advertise_address,
         port,
@@ -132,21 +133,21 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         authenticator,
         authorizer: Arc::new(Authorizer::new()),
         signing_key,
-        kubelets,
+        egress,
         settings,
         inflight: Inflight::new(flags.max_requests_inflight, flags.max_mutating_requests_inflight),
         stop: streams.clone(),
     }))
 }
 
-fn kubelet_connector(flags: &Flags) -> Result<TlsConnector, Error> {
+fn kubelet_tls(flags: &Flags) -> Result<Arc<rustls::ClientConfig>, Error> {
     let config = xebec_pki::client_config(&ClientTls {
         ca: flags.kubelet_certificate_authority.clone().unwrap_or_else(|| flags.client_ca_file.clone()),
         cert: flags.kubelet_client_certificate.clone(),
         key: flags.kubelet_client_key.clone(),
         alpn: vec![b"http/1.1".to_vec()],
     });
-    Ok(TlsConnector::new(config.map_err(|error| Error::Tls(error.to_string()))?))
+    config.map_err(|error| Error::Tls(error.to_string()))
 }
 
 fn port_range(text: &str) -> Result<RangeInclusive<u16>, Error> {

@@ -5,10 +5,10 @@ mod admit;
 mod body;
 pub mod commit;
 mod components;
+mod connect;
 mod continuation;
 mod delete;
 mod deleting;
-mod kubelet;
 mod patch_body;
 mod patching;
 mod pods;
@@ -204,7 +204,7 @@ impl Call {
 pub async fn dispatch(call: Call, request: Request<Incoming>) -> Result<Reply, Status> {
     known_verb(&call)?;
     if call.info.is_connect() || (call.info.api_group.is_empty() && call.info.subresource == "log") {
-        return kubelet::serve(&call, request).await;
+        return connect::serve(&call, request).await;
     }
     let reads = matches!(call.info.verb, Verb::Get | Verb::List | Verb::Watch);
     let payload = if reads { None } else { Some(body::Payload::read(request).await?) };

@@ -1,7 +1,7 @@
-//! Carrying requests to kubelets, pods and services: plain ones as streams, upgraded ones (WebSocket, SPDY) as raw bytes.
+//! Reverse proxying: plain requests as streams, upgraded ones (WebSocket, SPDY) as raw bytes.
 
-mod locate;
-mod tunnel;
+mod forward;
+mod kubelet_path;
 
-pub use locate::{kubelet_target, pod_target, service_target, stream_target};
-pub use tunnel::{Target, forward};
+pub use forward::{Target, forward};
+pub use kubelet_path::stream_path;

@@ -1,18 +1,17 @@
 //! One proxied request.
 
+use crate::egress::{Connection, EgressError};
 use crate::http::{Body, Reply};
 use http::header::{CONNECTION, HOST, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use std::time::Duration;
-use tower::Service as _;
 use xebec_api::Status;
-use xebec_pki::TlsConnector;
 
-/// Time the other side may take to answer with a head.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time the backend may take to send its response headers.
+const RESPONSE_HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Headers that concern one hop only (RFC 9110, 7.6.1), and credentials, which are ours alone.
 const DROPPED: [&str; 12] = [
     "connection",
@@ -30,44 +29,37 @@ const DROPPED: [&str; 12] = [
 ];
 
 /// Where a request goes.
-#[derive(Clone)]
 pub struct Target {
-    /// Scheme, host, port, path and query.
-    pub uri: Uri,
-    /// Dials it.
-    pub connector: TlsConnector,
+    /// An open connection to the backend.
+    pub connection: Connection,
+    /// The backend's `Host` header.
+    pub authority: String,
+    /// Path and query at the backend.
+    pub path: String,
+    /// Headers that the API server adds, in place of any of the same name that the client sent.
+    pub headers: HeaderMap,
 }
 
-/// Sends `request` to `target` and the answer back.
-pub async fn forward(request: Request<Incoming>, mut target: Target) -> Result<Reply, Status> {
-    let unavailable =
-        |error: &dyn std::fmt::Display| Status::service_unavailable(format!("error trying to reach service: {error}"));
-    let authority = target.uri.authority().map(ToString::to_string).unwrap_or_default();
-    let connection = target.connector.call(target.uri.clone()).await.map_err(|error| unavailable(&error))?;
-    let (mut sender, driver) =
-        hyper::client::conn::http1::handshake::<_, Incoming>(connection).await.map_err(|error| unavailable(&error))?;
-    tokio::spawn(async move {
-        if let Err(error) = driver.with_upgrades().await {
-            tracing::debug!(%error, "proxy: connection ended");
-        }
-    });
+/// Sends `request` to `target`, and the response back.
+pub async fn forward(request: Request<Incoming>, target: Target) -> Result<Reply, Status> {
+    let Target { connection, authority, path, headers } = target;
     let (mut head, body) = request.into_parts();
     let upgrade = upgrade_of(&head.headers);
     let client = head.extensions.remove::<hyper::upgrade::OnUpgrade>();
-    let path = target.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let mut outgoing = Request::new(body);
     *outgoing.method_mut() = head.method;
-    *outgoing.uri_mut() = path.parse().map_err(|error| unavailable(&error))?;
+    *outgoing.uri_mut() = path.parse().map_err(|error| Status::bad_request(format!("{path}: {error}")))?;
     *outgoing.version_mut() = Version::HTTP_11;
     copy_headers(&head.headers, outgoing.headers_mut());
-    outgoing.headers_mut().insert(HOST, HeaderValue::from_str(&authority).map_err(|error| unavailable(&error))?);
+    outgoing.headers_mut().extend(headers);
+    outgoing.headers_mut().insert(HOST, HeaderValue::from_str(&authority).map_err(|error| EgressError::of(&error))?);
     if let Some(protocol) = &upgrade {
         outgoing.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         outgoing.headers_mut().insert(UPGRADE, protocol.clone());
     }
-    let answer = match tokio::time::timeout(ANSWER_TIMEOUT, sender.send_request(outgoing)).await {
-        Ok(answer) => answer.map_err(|error| unavailable(&error))?,
-        Err(_) => return Err(Status::timeout("the other side did not answer in time", 0)),
+    let answer = match tokio::time::timeout(RESPONSE_HEADER_TIMEOUT, connection.send(outgoing)).await {
+        Ok(answer) => answer?,
+        Err(_) => return Err(Status::timeout("the backend did not respond in time", 0)),
     };
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         let Some(client) = client else {
@@ -119,7 +111,8 @@ fn upgrade_of(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 fn copy_headers(from: &HeaderMap, to: &mut HeaderMap) {
-    let passes = |name: &HeaderName| !DROPPED.contains(&name.as_str()) && !name.as_str().starts_with("impersonate-");
+    let is_identity = |name: &str| name.starts_with("impersonate-") || name.starts_with("x-remote-");
+    let passes = |name: &HeaderName| !DROPPED.contains(&name.as_str()) && !is_identity(name.as_str());
     for (name, value) in from.iter().filter(|(name, _)| passes(name)) {
         to.append(name, value.clone());
     }

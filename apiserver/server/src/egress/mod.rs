@@ -1,0 +1,129 @@
+//! Outgoing connections: to kubelets, pods, Services and webhooks.
+//!
+//! Each connection has the identity of its purpose. The kubelet client certificate is presented to kubelets only; pods
+//! and Services get the TLS configuration that the caller passes, which has no client certificate unless the purpose
+//! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
+
+mod connection;
+mod tls;
+
+pub use connection::{Connection, EgressError};
+pub use tls::Tls;
+
+use crate::objects::Objects;
+use connection::{Tunnel, dial};
+use rustls::ClientConfig;
+use std::sync::Arc;
+use xebec_api::{GroupResource, Status, meta};
+use xebec_apiserver_core::egress::{Endpoint, ServiceEndpoint, kubelet_endpoint, service_endpoints};
+use xebec_pki::Identity;
+
+/// Endpoints of a Service that one connection attempt tries.
+const ENDPOINT_ATTEMPTS_MAX: usize = 3;
+
+/// A port of a Service, as webhook configurations and APIServices name it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceReference {
+    /// The Service's namespace.
+    pub namespace: String,
+    /// The Service's name.
+    pub name: String,
+    /// The Service's port.
+    pub port: u16,
+}
+
+impl ServiceReference {
+    /// Reads `{namespace, name, port}`; the port defaults to 443.
+    pub fn from_value(reference: &serde_json::Value) -> Self {
+        Self {
+            namespace: meta::str_at(reference, &["namespace"]).to_owned(),
+            name: meta::str_at(reference, &["name"]).to_owned(),
+            port: meta::i64_at(reference, &["port"]).and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
+        }
+    }
+
+    /// The DNS name that its serving certificate must have.
+    pub fn server_name(&self) -> String {
+        format!("{}.{}.svc", self.name, self.namespace)
+    }
+}
+
+/// Opens outgoing connections.
+#[derive(Clone)]
+pub struct Egress {
+    objects: Arc<Objects>,
+    kubelet_tls: Arc<ClientConfig>,
+}
+
+impl Egress {
+    /// `kubelet_tls` verifies kubelets and holds the kubelet client certificate.
+    pub fn new(objects: Arc<Objects>, kubelet_tls: Arc<ClientConfig>) -> Self {
+        Self { objects, kubelet_tls }
+    }
+
+    /// Connects to a node's kubelet, as the kubelet client; also returns the kubelet's address.
+    pub async fn kubelet(&self, node: &str) -> Result<(Connection, Endpoint), EgressError> {
+        let found = self.objects.cached("", "nodes", "", node).await?;
+        let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "nodes"), node))?;
+        let endpoint = kubelet_endpoint(&found)?;
+        let tls = Tls::new(Arc::clone(&self.kubelet_tls), &endpoint.host);
+        let connection = dial(&endpoint).await?.secure(&tls).await?;
+        // A node writes its own addresses. It must not turn the client's rights on it into rights on another server.
+        let subject = connection.peer_certificate().and_then(|der| Identity::from_der(der).ok());
+        let subject = subject.map(|identity| identity.common_name).unwrap_or_default();
+        if subject == "kube-apiserver" || subject.strip_prefix("system:node:").is_some_and(|name| name != node) {
+            return Err(EgressError::Failed(format!("the server at {endpoint} is {subject:?}, not node {node:?}")));
+        }
+        Ok((connection, endpoint))
+    }
+
+    /// Connects to an address, through its node's agent if it has a node.
+    pub async fn connect(&self, endpoint: &Endpoint, tls: Option<&Tls>) -> Result<Connection, EgressError> {
+        let connection = match self.tunnel(endpoint).await {
+            Tunnel::Open(connection) => connection,
+            Tunnel::Refused(why) => return Err(EgressError::Failed(why)),
+            // A stock kubelet has no tunnel, and pods outlive their node's agent. A route may exist.
+            Tunnel::Unavailable => dial(endpoint).await?,
+        };
+        match tls {
+            Some(tls) => connection.secure(tls).await,
+            None => Ok(connection),
+        }
+    }
+
+    /// Connects to a ready endpoint of a Service, or to the name of an ExternalName Service.
+    pub async fn service(&self, service: &ServiceReference, tls: &Tls) -> Result<Connection, EgressError> {
+        let found = self.objects.cached("", "services", &service.namespace, &service.name).await?;
+        let found = found.ok_or_else(|| EgressError::Failed(format!("service {:?} not found", service.name)))?;
+        if meta::str_at(&found, &["spec", "type"]) == "ExternalName" {
+            let endpoint = Endpoint::direct(meta::str_at(&found, &["spec", "externalName"]), service.port);
+            return self.connect(&endpoint, Some(tls)).await;
+        }
+        let mut failure = EgressError::Failed("no endpoint was tried".into());
+        for candidate in self.endpoints(&found, &service.port.to_string()).await?.iter().take(ENDPOINT_ATTEMPTS_MAX) {
+            match self.connect(&candidate.endpoint, Some(tls)).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// The ready endpoints of a Service's port, beginning with a random one.
+    pub async fn endpoints(&self, service: &serde_json::Value, port: &str) -> Result<Vec<ServiceEndpoint>, Status> {
+        let slices = self.objects.all_cached("discovery.k8s.io", "endpointslices", meta::namespace(service)).await?;
+        let mut endpoints = service_endpoints(service, &slices, port)?;
+        let first = rand::random_range(0..endpoints.len());
+        endpoints.rotate_left(first);
+        Ok(endpoints)
+    }
+
+    async fn tunnel(&self, endpoint: &Endpoint) -> Tunnel {
+        let Some(node) = &endpoint.node else { return Tunnel::Unavailable };
+        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint).await };
+        opened.await.unwrap_or_else(|error| {
+            tracing::debug!(node, %error, "failed to open a tunnel through the node agent");
+            Tunnel::Unavailable
+        })
+    }
+}
