@@ -83,7 +83,7 @@ async fn answer(
         // Elections are authorized as what they stand for: changing the mirror Lease.
         return nonresource::leadership(&app, &user, request.method(), election, &query);
     }
-    app.authorizer.check(&user, &info)?;
+    app.authorizer.check(&user, &info, &query)?;
     let long_running = long_running(&info, &query);
     let reads = matches!(info.verb, Verb::Get | Verb::List | Verb::Watch) || !info.is_resource;
     let _place = if long_running { None } else { Some(app.inflight.enter(reads)?) };

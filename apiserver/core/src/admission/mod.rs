@@ -6,6 +6,7 @@
 mod limits;
 mod namespace;
 mod node;
+mod node_pods;
 mod pod;
 pub mod quota;
 mod rights;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use xebec_api::{GroupResource, Status};
 
+pub use node_pods::unlisted_token_audience;
 pub use rights::{Right, required_rights};
 
 use crate::context::RequestContext;

@@ -1,9 +1,12 @@
 //! TaintNodesByCondition and NodeRestriction.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 use xebec_api::{Status, meta};
 
-use super::{Operation, Request, Snapshot};
+use super::{Operation, Request, Snapshot, node_pods};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// Labels of these domains a node may set on itself (KEP-279's list).
@@ -32,72 +35,86 @@ pub(super) fn taint_new(request: &Request<'_>, node: &mut Value) {
     }
 }
 
-/// A kubelet writes itself and its pods (kubernetes `plugin/pkg/admission/noderestriction`).
+/// NodeRestriction: a kubelet writes itself and its pods (kubernetes `plugin/pkg/admission/noderestriction`).
 pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
-    let Some(node) = request.ctx.user.node_name() else { return Ok(()) };
+    let user = &request.ctx.user;
+    let Some(node) = user.node_name() else {
+        let is_nameless = user.name == "system:node:" && user.in_group("system:nodes");
+        return require(!is_nameless, request, || format!("could not determine node from user {:?}", user.name));
+    };
+    let subject = if request.operation == Operation::Delete { request.old.unwrap_or(object) } else { object };
     match (request.resource.group.as_str(), request.resource.resource.as_str(), request.subresource) {
-        ("", "pods", "") => own_pod(request, object, node),
-        ("", "pods", "status") => {
-            let bound = request.old.map_or("", |pod| meta::str_at(pod, &["spec", "nodeName"]));
-            if bound == node {
-                return Ok(());
-            }
-            Err(request.forbidden(format!(
-                "node {node:?} can only update pod status for pods with spec.nodeName set to itself"
-            )))
-        }
-        ("", "pods", "eviction") => match snapshot.get("", "pods", request.namespace, request.name) {
-            Some(pod) if meta::str_at(&pod, &["spec", "nodeName"]) == node => Ok(()),
-            _ => Err(request.forbidden(format!("node {node} can only evict pods with spec.nodeName set to itself"))),
-        },
-        ("", "nodes", _) => own_node(request, object, node),
-        ("", "serviceaccounts", "token") => bound_token(snapshot, request, object, node),
+        ("", "pods", _) => node_pods::restrict(snapshot, request, object, node),
+        ("", "nodes", "" | "status") => own_node(request, object, node),
+        ("", "serviceaccounts", "token") => node_pods::bound_token(snapshot, request, object, node),
+        ("", "persistentvolumeclaims", _) => claim_status(request, object, node),
         ("coordination.k8s.io", "leases", _) => {
-            let name = if request.name.is_empty() { meta::name(object) } else { request.name };
-            if request.namespace == "kube-node-lease" && name == node {
-                return Ok(());
-            }
-            Err(request.forbidden("can only access node lease with the same name as the requesting node"))
+            require(request.namespace == "kube-node-lease", request, || {
+                "can only access leases in the \"kube-node-lease\" system namespace".into()
+            })?;
+            require(meta::name(subject) == node, request, || {
+                "can only access node lease with the same name as the requesting node".into()
+            })
         }
-        ("storage.k8s.io", "csinodes", _) if request.name != node && meta::name(object) != node => {
-            Err(request.forbidden("can only access CSINode with the same name as the requesting node"))
+        ("storage.k8s.io", "csinodes", _) => require(meta::name(subject) == node, request, || {
+            "can only access CSINode with the same name as the requesting node".into()
+        }),
+        ("resource.k8s.io", "resourceslices", _) => {
+            let is_own = |slice: &Value| meta::str_at(slice, &["spec", "nodeName"]) == node;
+            require(is_own(subject) && request.old.is_none_or(is_own), request, || {
+                "can only access ResourceSlices with the same NodeName as the requesting node".into()
+            })
+        }
+        ("certificates.k8s.io", "certificatesigningrequests", "") if request.operation == Operation::Create => {
+            own_csr(request, object)
         }
         _ => Ok(()),
     }
 }
 
-fn own_pod(request: &Request<'_>, pod: &Value, node: &str) -> Result<(), Status> {
-    match request.operation {
-        Operation::Create => {
-            if meta::annotation(pod, "kubernetes.io/config.mirror").is_none() {
-                return Err(request.forbidden(format!("pod does not have \"kubernetes.io/config.mirror\" annotation, node {node:?} can only create mirror pods")));
-            }
-            if meta::str_at(pod, &["spec", "nodeName"]) != node {
-                return Err(
-                    request.forbidden(format!("node {node:?} can only create pods with spec.nodeName set to itself"))
-                );
-            }
-            let account = meta::str_at(pod, &["spec", "serviceAccountName"]);
-            if !account.is_empty() {
-                return Err(
-                    request.forbidden(format!("node {node:?} can not create pods that reference a service account"))
-                );
-            }
-            Ok(())
+/// 403 with `why` unless the condition holds.
+pub(super) fn require(holds: bool, request: &Request<'_>, why: impl FnOnce() -> String) -> Result<(), Status> {
+    if holds { Ok(()) } else { Err(request.forbidden(why())) }
+}
+
+/// A node reports the expansion of a claim's file system, and nothing else.
+fn claim_status(request: &Request<'_>, claim: &Value, node: &str) -> Result<(), Status> {
+    let (Some(old), "status") = (request.old, request.subresource) else {
+        return Err(request.forbidden("may only update PVC status"));
+    };
+    let rest = |claim: &Value| {
+        let mut rest = claim.clone();
+        for field in ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"] {
+            meta::remove(&mut rest, &["status", field]);
         }
-        Operation::Delete => {
-            if request.old.is_some_and(|pod| meta::str_at(pod, &["spec", "nodeName"]) != node) {
-                return Err(
-                    request.forbidden(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
-                );
-            }
-            Ok(())
+        for field in ["resourceVersion", "managedFields"] {
+            meta::remove(&mut rest, &["metadata", field]);
         }
-        _ => {
-            Err(request
-                .forbidden(format!("unexpected operation, node {node:?} can only create and delete mirror pods")))
-        }
+        rest
+    };
+    require(rest(claim) == rest(old), request, || {
+        format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions")
+    })
+}
+
+/// A node requests kubelet certificates in its own name only.
+fn own_csr(request: &Request<'_>, csr: &Value) -> Result<(), Status> {
+    let signer = meta::str_at(csr, &["spec", "signerName"]);
+    if !matches!(signer, "kubernetes.io/kubelet-serving" | "kubernetes.io/kube-apiserver-client-kubelet") {
+        return Ok(());
     }
+    let name = common_name(meta::str_at(csr, &["spec", "request"]));
+    let name = name.ok_or_else(|| request.forbidden("unable to parse csr"))?;
+    let user = &request.ctx.user.name;
+    require(name == *user, request, || format!("can only create a node CSR with CN={user}"))
+}
+
+fn common_name(encoded: &str) -> Option<String> {
+    let pem = STANDARD.decode(encoded).ok()?;
+    let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).ok()?;
+    let (_, csr) = X509CertificationRequest::from_der(&pem.contents).ok()?;
+    let name = csr.certification_request_info.subject.iter_common_name().last()?;
+    name.as_str().ok().map(str::to_owned)
 }
 
 fn own_node(request: &Request<'_>, object: &Value, node: &str) -> Result<(), Status> {
@@ -105,11 +122,16 @@ fn own_node(request: &Request<'_>, object: &Value, node: &str) -> Result<(), Sta
     if name != node {
         return Err(request.forbidden(format!("node {node:?} is not allowed to modify node {name:?}")));
     }
+    if request.operation == Operation::Delete {
+        return Ok(());
+    }
+    let old = request.old.unwrap_or(&Value::Null);
+    let source = &object["spec"]["configSource"];
+    require(source.is_null() || *source == old["spec"]["configSource"], request, || {
+        format!("node {node:?} is not allowed to set configSource")
+    })?;
     if request.operation == Operation::Update {
-        let old = request.old.unwrap_or(&Value::Null);
-        if meta::get(object, &["spec", "taints"]) != meta::get(old, &["spec", "taints"])
-            && request.subresource.is_empty()
-        {
+        if meta::list_at(object, &["spec", "taints"]) != meta::list_at(old, &["spec", "taints"]) {
             return Err(request.forbidden(format!("node {node:?} is not allowed to modify taints")));
         }
         if meta::get(object, &["metadata", "ownerReferences"]) != meta::get(old, &["metadata", "ownerReferences"]) {
@@ -148,26 +170,6 @@ fn reserved_label(key: &str) -> bool {
     (of("kubernetes.io") || of("k8s.io")) && !OWN_LABELS.contains(&key)
 }
 
-/// A node asks for tokens of its own pods only, bound to them.
-fn bound_token(snapshot: &dyn Snapshot, request: &Request<'_>, token: &Value, node: &str) -> Result<(), Status> {
-    let reference = &token["spec"]["boundObjectRef"];
-    if meta::kind(reference) != "Pod" || meta::str_at(reference, &["name"]).is_empty() {
-        return Err(request.forbidden("node requested token not bound to a pod"));
-    }
-    let uid = meta::str_at(reference, &["uid"]);
-    if uid.is_empty() {
-        return Err(request.forbidden("node requested token with a pod binding without a uid"));
-    }
-    let pod = snapshot.get("", "pods", request.namespace, meta::str_at(reference, &["name"]));
-    match pod {
-        Some(pod) if meta::uid(&pod) != uid => Err(request.forbidden(format!(
-            "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
-        ))),
-        Some(pod) if meta::str_at(&pod, &["spec", "nodeName"]) == node => Ok(()),
-        _ => Err(request.forbidden("node requested token bound to a pod scheduled on a different node")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::test_world::World;
@@ -178,7 +180,8 @@ mod tests {
     fn run(operation: Operation, resource: &str, name: &str, object: Value, old: Option<Value>) -> Result<(), String> {
         let ctx = test_context(User::new("system:node:n1", &["system:nodes"]));
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let resource = GroupResource::new("", resource);
+        let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let resource = GroupResource::new(group, resource);
         let request = Request {
             operation,
             resource: &resource,
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_stays_at_home() {
+    fn a_kubelet_writes_only_its_own_objects() {
         let pod = |node: &str| Some(json!({"spec": {"nodeName": node}}));
         assert!(run(Operation::Update, "pods/status", "p", json!({}), pod("n1")).is_ok());
         assert!(run(Operation::Update, "pods/status", "p", json!({}), pod("n2")).is_err());
@@ -207,5 +210,23 @@ mod tests {
         assert!(run(Operation::Create, "nodes", "", labelled("kubernetes.io/hostname"), None).is_ok());
         assert!(run(Operation::Create, "nodes", "", labelled("node-role.kubernetes.io/master"), None).is_err());
         assert!(run(Operation::Create, "nodes", "", labelled("example.com/x"), None).is_ok());
+    }
+
+    #[test]
+    fn a_kubelet_publishes_resource_slices_of_its_own_node_only() {
+        let slice = |node: &str| json!({"spec": {"nodeName": node}});
+        let resource = "resourceslices.resource.k8s.io";
+        assert!(run(Operation::Create, resource, "s", slice("n1"), None).is_ok());
+        assert!(run(Operation::Create, resource, "s", slice("n2"), None).is_err());
+        assert!(run(Operation::Update, resource, "s", slice("n1"), Some(slice("n2"))).is_err());
+        assert!(run(Operation::Delete, resource, "s", Value::Null, Some(slice("n2"))).is_err());
+    }
+
+    #[test]
+    fn a_kubelet_reports_only_the_expansion_of_a_claim() {
+        let claim = |phase: &str, size: &str| json!({"status": {"phase": phase, "capacity": {"storage": size}}});
+        let update = |new| run(Operation::Update, "persistentvolumeclaims/status", "c", new, Some(claim("Bound", "1")));
+        assert!(update(claim("Bound", "2")).is_ok());
+        assert!(update(claim("Lost", "1")).is_err());
     }
 }

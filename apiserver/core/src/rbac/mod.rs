@@ -10,5 +10,6 @@ mod rule;
 pub use attributes::{Attributes, Decision, forbidden_message};
 pub use escalation::{covers, escalation_check};
 pub use index::{RbacIndex, authorize};
-pub use node::{NodeGraph, authorize_node};
+pub(crate) use node::needs_of as pod_references;
+pub use node::{NodeGraph, authorize_node, authorize_node_selecting};
 pub use rule::Rule;

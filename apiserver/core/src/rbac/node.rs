@@ -1,18 +1,25 @@
 //! The node authorizer (KEP-279, kubernetes `plugin/pkg/auth/authorizer/node`): a kubelet reads what its own pods
 //! need, and nothing else.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
 use xebec_api::meta;
+use xebec_api::selector::FieldSelector;
 
 use super::attributes::{Attributes, Decision};
 use super::rule::Rule;
 
 /// What a pod needs: kind, namespace, name.
-type Need = (&'static str, String, String);
+pub(crate) type Need = (&'static str, String, String);
 
-/// Which node's pods refer to what. Kept current from the caches of pods, persistent volumes and volume attachments.
+/// The secrets of a CSI PersistentVolume that a node needs; those of the driver's controller are not among them.
+const CSI_NODE_SECRETS: [&str; 3] = ["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
+/// In-tree volume sources with a `secretRef`.
+const SOURCES_WITH_SECRET: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"];
+
+/// Which node's pods refer to what. Kept current from the caches of pods, PersistentVolumes, VolumeAttachments and
+/// ResourceSlices.
 #[derive(Clone, Debug, Default)]
 pub struct NodeGraph {
     pods: HashMap<(String, String), (String, Vec<Need>)>,
@@ -22,6 +29,10 @@ pub struct NodeGraph {
     volumes: BTreeMap<String, (String, String)>,
     /// Attachment name to node name.
     attachments: BTreeMap<String, String>,
+    /// Namespace and name of a secret, and the name of a persistent volume that refers to it.
+    volume_secrets: BTreeSet<(String, String, String)>,
+    /// ResourceSlice name to node name.
+    slices: BTreeMap<String, String>,
 }
 
 impl NodeGraph {
@@ -30,11 +41,12 @@ impl NodeGraph {
         let key = (meta::namespace(pod).to_owned(), meta::name(pod).to_owned());
         self.remove_pod(&key.0, &key.1);
         let node = meta::str_at(pod, &["spec", "nodeName"]);
-        // A mirror pod is the node's own claim about itself: trusting it would let a node read any secret.
-        if node.is_empty() || meta::annotation(pod, "kubernetes.io/config.mirror").is_some() {
+        if node.is_empty() {
             return;
         }
-        let needs = needs_of(pod);
+        // A node writes its mirror pods itself: trusting their references would let it read any secret.
+        let is_mirror = meta::annotation(pod, "kubernetes.io/config.mirror").is_some();
+        let needs = if is_mirror { Vec::new() } else { needs_of(pod) };
         for need in &needs {
             *self.counts.entry((node.to_owned(), need.clone())).or_insert(0) += 1;
         }
@@ -61,16 +73,36 @@ impl NodeGraph {
             meta::str_at(volume, &["spec", "claimRef", "namespace"]),
             meta::str_at(volume, &["spec", "claimRef", "name"]),
         );
+        let name = meta::name(volume);
+        self.remove_volume(name);
         if claim.1.is_empty() {
-            self.volumes.remove(meta::name(volume));
-        } else {
-            self.volumes.insert(meta::name(volume).to_owned(), (claim.0.to_owned(), claim.1.to_owned()));
+            return;
+        }
+        self.volumes.insert(name.to_owned(), (claim.0.to_owned(), claim.1.to_owned()));
+        let csi = CSI_NODE_SECRETS.map(|field| &volume["spec"]["csi"][field]);
+        let in_tree = SOURCES_WITH_SECRET.map(|source| &volume["spec"][source]["secretRef"]);
+        for reference in csi.into_iter().chain(in_tree).filter(|reference| reference.is_object()) {
+            let namespace = Some(meta::str_at(reference, &["namespace"])).filter(|own| !own.is_empty());
+            let secret = meta::str_at(reference, &["name"]);
+            self.volume_secrets.insert((namespace.unwrap_or(claim.0).to_owned(), secret.to_owned(), name.to_owned()));
         }
     }
 
     /// Forgets a PersistentVolume.
     pub fn remove_volume(&mut self, name: &str) {
-        self.volumes.remove(name);
+        if self.volumes.remove(name).is_some() {
+            self.volume_secrets.retain(|(.., volume)| volume != name);
+        }
+    }
+
+    /// Takes over a ResourceSlice.
+    pub fn apply_resource_slice(&mut self, slice: &Value) {
+        self.slices.insert(meta::name(slice).to_owned(), meta::str_at(slice, &["spec", "nodeName"]).to_owned());
+    }
+
+    /// Forgets a ResourceSlice.
+    pub fn remove_resource_slice(&mut self, name: &str) {
+        self.slices.remove(name);
     }
 
     /// Takes over a VolumeAttachment.
@@ -93,7 +125,20 @@ impl NodeGraph {
         if kind == "volumeattachments" {
             return self.attachments.get(name).is_some_and(|n| n == node);
         }
+        if kind == "resourceslices" {
+            return self.slices.get(name).is_some_and(|n| n == node);
+        }
+        if kind == "pods" {
+            return self.runs(node, namespace, name);
+        }
         self.counts.contains_key(&(node.to_owned(), (kind, namespace.to_owned(), name.to_owned())))
+            || (kind == "secrets" && self.mounts_with_secret(node, namespace, name))
+    }
+
+    fn mounts_with_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
+        let from_secret = self.volume_secrets.range((namespace.to_owned(), name.to_owned(), String::new())..);
+        let mut volumes = from_secret.take_while(|secret| secret.0 == namespace && secret.1 == name);
+        volumes.any(|(.., volume)| self.needs(node, "persistentvolumes", "", volume))
     }
 
     /// Whether a pod runs on `node`.
@@ -103,7 +148,7 @@ impl NodeGraph {
 }
 
 /// Every secret, config map, claim and service account a pod spec refers to.
-fn needs_of(pod: &Value) -> Vec<Need> {
+pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
     let namespace = meta::namespace(pod);
     let mut found: HashSet<Need> = HashSet::new();
     let mut add = |kind: &'static str, name: &str| {
@@ -134,11 +179,10 @@ fn needs_of(pod: &Value) -> Vec<Need> {
         if volume.get("ephemeral").is_some() {
             add("persistentvolumeclaims", &format!("{}-{}", meta::name(pod), meta::str_at(volume, &["name"])));
         }
-        for source in ["csi", "cephfs", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos"] {
-            for field in ["secretRef", "nodePublishSecretRef"] {
-                add("secrets", meta::str_at(volume, &[source, field, "name"]));
-            }
+        for source in SOURCES_WITH_SECRET {
+            add("secrets", meta::str_at(volume, &[source, "secretRef", "name"]));
         }
+        add("secrets", meta::str_at(volume, &["csi", "nodePublishSecretRef", "name"]));
         add("secrets", meta::str_at(volume, &["azureFile", "secretName"]));
         for source in meta::list_at(volume, &["projected", "sources"]) {
             add("secrets", meta::str_at(source, &["secret", "name"]));
@@ -151,15 +195,32 @@ fn needs_of(pod: &Value) -> Vec<Need> {
     for claim in meta::list_at(pod, &["spec", "resourceClaims"]) {
         add("resourceclaims", meta::str_at(claim, &["resourceClaimName"]));
     }
+    add("resourceclaims", meta::str_at(pod, &["status", "extendedResourceClaimStatus", "resourceClaimName"]));
     found.into_iter().collect()
 }
 
 /// Asks the node authorizer. Users that are no kubelet get no opinion, with no reason. `node_rules` are the static
 /// rules of the `system:node` role ([`super::bootstrap::node_rules`]).
 pub fn authorize_node(graph: &NodeGraph, node_rules: &[Rule], asked: &Attributes<'_>) -> Decision {
+    authorize_node_selecting(graph, node_rules, asked, &FieldSelector::default())
+}
+
+/// As [`authorize_node`], for a request with a field selector: a node lists what has its name in `spec.nodeName`
+/// (KEP-4601).
+pub fn authorize_node_selecting(
+    graph: &NodeGraph,
+    node_rules: &[Rule],
+    asked: &Attributes<'_>,
+    selector: &FieldSelector,
+) -> Decision {
     let Some(node) = asked.user.node_name() else { return Decision::NoOpinion(String::new()) };
     if asked.resource_request {
+        let selects_own = selector.exact("spec.nodeName") == Some(node);
         match (asked.api_group, asked.resource) {
+            ("", "pods") if asked.subresource.is_empty() && matches!(asked.verb, "get" | "list" | "watch") => {
+                return read_pods(graph, node, asked, selects_own);
+            }
+            ("resource.k8s.io", "resourceslices") => return resource_slices(graph, node, asked, selects_own),
             ("", "secrets") => return read_needed(graph, node, asked, "secrets"),
             ("", "configmaps") => return read_needed(graph, node, asked, "configmaps"),
             ("", "persistentvolumeclaims") if asked.subresource == "status" => {
@@ -192,6 +253,27 @@ fn no(reason: String) -> Decision {
 
 fn yes() -> Decision {
     Decision::Allow(String::new())
+}
+
+fn read_pods(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selects_own: bool) -> Decision {
+    match asked.verb {
+        "list" | "watch" if selects_own => yes(),
+        "list" | "watch" if asked.name.is_empty() => {
+            no("can only list/watch pods with spec.nodeName field selector".into())
+        }
+        _ => related(graph, node, asked, "pods"),
+    }
+}
+
+fn resource_slices(graph: &NodeGraph, node: &str, asked: &Attributes<'_>, selects_own: bool) -> Decision {
+    match asked.verb {
+        _ if !asked.subresource.is_empty() => no("cannot authorize ResourceSlice subresources".into()),
+        // NodeRestriction checks the new object's node.
+        "create" => yes(),
+        "get" | "update" | "patch" | "delete" => related(graph, node, asked, "resourceslices"),
+        "list" | "watch" | "deletecollection" if selects_own => yes(),
+        _ => no("can only list/watch/deletecollection resourceslices with nodeName field selector".into()),
+    }
 }
 
 /// get, list and watch of one named object.
@@ -330,12 +412,50 @@ mod tests {
             ("update coordination.k8s.io leases kube-node-lease n1", true),
             ("update coordination.k8s.io leases kube-node-lease n2", false),
             ("get coordination.k8s.io leases kube-system kube-scheduler", false),
-            ("list - pods - -", true),
+            ("list - pods - -", false),
+            ("get - pods ns p", true),
+            ("get - pods ns other", false),
             ("create certificates.k8s.io certificatesigningrequests - -", true),
             ("create - events default -", true),
         ] {
             assert_eq!(ask("n1", line), allowed, "{line}");
         }
+    }
+
+    #[test]
+    fn a_node_lists_pods_and_resource_slices_of_its_own_only() {
+        let user = User::new("system:node:n1", &["system:nodes"]);
+        let mut graph = graph();
+        for node in ["n1", "n2"] {
+            graph.apply_resource_slice(&json!({"metadata": {"name": node}, "spec": {"nodeName": node}}));
+        }
+        for (verb, group, resource, name, selector, allowed) in [
+            ("watch", "", "pods", "", "spec.nodeName=n1", true),
+            ("list", "", "pods", "", "spec.nodeName=n2", false),
+            ("list", "", "pods", "", "spec.nodeName!=n1", false),
+            ("deletecollection", "resource.k8s.io", "resourceslices", "", "spec.nodeName=n1", true),
+            ("deletecollection", "resource.k8s.io", "resourceslices", "", "", false),
+            ("update", "resource.k8s.io", "resourceslices", "n1", "", true),
+            ("update", "resource.k8s.io", "resourceslices", "n2", "", false),
+        ] {
+            let asked = Attributes::of_resource(&user, verb, group, resource, "", name);
+            let fields = FieldSelector::parse(selector).expect("a selector");
+            let decision = authorize_node_selecting(&graph, &super::super::bootstrap::node_rules(), &asked, &fields);
+            assert_eq!(decision.is_allowed(), allowed, "{verb} {resource} {name} {selector}");
+        }
+    }
+
+    #[test]
+    fn a_node_reads_the_node_secrets_of_its_volumes_and_none_of_a_mirror_pod() {
+        let mut graph = graph();
+        graph.apply_volume(&json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"namespace": "ns", "name": "claim"},
+            "csi": {"nodeStageSecretRef": {"namespace": "csi", "name": "stage"},
+                "controllerPublishSecretRef": {"namespace": "csi", "name": "controller"}}}}));
+        assert!(graph.needs("n1", "secrets", "csi", "stage"));
+        assert!(!graph.needs("n2", "secrets", "csi", "stage") && !graph.needs("n1", "secrets", "csi", "controller"));
+        graph.apply_pod(&json!({"metadata": {"namespace": "ns", "name": "m", "annotations": {"kubernetes.io/config.mirror": "x"}},
+            "spec": {"nodeName": "n1", "volumes": [{"secret": {"secretName": "wanted"}}]}}));
+        assert!(graph.runs("n1", "ns", "m") && !graph.needs("n1", "secrets", "ns", "wanted"));
     }
 
     #[test]

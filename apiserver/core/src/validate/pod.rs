@@ -161,7 +161,7 @@ fn volumes<'a>(spec: &'a Value, path: &Path) -> (Vec<Error>, HashSet<&'a str>) {
 /// An update may change images, deadlines, and add tolerations; gated pods also drop gates.
 pub fn pod_update(new: &Value, old: &Value) -> Vec<Error> {
     let path = Path::new("spec");
-    let mut errors = Vec::new();
+    let mut errors = Vec::from_iter(mirror_annotation_update(new, old));
     if meta::list_at(new, &["spec", "containers"]).len() != meta::list_at(old, &["spec", "containers"]).len() {
         errors.push(Error::forbidden(&path.child("containers"), "pod updates may not add or remove containers"));
         return errors;
@@ -217,12 +217,24 @@ pub fn pod_update(new: &Value, old: &Value) -> Vec<Error> {
 }
 
 /// A status update may not unset or change the nominated node into nonsense; the spec was kept already.
-pub fn pod_status_update(new: &Value, _: &Value) -> Vec<Error> {
+pub fn pod_status_update(new: &Value, old: &Value) -> Vec<Error> {
+    let mut errors = Vec::from_iter(mirror_annotation_update(new, old));
     let nominated = meta::str_at(new, &["status", "nominatedNodeName"]);
-    if nominated.is_empty() {
-        return Vec::new();
+    if !nominated.is_empty() {
+        errors.extend(problems(&Path::new("status.nominatedNodeName"), nominated, name_rules::dns_subdomain(nominated)));
     }
-    problems(&Path::new("status.nominatedNodeName"), nominated, name_rules::dns_subdomain(nominated))
+    errors
+}
+
+/// The node authorizer trusts the references of a pod that is no mirror pod, so a pod stays what it was created as.
+fn mirror_annotation_update(new: &Value, old: &Value) -> Option<Error> {
+    const MIRROR: &str = "kubernetes.io/config.mirror";
+    let why = match (meta::annotation(old, MIRROR), meta::annotation(new, MIRROR)) {
+        (before, after) if before == after => return None,
+        (None, _) => "may not add mirror pod annotation",
+        _ => "may not remove or update mirror pod annotation",
+    };
+    Some(Error::forbidden(&Path::new("metadata.annotations").key(MIRROR), why))
 }
 
 /// A pod template at `path`; only `restartPolicies` fit the owner.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// What authorization depends on.
-pub(super) const FOLLOWED: [(&str, &str); 7] = [
+pub(super) const FOLLOWED: [(&str, &str); 8] = [
     ("rbac.authorization.k8s.io", "clusterroles"),
     ("rbac.authorization.k8s.io", "clusterrolebindings"),
     ("rbac.authorization.k8s.io", "roles"),
@@ -17,6 +17,7 @@ pub(super) const FOLLOWED: [(&str, &str); 7] = [
     ("", "pods"),
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),
+    ("resource.k8s.io", "resourceslices"),
 ];
 /// Interval at which a cache that is not filled is looked at again; the wait itself is by notification.
 const FILL_WAIT: Duration = Duration::from_secs(5);

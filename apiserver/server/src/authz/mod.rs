@@ -7,13 +7,14 @@ use parking_lot::RwLock;
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use xebec_api::selector::FieldSelector;
 use xebec_api::{GroupResource, Status};
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::rbac::{
-    Attributes, Decision, NodeGraph, RbacIndex, Rule, authorize, authorize_node, bootstrap, escalation_check,
+    Attributes, Decision, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, escalation_check,
     forbidden_message,
 };
-use xebec_apiserver_core::request::RequestInfo;
+use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
 
 /// Decides who may do what.
 pub struct Authorizer {
@@ -48,7 +49,11 @@ impl Authorizer {
 
     /// The union of all authorizers.
     pub fn decide(&self, asked: &Attributes<'_>) -> Decision {
-        let node = authorize_node(&self.graph.read(), &self.node_rules, asked);
+        self.decide_selecting(asked, &FieldSelector::default())
+    }
+
+    fn decide_selecting(&self, asked: &Attributes<'_>, selector: &FieldSelector) -> Decision {
+        let node = authorize_node_selecting(&self.graph.read(), &self.node_rules, asked, selector);
         if node.is_allowed() {
             return node;
         }
@@ -57,13 +62,20 @@ impl Authorizer {
     }
 
     /// Refuses a request that is not allowed.
-    pub fn check(&self, user: &User, info: &RequestInfo) -> Result<(), Status> {
-        self.check_attributes(&Attributes::of_request(user, info))
+    pub fn check(&self, user: &User, info: &RequestInfo, query: &Query) -> Result<(), Status> {
+        let asked = Attributes::of_request(user, info);
+        let selects = matches!(info.verb, Verb::List | Verb::Watch | Verb::DeleteCollection);
+        // A selector that cannot be parsed narrows nothing; the handler rejects it.
+        let selector = query.get("fieldSelector").filter(|_| selects).and_then(|text| FieldSelector::parse(text).ok());
+        Self::enforce(&asked, &self.decide_selecting(&asked, &selector.unwrap_or_default()))
     }
 
     /// Refuses what is not allowed.
     pub fn check_attributes(&self, asked: &Attributes<'_>) -> Result<(), Status> {
-        let decision = self.decide(asked);
+        Self::enforce(asked, &self.decide(asked))
+    }
+
+    fn enforce(asked: &Attributes<'_>, decision: &Decision) -> Result<(), Status> {
         if decision.is_allowed() {
             return Ok(());
         }
@@ -90,6 +102,7 @@ impl Authorizer {
             "pods" => self.graph.write().apply_pod(object),
             "persistentvolumes" => self.graph.write().apply_volume(object),
             "volumeattachments" => self.graph.write().apply_attachment(object),
+            "resourceslices" => self.graph.write().apply_resource_slice(object),
             _ => self.rbac.write().apply(object),
         }
     }
@@ -99,6 +112,7 @@ impl Authorizer {
             "pods" => self.graph.write().remove_pod(namespace, name),
             "persistentvolumes" => self.graph.write().remove_volume(name),
             "volumeattachments" => self.graph.write().remove_attachment(name),
+            "resourceslices" => self.graph.write().remove_resource_slice(name),
             "roles" => self.rbac.write().remove("Role", namespace, name),
             "clusterroles" => self.rbac.write().remove("ClusterRole", namespace, name),
             "rolebindings" => self.rbac.write().remove("RoleBinding", namespace, name),

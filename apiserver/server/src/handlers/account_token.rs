@@ -1,7 +1,7 @@
 //! `serviceaccounts/token`: TokenRequest (kubernetes `pkg/registry/core/serviceaccount/storage/token.go`).
 
 use super::body::Payload;
-use super::{Call, respond};
+use super::{Call, admit, respond};
 use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
 use crate::http::Reply;
 use http::StatusCode;
@@ -21,6 +21,9 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     let gvk = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
     let (mut request, warnings) = payload.object_of(&gvk, options.field_validation)?;
     let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
+    meta::set_name(&mut request, name);
+    admit::mutate(call, &mut request, None).await?;
+    admit::validate(call, &request, None).await?;
     let objects = &call.app.objects;
     let account = objects.live("", "serviceaccounts", namespace, name).await?;
     let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
@@ -53,7 +56,6 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     };
     let token = sign(&call.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
     let end = jiff::Timestamp::from_second(claims.exp).map_err(|error| Status::internal_error(&error.to_string()))?;
-    meta::set_name(&mut request, name);
     meta::set_namespace(&mut request, namespace);
     meta::metadata_mut(&mut request).insert("creationTimestamp".into(), Value::from(call.ctx.now_text()));
     meta::set(&mut request, &["spec", "audiences"], json!(audiences));

@@ -48,11 +48,10 @@ impl World {
             world.cache(call, &OF_CLAIMS).await?;
         }
         // A node's heartbeats concern no pod; asking the store for one took two rounds to a quorum each.
-        if call.ctx.user.node_name().is_some() && core && matches!(resource, "pods" | "serviceaccounts") {
+        if let Some(node) = call.ctx.user.node_name().filter(|_| core && operation == Operation::Create) {
+            world.fetch(call, "nodes", "", node).await?;
             let pod = meta::str_at(object, &["spec", "boundObjectRef", "name"]);
-            for name in
-                [call.info.name.as_str(), pod].into_iter().filter(|name| !name.is_empty() && !namespace.is_empty())
-            {
+            for name in [call.info.name.as_str(), pod].into_iter().filter(|name| !name.is_empty()) {
                 world.fetch(call, "pods", namespace, name).await?;
             }
         }
@@ -136,6 +135,11 @@ pub async fn validate(call: &Call, object: &Value, old: Option<&Value>) -> Resul
     let request = request(call, operation, name, old);
     admission::validate(&world, &request, object)?;
     let resource = &call.served.row.resource;
+    if let Some(audience) = admission::unlisted_token_audience(&world, &request, object) {
+        let verb = "request-serviceaccounts-token-audience";
+        let asked = Attributes::of_resource(&call.ctx.user, verb, "", &audience, &call.info.namespace, name);
+        call.app.authorizer.check_attributes(&asked)?;
+    }
     for right in required_rights(&request, object) {
         let held = right.names.iter().any(|name| {
             let asked = Attributes::of_resource(&call.ctx.user, right.verb, right.api_group, right.resource, "", name);
