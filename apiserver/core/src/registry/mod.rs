@@ -10,6 +10,7 @@ mod preconditions;
 mod row;
 mod strategies;
 mod strategy;
+mod subresource_fields;
 
 pub(crate) use metadata::loose_finalizers;
 pub(crate) use metadata::validate_labels as labels_errors;

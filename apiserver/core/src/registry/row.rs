@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use xebec_api::codec::{self, Decoded};
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
@@ -108,11 +108,13 @@ impl Row {
         match (old, subresource) {
             (None, _) => (self.strategy.validate)(new),
             (Some(old), "status") => (self.strategy.validate_status_update)(new, old),
-            (Some(old), _) => {
+            (Some(old), "" | "scale") => {
                 let mut errors = (self.strategy.validate)(new);
                 errors.extend((self.strategy.validate_update)(new, old));
                 errors
             }
+            // These subresources exist to change what an update of the object itself may not.
+            (Some(_), _) => (self.strategy.validate)(new),
         }
     }
 
@@ -165,17 +167,16 @@ impl Row {
             );
             return Err(Status::bad_request(message));
         }
+        *new = self.confine(subresource, new.take(), old);
         keep_system_metadata(new, old);
-        if subresource == "status" {
-            self.keep_all_but_status(new, old);
-        } else if self.status == StatusRule::Subresource && subresource.is_empty() {
-            keep_field(new, old, "status");
-        }
         if subresource.is_empty() {
             (self.strategy.prepare_update)(new, old);
         }
         self.default(new);
-        self.count_generation(new, old);
+        // Binding is the scheduler's report of a fact, not a new desired state.
+        if subresource != "binding" {
+            self.count_generation(new, old);
+        }
         let mut errors = self.validate_metadata(new, |_| Vec::new());
         errors.extend(validate_metadata_update(new, old));
         errors.extend(self.validate(new, Some(old), subresource));
@@ -225,46 +226,6 @@ impl Row {
         meta::set_name(object, &name);
     }
 
-    /// A status update brings a new status, new labels, annotations and finalizers, and nothing else.
-    fn keep_all_but_status(&self, new: &mut Value, old: &Value) {
-        let status = meta::remove(new, &["status"]);
-        let mut metadata = new.get("metadata").cloned().unwrap_or(json!({}));
-        if let Some(map) = metadata.as_object_mut() {
-            match meta::get(old, &["metadata", "ownerReferences"]) {
-                Some(owners) => {
-                    map.insert("ownerReferences".into(), owners.clone());
-                }
-                None => {
-                    map.remove("ownerReferences");
-                }
-            }
-            // Of custom resources it brings nothing but the status, and who owns it.
-            if self.custom.is_some() {
-                let owned = map.remove("managedFields");
-                *map = old["metadata"].as_object().cloned().unwrap_or_default();
-                map.remove("managedFields");
-                map.extend(owned.map(|owned| ("managedFields".to_owned(), owned)));
-            }
-            // Workloads are selected by label: a status writer must not relabel them.
-            if self.gvk.group == "apps" {
-                map.remove("labels");
-                if let Some(labels) = meta::get(old, &["metadata", "labels"]) {
-                    map.insert("labels".into(), labels.clone());
-                }
-            }
-        }
-        let types = (new["apiVersion"].take(), new["kind"].take());
-        *new = old.clone();
-        new["metadata"] = metadata;
-        (new["apiVersion"], new["kind"]) = types;
-        match status {
-            Some(status) => new["status"] = status,
-            None => {
-                meta::remove(new, &["status"]);
-            }
-        }
-    }
-
     fn count_generation(&self, new: &mut Value, old: &Value) {
         let changed = match self.strategy.generation {
             GenerationRule::None => return,
@@ -282,18 +243,6 @@ fn content(object: &Value, status: StatusRule) -> Vec<(&String, &Value)> {
     const APART: [&str; 3] = ["metadata", "apiVersion", "kind"];
     let counts = |key: &str| !APART.contains(&key) && (key != "status" || status == StatusRule::Plain);
     object.as_object().into_iter().flatten().filter(|(key, _)| counts(key)).collect()
-}
-
-fn keep_field(new: &mut Value, old: &Value, field: &str) {
-    let Some(map) = new.as_object_mut() else { return };
-    match old.get(field) {
-        Some(value) => {
-            map.insert(field.into(), value.clone());
-        }
-        None => {
-            map.remove(field);
-        }
-    }
 }
 
 /// What a client may leave out: it is filled in from the stored object. What it may not change is checked later.
@@ -317,6 +266,7 @@ fn keep_system_metadata(new: &mut Value, old: &Value) {
 mod tests {
     use super::*;
     use crate::context::{User, test_context};
+    use serde_json::json;
 
     fn row(kind: &str, plural: &str) -> Row {
         Row::new(GroupVersionKind::new("apps", "v1", kind), plural, true, StatusRule::Subresource)

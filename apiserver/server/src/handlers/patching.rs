@@ -39,7 +39,9 @@ impl Patch<'_> {
             PatchType::Merge => merge_patch(stored, document),
             PatchType::Strategic => strategic_merge_patch(gvk, stored, document),
             PatchType::Apply => {
-                return apply(row, Some(stored), document, writer(self.call), self.options.force, &self.call.ctx);
+                let stated = row.confine_configuration(&self.call.info.subresource, document);
+                let applied = apply(row, Some(stored), &stated, writer(self.call), self.options.force, &self.call.ctx)?;
+                return of_subresource(self.call, stored, applied);
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
@@ -72,7 +74,8 @@ impl Change for Patch<'_> {
             return Err(Status::conflict(&self.call.served.row.resource, &self.call.info.name, &why));
         }
         let row = &self.call.served.row;
-        let mut new = apply(row, None, &self.body.value, writer(self.call), self.options.force, &self.call.ctx)?;
+        let stated = row.confine_configuration("", &self.body.value);
+        let mut new = apply(row, None, &stated, writer(self.call), self.options.force, &self.call.ctx)?;
         meta::set_name(&mut new, &self.call.info.name);
         Ok(Some(new))
     }

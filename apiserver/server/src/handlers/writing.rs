@@ -72,49 +72,13 @@ impl Change for Replace<'_> {
     }
 }
 
-/// What a subresource takes over from an object sent to it.
+/// The stored object with what the request's subresource takes over from `sent`.
 pub fn of_subresource(call: &Call, stored: &Value, sent: Value) -> Result<Value, Status> {
-    let of = (call.info.api_group.as_str(), call.info.resource.as_str(), call.info.subresource.as_str());
-    let mut new = match of {
-        ("", "namespaces", "finalize") => subresource::finalize_namespace(stored, &sent),
-        ("certificates.k8s.io", "certificatesigningrequests", "approval") => {
-            subresource::approve_csr(stored, &sent, &call.ctx)?
-        }
-        ("certificates.k8s.io", "certificatesigningrequests", "status") => {
-            subresource::update_csr_status(stored, &sent, &call.ctx)?
-        }
-        ("", "pods", "ephemeralcontainers") => {
-            let mut pod = stored.clone();
-            let containers = meta::list_at(&sent, &["spec", "ephemeralContainers"]).to_vec();
-            meta::set(&mut pod, &["spec", "ephemeralContainers"], Value::Array(containers));
-            pod
-        }
-        ("", "pods", "resize") => resized(stored, &sent),
-        _ => return Ok(sent),
-    };
-    let version = meta::resource_version(&sent);
-    if !version.is_empty() {
-        meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(version));
+    let (row, name) = (&call.served.row, call.info.subresource.as_str());
+    let mut new = row.confine(name, sent, stored);
+    if row.gvk.kind == "CertificateSigningRequest" && row.custom.is_none() && !name.is_empty() {
+        let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };
+        new["status"] = status_of(stored, &new, &call.ctx)?["status"].take();
     }
     Ok(new)
-}
-
-/// The stored pod with the resources of the containers sent (KEP-1287).
-fn resized(stored: &Value, sent: &Value) -> Value {
-    let mut pod = stored.clone();
-    for list in ["containers", "initContainers"] {
-        let Some(containers) = meta::get_mut(&mut pod, &["spec", list]).and_then(Value::as_array_mut) else { continue };
-        for container in containers {
-            let same = |other: &&Value| meta::str_at(other, &["name"]) == meta::str_at(container, &["name"]);
-            let found = meta::list_at(sent, &["spec", list])
-                .iter()
-                .find(same)
-                .and_then(|other| other.get("resources"))
-                .cloned();
-            if let Some(resources) = found {
-                container["resources"] = resources;
-            }
-        }
-    }
-    pod
 }

@@ -1,0 +1,159 @@
+//! Which fields a write to a subresource may change. Whatever the verb, patch type or admission webhook, the rest of
+//! the object is the stored one.
+
+use serde_json::{Value, json};
+use xebec_api::meta;
+
+use super::{Row, StatusRule};
+
+/// Metadata that every write carries: its preconditions and its field ownership.
+const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
+/// What `pods/resize` changes in a container (KEP-1287).
+const RESIZE_FIELDS: [&str; 2] = ["resources", "resizePolicy"];
+const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
+
+impl Row {
+    /// The stored object with those fields of `sent` that a write to `subresource` may change. The main resource
+    /// (`""`) changes everything but a status that has its own subresource.
+    pub fn confine(&self, subresource: &str, mut sent: Value, stored: &Value) -> Value {
+        if subresource.is_empty() {
+            if self.status == StatusRule::Subresource {
+                copy(stored, &mut sent, &["status"]);
+            }
+            return sent;
+        }
+        let mut new = stored.clone();
+        for field in BOOKKEEPING {
+            copy(&sent, &mut new, &["metadata", field]);
+        }
+        for path in self.writable_paths(subresource) {
+            copy(&sent, &mut new, &path);
+        }
+        if subresource == "resize" {
+            resize(&sent, &mut new);
+        }
+        new
+    }
+
+    /// The part of an applied configuration that `subresource` may change: the applier owns no other field, and
+    /// conflicts on none.
+    pub fn confine_configuration(&self, subresource: &str, configuration: &Value) -> Value {
+        if subresource.is_empty() {
+            return self.confine("", configuration.clone(), &Value::Null);
+        }
+        let mut identity = json!({});
+        for path in [&["apiVersion"][..], &["kind"], &["metadata", "name"], &["metadata", "namespace"]] {
+            copy(configuration, &mut identity, path);
+        }
+        for list in CONTAINER_LISTS.into_iter().filter(|_| subresource == "resize") {
+            let names = meta::list_at(configuration, &["spec", list]).iter().map(|one| json!({"name": one["name"]}));
+            let names: Vec<Value> = names.collect();
+            if !names.is_empty() {
+                meta::set(&mut identity, &["spec", list], names.into());
+            }
+        }
+        self.confine(subresource, configuration.clone(), &identity)
+    }
+
+    fn writable_paths(&self, subresource: &str) -> Vec<Vec<&str>> {
+        match subresource {
+            // The status of a custom resource brings nothing else with it.
+            "status" if self.custom.is_some() => vec![vec!["status"]],
+            "status" | "approval" => {
+                // Workloads are selected by label: a status writer must not relabel them.
+                let labels = (self.gvk.group != "apps").then_some("labels");
+                let metadata = ["annotations", "finalizers"].into_iter().chain(labels);
+                metadata.map(|field| vec!["metadata", field]).chain([vec!["status"]]).collect()
+            }
+            "scale" => vec![self.replicas_path()],
+            "finalize" => vec![vec!["spec", "finalizers"]],
+            "ephemeralcontainers" => vec![vec!["spec", "ephemeralContainers"]],
+            "binding" => vec![
+                vec!["spec", "nodeName"],
+                vec!["status", "conditions"],
+                vec!["metadata", "annotations"],
+                vec!["metadata", "labels"],
+            ],
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Makes `to` have at `path` what `from` has there, or nothing.
+fn copy(from: &Value, to: &mut Value, path: &[&str]) {
+    match meta::get(from, path) {
+        Some(value) => meta::set(to, path, value.clone()),
+        None => drop(meta::remove(to, path)),
+    }
+}
+
+fn resize(sent: &Value, pod: &mut Value) {
+    for list in CONTAINER_LISTS {
+        let containers = meta::get_mut(pod, &["spec", list]).and_then(Value::as_array_mut);
+        for container in containers.into_iter().flatten() {
+            let resized = meta::list_at(sent, &["spec", list]).iter().find(|one| one["name"] == container["name"]);
+            for (resized, field) in resized.into_iter().flat_map(|resized| RESIZE_FIELDS.map(|field| (resized, field))) {
+                copy(resized, container, &[field]);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+    use xebec_api::resource::{Verb, resources};
+
+    /// An object whose every leaf is `value`, with the fields of all kinds that have subresources.
+    fn object(value: &str) -> Value {
+        let container = json!({"name": "c", "image": value, "resources": value, "resizePolicy": value});
+        json!({"apiVersion": "v1", "kind": "K", "data": value,
+            "metadata": {"name": value, "namespace": value, "labels": value, "annotations": value, "finalizers": value,
+                "ownerReferences": value, "deletionTimestamp": value, "generation": value},
+            "spec": {"replicas": value, "finalizers": value, "serviceAccountName": value, "nodeName": value,
+                "ephemeralContainers": value, "containers": [container], "template": value},
+            "status": {"phase": value, "conditions": value}})
+    }
+
+    fn leaves_with(value: &Value, wanted: &str, path: &str, found: &mut BTreeSet<String>) {
+        match value {
+            Value::Object(map) => map.iter().for_each(|(k, v)| leaves_with(v, wanted, &format!("{path}.{k}"), found)),
+            Value::Array(items) => items.iter().for_each(|item| leaves_with(item, wanted, path, found)),
+            leaf => found.extend((leaf == wanted).then(|| path[1..].to_owned())),
+        }
+    }
+
+    #[test]
+    fn every_subresource_of_every_kind_changes_only_its_own_fields() {
+        let mut checked = 0;
+        for resource in resources() {
+            let row = Row::new(resource.gvk(), resource.plural, resource.namespaced, StatusRule::Subresource);
+            let writable = resource.subresources.iter().filter(|one| one.verbs.contains(&Verb::Update));
+            for name in writable.map(|one| one.name).filter(|name| *name != "proxy") {
+                let expected = match name {
+                    "status" if resource.group == "apps" => {
+                        "metadata.annotations metadata.finalizers status.conditions status.phase"
+                    }
+                    "status" | "approval" => {
+                        "metadata.annotations metadata.finalizers metadata.labels status.conditions status.phase"
+                    }
+                    "scale" => "spec.replicas",
+                    "finalize" => "spec.finalizers",
+                    "ephemeralcontainers" => "spec.ephemeralContainers",
+                    "resize" => "spec.containers.resizePolicy spec.containers.resources",
+                    other => panic!("{}/{other} has no expectation", resource.plural),
+                };
+                let expected: BTreeSet<String> = expected.split(' ').map(str::to_owned).collect();
+                let (mut changed, mut stated) = (BTreeSet::new(), BTreeSet::new());
+                leaves_with(&row.confine(name, object("new"), &object("old")), "new", "", &mut changed);
+                assert_eq!(changed, expected, "{}/{name}", resource.plural);
+                leaves_with(&row.confine_configuration(name, &object("new")), "new", "", &mut stated);
+                stated.retain(|path| path != "metadata.name" && path != "metadata.namespace");
+                assert_eq!(stated, expected, "apply to {}/{name}", resource.plural);
+                checked += 1;
+            }
+        }
+        assert!(checked > 30, "{checked}");
+    }
+}
