@@ -128,11 +128,7 @@ pub fn sign(stored: &[u8], number: u32) -> Vec<u8> {
 
 /// Decodes a stored object: an envelope, or JSON.
 pub fn decode_any(bytes: &[u8]) -> Result<Value, Error> {
-    if bytes.starts_with(MAGIC) {
-        decode_envelope(bytes)?.decode()
-    } else {
-        json::decode_untyped(bytes).map(|decoded| decoded.value)
-    }
+    if bytes.starts_with(MAGIC) { decode_envelope(bytes)?.decode() } else { super::decode_stored_json(bytes) }
 }
 
 /// Puts enveloped objects into an enveloped list, without decoding them. `metadata` is the list's `ListMeta`.

@@ -13,6 +13,7 @@ mod json;
 mod protobuf_read;
 mod protobuf_write;
 mod scalar;
+mod stored_json;
 mod wire;
 
 pub use envelope::{
@@ -25,6 +26,7 @@ pub use json::{
 };
 pub use protobuf_read::decode_protobuf;
 pub use protobuf_write::encode_protobuf;
+pub use stored_json::decode_stored_json;
 
 /// Deepest nesting of a protobuf message that is still read or written.
 pub const DEPTH_MAX: usize = 100;

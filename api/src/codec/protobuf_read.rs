@@ -222,7 +222,7 @@ fn raw_json(json: &[u8]) -> Result<Value, Error> {
     if json.starts_with(super::MAGIC) {
         return super::decode_any(json);
     }
-    serde_json::from_slice(json).map_err(|error| Error::Syntax(error.to_string()))
+    super::decode_stored_json(json)
 }
 
 fn quantity(bytes: &[u8]) -> Result<Value, Error> {

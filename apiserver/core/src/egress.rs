@@ -67,7 +67,9 @@ pub fn pod_endpoint(pod: &Value, port: &str) -> Result<Endpoint, Status> {
     let number = match port.parse::<u16>() {
         Ok(number) => Some(number),
         Err(_) if port.is_empty() => declared.next().and_then(|port| port_at(port, &["containerPort"])).or(Some(80)),
-        Err(_) => declared.find(|one| meta::str_at(one, &["name"]) == port).and_then(|p| port_at(p, &["containerPort"])),
+        Err(_) => {
+            declared.find(|one| meta::str_at(one, &["name"]) == port).and_then(|p| port_at(p, &["containerPort"]))
+        }
     };
     let port = number.ok_or_else(|| Status::bad_request(format!("pod {name:?} has no port {port:?}")))?;
     Ok(Endpoint { host: address.to_owned(), port, node: non_empty(meta::str_at(pod, &["spec", "nodeName"])) })

@@ -16,6 +16,7 @@ pub mod egress;
 pub mod eviction;
 mod expression;
 pub mod fields;
+pub mod limits;
 pub mod openapi;
 pub mod patch;
 pub mod rbac;

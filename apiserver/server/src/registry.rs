@@ -102,10 +102,17 @@ impl Served {
         metadata.remove("selfLink");
         let failed =
             |error: &dyn std::fmt::Display| Status::internal_error(&format!("cannot encode the object: {error}"));
-        if !self.has_protobuf {
-            return serde_json::to_vec(&stored).map(Bytes::from).map_err(|error| failed(&error));
-        }
-        codec::encode_envelope(&self.storage, &stored).map(Bytes::from).map_err(|error| failed(&error))
+        let encoded = match self.has_protobuf {
+            true => codec::encode_envelope(&self.storage, &stored).map_err(|error| match error {
+                codec::Error::TooDeep => Status::bad_request(format!(
+                    "the object exceeds the nesting depth limit of {} protobuf messages",
+                    codec::DEPTH_MAX
+                )),
+                error => failed(&error),
+            })?,
+            false => serde_json::to_vec(&stored).map_err(|error| failed(&error))?,
+        };
+        Ok(Bytes::from(encoded))
     }
 
     /// A stored object, in the version served, with its resourceVersion.

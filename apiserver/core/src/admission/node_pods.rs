@@ -13,7 +13,12 @@ use crate::rbac::pod_references;
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Checks a node's request for a pod or one of its subresources.
-pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value, node: &str) -> Result<(), Status> {
+pub(super) fn restrict(
+    snapshot: &dyn Snapshot,
+    request: &Request<'_>,
+    object: &Value,
+    node: &str,
+) -> Result<(), Status> {
     let is_own = |pod: &Value| meta::str_at(pod, &["spec", "nodeName"]) == node;
     match (request.subresource, request.operation, request.old) {
         ("", Operation::Create, _) => mirror_pod(snapshot, request, object, node),
@@ -21,7 +26,8 @@ pub(super) fn restrict(snapshot: &dyn Snapshot, request: &Request<'_>, object: &
             format!("node {node:?} can only delete pods with spec.nodeName set to itself")
         }),
         ("", ..) => {
-            Err(request.forbidden(format!("unexpected operation, node {node:?} can only create and delete mirror pods")))
+            Err(request
+                .forbidden(format!("unexpected operation, node {node:?} can only create and delete mirror pods")))
         }
         ("status", Operation::Update, Some(old)) => {
             require(is_own(old), request, || {
@@ -60,7 +66,9 @@ fn mirror_pod(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &Value, node:
         format!("node {node:?} can only create pods with an owner reference set to itself")
     })?;
     match referenced_resource(pod) {
-        Some(resource) => Err(request.forbidden(format!("node {node:?} can not create pods that reference {resource}"))),
+        Some(resource) => {
+            Err(request.forbidden(format!("node {node:?} can not create pods that reference {resource}")))
+        }
         None => Ok(()),
     }
 }
@@ -102,7 +110,12 @@ fn status_update(request: &Request<'_>, new: &Value, old: &Value, node: &str) ->
 }
 
 /// A node gets tokens only bound to a pod of its own, so that none outlives the pod.
-pub(super) fn bound_token(snapshot: &dyn Snapshot, request: &Request<'_>, token: &Value, node: &str) -> Result<(), Status> {
+pub(super) fn bound_token(
+    snapshot: &dyn Snapshot,
+    request: &Request<'_>,
+    token: &Value,
+    node: &str,
+) -> Result<(), Status> {
     let reference = &token["spec"]["boundObjectRef"];
     let (name, uid) = (meta::str_at(reference, &["name"]), meta::str_at(reference, &["uid"]));
     let is_pod = (meta::api_version(reference), meta::kind(reference)) == ("v1", "Pod") && !name.is_empty();
@@ -133,7 +146,8 @@ pub fn unlisted_token_audience(snapshot: &dyn Snapshot, request: &Request<'_>, t
     let names_it = |source: &Value| source.is_object() && meta::str_at(source, &["audience"]) == audience;
     let pod = snapshot.get("", "pods", request.namespace, meta::str_at(token, &["spec", "boundObjectRef", "name"]));
     let is_listed = pod.is_some_and(|pod| {
-        let drivers = meta::list_at(&pod, &["spec", "volumes"]).iter().filter_map(|one| csi_driver(snapshot, &pod, one));
+        let drivers =
+            meta::list_at(&pod, &["spec", "volumes"]).iter().filter_map(|one| csi_driver(snapshot, &pod, one));
         let mut drivers = drivers.filter_map(|name| snapshot.get("storage.k8s.io", "csidrivers", "", &name));
         projections(&pod).any(|source| names_it(&source["serviceAccountToken"]))
             || drivers.any(|driver| meta::list_at(&driver, &["spec", "tokenRequests"]).iter().any(names_it))
@@ -174,7 +188,10 @@ mod tests {
         let ctx = test_context(User::new("system:node:n1", &["system:nodes"]));
         let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
         let resource = GroupResource::new("", resource);
-        check(&world, &Request { operation, resource: &resource, subresource, namespace: "ns", name: "p", old, ctx: &ctx })
+        check(
+            &world,
+            &Request { operation, resource: &resource, subresource, namespace: "ns", name: "p", old, ctx: &ctx },
+        )
     }
 
     fn mirror() -> Value {

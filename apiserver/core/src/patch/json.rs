@@ -1,13 +1,19 @@
 //! JSON patch and JSON merge patch.
 
+use json_patch::{AddOperation, PatchOperation};
 use serde_json::{Map, Value};
 
 use super::{JSON_PATCH_OPERATIONS_MAX, PatchError};
+use crate::limits::{BODY_BYTES_MAX, Extent, STORED_DEPTH_MAX};
 
-/// Applies a JSON patch (RFC 6902): all operations or none.
+/// Bytes that the `copy` and `move` operations of one patch may carry in all (upstream's `JSONPatchMaxCopyBytes`).
+const COPIED_BYTES_MAX: usize = BODY_BYTES_MAX;
+
+/// Applies a JSON patch (RFC 6902): all operations or none. As in upstream's library, `replace` adds a map's missing
+/// key, and `test` takes a missing key for `null`.
 ///
 /// # Errors
-/// When the patch is no list of operations, has too many, or does not fit the object.
+/// When the patch is no list of operations, has too many, does not fit the object, or makes it too large or too deep.
 pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
     let count = patch.as_array().map_or(0, Vec::len);
     if count > JSON_PATCH_OPERATIONS_MAX {
@@ -16,8 +22,49 @@ pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
     let patch: json_patch::Patch =
         serde_json::from_value(patch.clone()).map_err(|e| PatchError::Malformed(e.to_string()))?;
     let mut patched = object.clone();
-    json_patch::patch(&mut patched, &patch.0).map_err(|e| PatchError::DoesNotApply(e.to_string()))?;
+    let mut copied_bytes = 0;
+    for operation in patch.0 {
+        // Checked before each operation: one `copy` can double the object, or its depth.
+        check_growth(&patched, &operation, &mut copied_bytes)?;
+        let operation = match operation {
+            PatchOperation::Replace(replace) if is_missing_key(&patched, replace.path.as_str()) => {
+                PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
+            }
+            PatchOperation::Test(test) if test.value.is_null() && is_missing_key(&patched, test.path.as_str()) => {
+                continue;
+            }
+            other => other,
+        };
+        json_patch::patch_unsafe(&mut patched, &[operation]).map_err(|e| PatchError::DoesNotApply(e.to_string()))?;
+    }
     Ok(patched)
+}
+
+fn is_missing_key(object: &Value, path: &str) -> bool {
+    let parent = path.rsplit_once('/').and_then(|(parent, _)| object.pointer(parent));
+    parent.is_some_and(Value::is_object) && object.pointer(path).is_none()
+}
+
+fn check_growth(object: &Value, operation: &PatchOperation, copied_bytes: &mut usize) -> Result<(), PatchError> {
+    let mut carried = |from: &str| {
+        let extent = object.pointer(from).map(Extent::of).unwrap_or_default();
+        *copied_bytes += extent.bytes;
+        extent
+    };
+    let placed = match operation {
+        PatchOperation::Add(add) => Extent::of(&add.value),
+        PatchOperation::Replace(replace) => Extent::of(&replace.value),
+        PatchOperation::Copy(copy) => carried(copy.from.as_str()),
+        PatchOperation::Move(moved) => carried(moved.from.as_str()),
+        PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
+    };
+    if *copied_bytes > COPIED_BYTES_MAX {
+        return Err(PatchError::LimitExceeded(format!("{COPIED_BYTES_MAX} copied bytes")));
+    }
+    if operation.path().count() + placed.depth > STORED_DEPTH_MAX {
+        return Err(PatchError::LimitExceeded(format!("{STORED_DEPTH_MAX} levels of nesting depth")));
+    }
+    Ok(())
 }
 
 /// Applies a JSON merge patch (RFC 7396).
@@ -69,6 +116,26 @@ mod tests {
             assert_eq!(merge_patch(&object, &patch), Ok(expected));
         }
         assert!(merge_patch(&json!({}), &json!([])).is_err());
+    }
+
+    #[test]
+    fn a_missing_key_is_replaced_and_tests_as_null() {
+        let object = json!({"list": []});
+        let replace = |path: &str| json_patch(&object, &json!([{"op": "replace", "path": path, "value": 1}]));
+        assert_eq!(replace("/a"), Ok(json!({"list": [], "a": 1})));
+        assert!(replace("/a/b").is_err() && replace("/list/0").is_err());
+        let test = |value: Value| json_patch(&object, &json!([{"op": "test", "path": "/a", "value": value}]));
+        assert!(test(Value::Null).is_ok() && test(json!(1)).is_err());
+    }
+
+    #[test]
+    fn copies_grow_neither_size_nor_depth_without_limit() {
+        let doubling = vec![json!({"op": "copy", "from": "/x", "path": "/x/-"}); 64];
+        let grown = json_patch(&json!({"x": ["x".repeat(1000)]}), &doubling.into());
+        assert_eq!(grown, Err(PatchError::LimitExceeded("3145728 copied bytes".into())));
+        let deepening = (0..16).map(|n| json!({"op": "copy", "from": "/a", "path": "/a".repeat((1 << n) + 1)}));
+        let deepened = json_patch(&json!({"a": {}}), &deepening.collect());
+        assert_eq!(deepened, Err(PatchError::LimitExceeded("112 levels of nesting depth".into())));
     }
 
     #[test]

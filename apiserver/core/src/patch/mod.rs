@@ -60,6 +60,9 @@ pub enum PatchError {
     /// Too many operations: 413.
     #[error("The allowed maximum operations in a JSON patch is {JSON_PATCH_OPERATIONS_MAX}, got {0}")]
     TooManyOperations(usize),
+    /// Its result would be too large or too deep: 413.
+    #[error("the JSON patch exceeds the limit of {0}")]
+    LimitExceeded(String),
 }
 
 impl PatchError {
@@ -70,7 +73,7 @@ impl PatchError {
             Self::DoesNotApply(_) => {
                 Status::failure(422, "Invalid", "the server rejected our request due to an error in our request")
             }
-            Self::TooManyOperations(_) => Status::request_entity_too_large(&self.to_string()),
+            Self::TooManyOperations(_) | Self::LimitExceeded(_) => Status::request_entity_too_large(&self.to_string()),
         }
     }
 }

@@ -448,13 +448,17 @@ mod tests {
     #[test]
     fn a_node_reads_the_node_secrets_of_its_volumes_and_none_of_a_mirror_pod() {
         let mut graph = graph();
-        graph.apply_volume(&json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"namespace": "ns", "name": "claim"},
+        graph.apply_volume(
+            &json!({"metadata": {"name": "pv"}, "spec": {"claimRef": {"namespace": "ns", "name": "claim"},
             "csi": {"nodeStageSecretRef": {"namespace": "csi", "name": "stage"},
-                "controllerPublishSecretRef": {"namespace": "csi", "name": "controller"}}}}));
+                "controllerPublishSecretRef": {"namespace": "csi", "name": "controller"}}}}),
+        );
         assert!(graph.needs("n1", "secrets", "csi", "stage"));
         assert!(!graph.needs("n2", "secrets", "csi", "stage") && !graph.needs("n1", "secrets", "csi", "controller"));
-        graph.apply_pod(&json!({"metadata": {"namespace": "ns", "name": "m", "annotations": {"kubernetes.io/config.mirror": "x"}},
-            "spec": {"nodeName": "n1", "volumes": [{"secret": {"secretName": "wanted"}}]}}));
+        graph.apply_pod(
+            &json!({"metadata": {"namespace": "ns", "name": "m", "annotations": {"kubernetes.io/config.mirror": "x"}},
+            "spec": {"nodeName": "n1", "volumes": [{"secret": {"secretName": "wanted"}}]}}),
+        );
         assert!(graph.runs("n1", "ns", "m") && !graph.needs("n1", "secrets", "ns", "wanted"));
     }
 

@@ -92,7 +92,8 @@ fn resize(sent: &Value, pod: &mut Value) {
         let containers = meta::get_mut(pod, &["spec", list]).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten() {
             let resized = meta::list_at(sent, &["spec", list]).iter().find(|one| one["name"] == container["name"]);
-            for (resized, field) in resized.into_iter().flat_map(|resized| RESIZE_FIELDS.map(|field| (resized, field))) {
+            for (resized, field) in resized.into_iter().flat_map(|resized| RESIZE_FIELDS.map(|field| (resized, field)))
+            {
                 copy(resized, container, &[field]);
             }
         }

@@ -221,7 +221,11 @@ pub fn pod_status_update(new: &Value, old: &Value) -> Vec<Error> {
     let mut errors = Vec::from_iter(mirror_annotation_update(new, old));
     let nominated = meta::str_at(new, &["status", "nominatedNodeName"]);
     if !nominated.is_empty() {
-        errors.extend(problems(&Path::new("status.nominatedNodeName"), nominated, name_rules::dns_subdomain(nominated)));
+        errors.extend(problems(
+            &Path::new("status.nominatedNodeName"),
+            nominated,
+            name_rules::dns_subdomain(nominated),
+        ));
     }
     errors
 }

@@ -42,7 +42,7 @@ impl Entry {
 
     /// The object as data, without `apiVersion` and `kind`.
     pub fn value(&self) -> Value {
-        serde_json::from_slice(&self.json).unwrap_or(Value::Null)
+        xebec_api::codec::decode_stored_json(&self.json).unwrap_or(Value::Null)
     }
 
     /// The object in protobuf, encoded by `encode` the first time.

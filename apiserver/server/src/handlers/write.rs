@@ -8,6 +8,7 @@ use crate::services::Claims;
 use crate::store::{Check, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
+use xebec_apiserver_core::limits;
 use xebec_apiserver_core::registry::{Row, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_planted::{PlantedBug, is_planted};
@@ -199,8 +200,8 @@ async fn prepare(call: &Call, new: &mut Value, old: Option<&Value>) -> Result<()
     if call.info.subresource.is_empty() {
         call.served.row.default(new);
     }
-    admit::mutate(call, new, old).await?;
-    Ok(())
+    limits::check_object(new, old)?;
+    admit::mutate(call, new, old).await
 }
 
 async fn refuse_existing(call: &Call, new: &Value) -> Result<(), Status> {

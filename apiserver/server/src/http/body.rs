@@ -5,9 +5,8 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use std::time::Duration;
 use xebec_api::Status;
+use xebec_apiserver_core::limits::BODY_BYTES_MAX;
 
-/// Largest request body, in bytes (upstream's `MaxRequestBodyBytes`).
-const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Time a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 

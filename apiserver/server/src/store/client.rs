@@ -290,6 +290,10 @@ pub(super) fn refusal(status: &Status) -> Option<StoreError> {
         // etcd answers OutOfRange for compacted and for future revisions; ours are never of the future.
         Code::OutOfRange => Some(StoreError::Compacted),
         Code::InvalidArgument => Some(StoreError::TooLarge(message())),
+        // gRPC's own size limit has no code of its own, and no other endpoint would take the request.
+        Code::ResourceExhausted if status.message().contains("larger than max") => {
+            Some(StoreError::TooLarge(message()))
+        }
         Code::FailedPrecondition
         | Code::NotFound
         | Code::PermissionDenied
