@@ -16,8 +16,11 @@ use crate::{profile, rocksdb};
 pub enum Profile {
     /// For tests: quick to build.
     Dev,
-    /// For people and measurements.
+    /// For the reference cluster and chaos runs: optimised, and rebuilt incrementally.
     Release,
+    /// For packages and published benchmarks: link-time and profile-guided optimisation, which takes minutes after
+    /// every change.
+    Dist,
 }
 
 /// The checkout. Cargo says which: checkouts may share their build products, and this program may have been built for another one.
@@ -158,10 +161,11 @@ pub fn cargo(args: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// A cargo command for what people run and measure: like [`cargo`], and optimised by what the program does most.
-pub fn release(args: &[&str]) -> Result<Command> {
+/// Like [`cargo`], with the profile `dist` and the PGO profile. `args` begin with cargo's subcommand.
+pub fn dist(args: &[&str]) -> Result<Command> {
     let options = profile::options()?;
-    let all: Vec<_> = options.iter().map(String::as_str).chain(args.iter().copied()).collect();
+    let mut all: Vec<_> = options.iter().map(String::as_str).chain(args.iter().copied()).collect();
+    all.insert(options.len() + 1, "--profile=dist");
     cargo(&all)
 }
 
@@ -193,12 +197,13 @@ pub fn xebec(profile: Profile) -> Result<PathBuf> {
     if let Some(binary) = env::var_os("XEBEC_BINARY") {
         return Ok(binary.into());
     }
-    run_visibly(&mut match profile {
+    let (mut command, folder) = match profile {
         // Chosen together with the workspace's tests, dependencies get the same features as for those, and are built once.
-        Profile::Dev => cargo(&["build", "--workspace", "--tests", "--bin", "xebec"])?,
-        Profile::Release => release(&["build", "--package", "xebec-cli", "--release"])?,
-    })?;
-    let folder = if profile == Profile::Release { "release" } else { "debug" };
+        Profile::Dev => (cargo(&["build", "--workspace", "--tests", "--bin", "xebec"])?, "debug"),
+        Profile::Release => (cargo(&["build", "--package", "xebec-cli", "--release"])?, "release"),
+        Profile::Dist => (dist(&["build", "--package", "xebec-cli"])?, "dist"),
+    };
+    run_visibly(&mut command)?;
     Ok(target_dir().join(folder).join("xebec"))
 }
 

@@ -68,7 +68,7 @@ enum Command {
         #[arg(long, value_name = "BUG")]
         only: Option<String>,
     },
-    /// Count what `xebec` does under load, for the compiler to optimise release builds by
+    /// Count what `xebec` does under load, for the compiler to optimise `dist` builds by
     Profile,
     /// Measure
     Bench {
@@ -115,7 +115,7 @@ fn run(arguments: Arguments) -> Result<()> {
     match arguments.command {
         Command::Build => {
             build::install_missing(Need::Build)?;
-            println!("{}", build::xebec(Profile::Release)?.display());
+            println!("{}", build::xebec(Profile::Dist)?.display());
             Ok(())
         }
         Command::Up(Words { words }) => cluster::run("up", &words),

@@ -1,8 +1,8 @@
-//! What the program does most, by which the compiler optimises release builds.
+//! What the program does most, by which the compiler optimises `dist` builds.
 //!
 //! A compiler has to guess which branches are taken and which calls are worth inlining. Told by counts from the program under load
 //! (profile-guided optimisation), it saves a fifth of the processor time that a request to the store takes. Counting takes half an hour on two cores, so the
-//! counts lie beside the sources, as Go's `default.pgo` does, and every release build uses them.
+//! counts lie beside the sources, as Go's `default.pgo` does, and every `dist` build uses them.
 
 use std::{
     env,
@@ -107,7 +107,7 @@ pub fn take() -> Result<()> {
     let work = target_dir().join("profile");
     let raw = work.join("raw");
     eprintln!("building xebec so that it counts what it does");
-    let mut build = build::cargo(&["build", "--package", "xebec-cli", "--release", "--target-dir"])?;
+    let mut build = build::cargo(&["build", "--package", "xebec-cli", "--profile=dist", "--target-dir"])?;
     build.arg(work.join("target"));
     build.env("CARGO_ENCODED_RUSTFLAGS", format!("-Cprofile-generate={}", raw.display()));
     run_visibly(&mut build)?;
@@ -115,7 +115,7 @@ pub fn take() -> Result<()> {
     if raw.exists() {
         fs::remove_dir_all(&raw)?;
     }
-    exercise(&work.join("target/release/xebec"), &work)?;
+    exercise(&work.join("target/dist/xebec"), &work)?;
 
     let text = work.join("all.proftext");
     let parts = fs::read_dir(&raw).context("nothing was counted")?;

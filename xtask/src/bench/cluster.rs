@@ -7,9 +7,9 @@ use crate::build::{self, Need, Profile};
 /// Builds what runs and what measures it for people, and prints a table.
 pub fn run() -> Result<()> {
     build::install_missing(Need::Tests)?;
-    let xebec = build::xebec(Profile::Release)?;
+    let xebec = build::xebec(Profile::Dist)?;
     let bench = ["--package", "xebec-chaos", "--bin", "xebec-cluster-bench", "--", "--binary"];
-    let mut command = build::release(&["run", "--quiet", "--release"])?;
+    let mut command = build::dist(&["run", "--quiet"])?;
     command.args(bench).arg(xebec).arg("--guestbook").arg(build::root().join("examples/guestbook"));
     build::run_visibly(&mut command)
 }

@@ -12,7 +12,7 @@ pub fn run(against: Option<&Path>, options: &[String]) -> Result<()> {
         bail!("{}: no such file; `apt-get install etcd-server` puts one at /usr/bin/etcd", etcd.display());
     }
     build::install_missing(Need::Build)?;
-    let xebec = build::xebec(Profile::Release)?;
+    let xebec = build::xebec(Profile::Dist)?;
     let mut command = load(&xebec)?;
     if let Some(etcd) = against {
         command.arg("--against").arg(etcd);
@@ -26,8 +26,7 @@ pub fn run(against: Option<&Path>, options: &[String]) -> Result<()> {
 
 /// Builds the load generator, and runs it against members of this binary.
 pub fn load(xebec: &Path) -> Result<Command> {
-    let mut command =
-        build::release(&["run", "--quiet", "--release", "--package", "xebec-store-bench", "--", "--xebec"])?;
+    let mut command = build::dist(&["run", "--quiet", "--package", "xebec-store-bench", "--", "--xebec"])?;
     command.arg(xebec);
     Ok(command)
 }
