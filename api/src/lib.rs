@@ -1,15 +1,17 @@
-//! The Kubernetes object model as data: kinds, schema facts, the JSON and protobuf codec, selectors, quantities and
+//! The Kubernetes object model as data: kinds, the schema, the JSON and protobuf codec, selectors, quantities and
 //! `Status`.
 //!
 //! Objects are `serde_json::Value`s in the shape Go's `encoding/json` would print them; nothing here knows a kind by
 //! name, but for what is measured ([`pod_resources`], [`quota`]). What distinguishes one kind from another is a line in
-//! [`facts`] (its fields) or a row in [`resource`] (its URL, verbs and storage key).
+//! [`schema`] (its fields) or a row in [`resource`] (its URL, verbs and storage key).
 //!
 //! Pure: no IO, no clock, no randomness.
 
+#![forbid(unsafe_code)]
+
 pub mod codec;
 pub mod cron;
-pub mod facts;
+mod deprecated;
 pub mod field;
 mod gvk;
 mod int_or_string;
@@ -19,10 +21,13 @@ pub mod pod_resources;
 pub mod quantity;
 pub mod quota;
 pub mod resource;
+pub mod schema;
 pub mod selector;
 pub mod status;
 pub mod time;
 
+#[allow(deprecated)]
+pub use deprecated::facts;
 pub use gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind, GroupVersionResource, ParseGroupVersionError};
 pub use int_or_string::IntOrString;
 pub use quantity::Quantity;

@@ -1,11 +1,11 @@
-//! The facts and the resource table, judged by upstream's OpenAPI document.
+//! the schema and the resource table, judged by upstream's OpenAPI document.
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use xebec_api::facts::{Field, ListType, facts};
 use xebec_api::resource::resources;
+use xebec_api::schema::{Field, ListType, built_in_schema};
 
 fn swagger() -> Option<Value> {
     let path = xebec_machine::skip::shared("oracles/kubernetes-openapi/swagger.json")?;
@@ -25,8 +25,8 @@ fn list_type(field: &Field) -> (Option<&'static str>, Vec<&'static str>) {
 fn fields_required_lists_and_merge_keys_are_upstreams() {
     let Some(swagger) = swagger() else { return };
     let (mut differences, mut compared) = (Vec::new(), 0);
-    for ty in facts().types().iter().filter(|ty| ty.special.is_none()) {
-        let name = facts().openapi_name(ty.name);
+    for ty in built_in_schema().types().iter().filter(|ty| ty.special.is_none()) {
+        let name = built_in_schema().openapi_name(ty.name);
         let Some(schema) = swagger["definitions"].get(&name) else { continue };
         let fields: BTreeMap<&str, &Field> = ty.json_fields().into_iter().map(|field| (field.name, field)).collect();
         let properties = schema["properties"].as_object().cloned().unwrap_or_default();
@@ -74,13 +74,13 @@ fn every_kind_upstream_knows_has_facts() {
         if name.ends_with(".version.Info") || name.ends_with(".v1.Patch") {
             continue;
         }
-        if !facts().types().iter().any(|ty| facts().openapi_name(ty.name) == *name) {
+        if !built_in_schema().types().iter().any(|ty| built_in_schema().openapi_name(ty.name) == *name) {
             missing.push(name.clone());
         }
         for kind in schema["x-kubernetes-group-version-kind"].as_array().into_iter().flatten() {
             let part = |key: &str| kind[key].as_str().unwrap();
             let gvk = xebec_api::GroupVersionKind::new(part("group"), part("version"), part("kind"));
-            if facts().kind(&gvk).is_none() {
+            if built_in_schema().kind(&gvk).is_none() {
                 missing.push(gvk.to_string());
             }
         }

@@ -109,16 +109,16 @@ pub fn encode_envelope(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>,
 }
 
 /// A field that `runtime.Unknown` does not have: number 15, four bytes.
-const SIGNATURE_TAG: u8 = 15 << 3 | 5;
+const NONCE_TAG: u8 = 15 << 3 | 5;
 /// What means nothing behind JSON, in place of two bits each.
 const BLANKS: [u8; 4] = *b" \t\n\r";
 
 /// Makes a stored object differ from any other with the same content, in a way that every reader skips. Whoever has lost the
 /// answer to a write sees by it whether what is there is its own: two clients may write the same thing within one second.
-pub fn sign(stored: &[u8], number: u32) -> Vec<u8> {
+pub fn append_write_nonce(stored: &[u8], number: u32) -> Vec<u8> {
     let mut signed = stored.to_vec();
     if stored.starts_with(MAGIC) {
-        signed.push(SIGNATURE_TAG);
+        signed.push(NONCE_TAG);
         signed.extend(number.to_le_bytes());
     } else {
         signed.extend((0..16).map(|place| BLANKS[(number >> (2 * place) & 3) as usize]));
@@ -255,7 +255,7 @@ mod tests {
     fn a_signature_tells_equal_objects_apart_and_nobody_reads_it() {
         let (gvk, value) = pod();
         for stored in [encode_envelope(&gvk, &value).unwrap(), serde_json::to_vec(&value).unwrap()] {
-            let [one, other] = [7, u32::MAX].map(|number| sign(&stored, number));
+            let [one, other] = [7, u32::MAX].map(|number| append_write_nonce(&stored, number));
             assert_ne!(one, other);
             assert_eq!([decode_any(&one).unwrap(), decode_any(&other).unwrap()], [value.clone(), value.clone()]);
         }

@@ -11,8 +11,8 @@ use serde_json::{Map, Number, Value};
 use super::protobuf_read::whole_or_float;
 use super::scalar::{complete, zero};
 use super::{Error, StrictError, base64, protobuf_write};
-use crate::facts::{Container, Element, Facts, Field, Scalar, Special, Type, facts};
 use crate::gvk::GroupVersionKind;
+use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
 use crate::{meta, time};
 
 /// Unknown and duplicate fields reported for one object (`sigs.k8s.io/json` stops counting there, too).
@@ -58,18 +58,18 @@ fn decode<'de, D: Deserializer<'de, Error = serde_json::Error>>(
     gvk: &GroupVersionKind,
     deserializer: D,
 ) -> Result<Decoded, Error> {
-    let facts = facts();
-    let id = facts.kind_id(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
-    let mut context = Context::new(facts);
+    let schema = built_in_schema();
+    let id = schema.kind_id(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
+    let mut context = Context::new(schema);
     let node = Node { context: &mut context, expected: Expected::Element(Element::Type(id), None) };
     let mut value = node.deserialize(deserializer).map_err(|error| Error::Syntax(error.to_string()))?;
     if let Some(error) = context.error {
         return Err(Error::Type(error));
     }
     if value.is_null() {
-        value = zero(facts, Element::Type(id));
+        value = zero(schema, Element::Type(id));
     }
-    if facts.get(id).has_type_meta() {
+    if schema.get(id).has_type_meta() {
         meta::set_gvk(&mut value, gvk);
     }
     Ok(Decoded { value, strict: context.strict })
@@ -77,7 +77,7 @@ fn decode<'de, D: Deserializer<'de, Error = serde_json::Error>>(
 
 /// Decodes JSON without a schema, as custom resources are: everything is kept, duplicates are reported.
 pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, Error> {
-    let mut context = Context::new(facts());
+    let mut context = Context::new(built_in_schema());
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let node = Node { context: &mut context, expected: Expected::Anything };
     let value = node.deserialize(&mut deserializer).map_err(|error| Error::Syntax(error.to_string()))?;
@@ -97,7 +97,7 @@ pub fn strict_decoding_message(errors: &[StrictError]) -> String {
 }
 
 struct Context {
-    facts: &'static Facts,
+    schema: &'static Schema,
     strict: Vec<StrictError>,
     /// The first type error; decoding goes on so that syntax errors are found, as in Go.
     error: Option<String>,
@@ -110,8 +110,8 @@ struct Context {
 }
 
 impl Context {
-    fn new(facts: &'static Facts) -> Self {
-        Self { facts, strict: Vec::new(), error: None, path: String::new(), fields: String::new(), structure: "" }
+    fn new(schema: &'static Schema) -> Self {
+        Self { schema, strict: Vec::new(), error: None, path: String::new(), fields: String::new(), structure: "" }
     }
 
     fn report(&mut self, make: impl Fn(String) -> StrictError, name: &str) {
@@ -167,12 +167,12 @@ enum Expected {
 
 impl Expected {
     /// In Go's words.
-    fn go_type(self, facts: &Facts) -> String {
+    fn go_type(self, schema: &Schema) -> String {
         match self {
             Self::Anything => "interface {}".to_owned(),
-            Self::Element(element, named) => element_type(facts, element, named),
+            Self::Element(element, named) => element_type(schema, element, named),
             Self::Field(field) => {
-                let element = element_type(facts, field.element, field.named);
+                let element = element_type(schema, field.element, field.named);
                 match field.container {
                     Container::One | Container::Pointer => element,
                     Container::List => format!("[]{element}"),
@@ -183,10 +183,10 @@ impl Expected {
     }
 }
 
-fn element_type(facts: &Facts, element: Element, named: Option<&'static str>) -> String {
+fn element_type(schema: &Schema, element: Element, named: Option<&'static str>) -> String {
     match (element, named) {
-        (_, Some(named)) => facts.go_name(named),
-        (Element::Type(id), _) => facts.go_name(facts.get(id).name),
+        (_, Some(named)) => schema.go_name(named),
+        (Element::Type(id), _) => schema.go_name(schema.get(id).name),
         (Element::Scalar(scalar), _) => match scalar {
             Scalar::String => "string",
             Scalar::Bool => "bool",
@@ -218,7 +218,7 @@ impl<'de> DeserializeSeed<'de> for Node<'_> {
 
 impl Node<'_> {
     fn mismatch(self, found: &str) -> Value {
-        let wanted = self.expected.go_type(self.context.facts);
+        let wanted = self.expected.go_type(self.context.schema);
         self.context.mismatch(found, &wanted);
         Value::Null
     }
@@ -237,7 +237,7 @@ impl Node<'_> {
 
     fn special(&self) -> Option<Special> {
         match self.single() {
-            Some(Element::Type(id)) => self.context.facts.get(id).special,
+            Some(Element::Type(id)) => self.context.schema.get(id).special,
             _ => None,
         }
     }
@@ -331,7 +331,7 @@ impl Node<'_> {
             _ => match self.single() {
                 Some(Element::Scalar(Scalar::Any)) => Some(Expected::Anything),
                 Some(Element::Type(id)) => {
-                    let ty = self.context.facts.get(id);
+                    let ty = self.context.schema.get(id);
                     let member = match ty.special {
                         Some(Special::Raw) => return Some(Expected::Anything),
                         Some(Special::Items) => "items",
@@ -415,13 +415,13 @@ impl<'de> Visitor<'de> for Node<'_> {
             self.context.path.truncate(length);
             match item {
                 None => return Ok(Value::Array(items)),
-                Some(item) => items.push(or_zero(self.context.facts, expected, item)),
+                Some(item) => items.push(or_zero(self.context.schema, expected, item)),
             }
         }
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Value, A::Error> {
-        let facts = self.context.facts;
+        let schema = self.context.schema;
         if let Expected::Field(field) = self.expected
             && field.container == Container::Map
         {
@@ -430,7 +430,7 @@ impl<'de> Visitor<'de> for Node<'_> {
         match self.single() {
             Some(Element::Scalar(Scalar::Any)) => return entries(self.context, Expected::Anything, map),
             Some(Element::Type(id)) => {
-                let ty = facts.get(id);
+                let ty = schema.get(id);
                 match ty.special {
                     None => return structure(self.context, ty, map),
                     Some(Special::Raw) => return entries(self.context, Expected::Anything, map),
@@ -460,9 +460,9 @@ fn drain<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
 }
 
 /// What a null item of a list or map reads as.
-fn or_zero(facts: &Facts, expected: Expected, item: Value) -> Value {
+fn or_zero(schema: &Schema, expected: Expected, item: Value) -> Value {
     match expected {
-        Expected::Element(element, _) if item.is_null() => zero(facts, element),
+        Expected::Element(element, _) if item.is_null() => zero(schema, element),
         _ => item,
     }
 }
@@ -473,9 +473,9 @@ fn entries<'de, A: MapAccess<'de>>(context: &mut Context, expected: Expected, mu
         if entries.contains_key(&key) {
             context.report(StrictError::DuplicateField, &key);
         }
-        let facts = context.facts;
+        let schema = context.schema;
         let value = context.within(&key, |context| map.next_value_seed(Node { context, expected }))?;
-        entries.insert(key, or_zero(facts, expected, value));
+        entries.insert(key, or_zero(schema, expected, value));
     }
     Ok(Value::Object(entries))
 }
@@ -527,6 +527,6 @@ fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, m
         }
     }
     context.structure = outer;
-    complete(context.facts, ty, &mut object);
+    complete(context.schema, ty, &mut object);
     Ok(Value::Object(object))
 }

@@ -1,4 +1,4 @@
-//! JSON and protobuf, by facts.
+//! JSON and protobuf, by the schema.
 //!
 //! An object in memory is the `Value` that Go's `encoding/json` would have printed: [`decode_json`] and
 //! [`decode_protobuf`] give the same `Value` for the same object, and [`encode_protobuf`] gives upstream's bytes.
@@ -16,9 +16,11 @@ mod scalar;
 mod stored_json;
 mod wire;
 
+#[allow(deprecated)]
+pub use crate::deprecated::sign;
 pub use envelope::{
-    CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, decode_any, decode_envelope, encode_envelope, encode_list,
-    encode_watch_event, set_resource_version, sign, wrap,
+    CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, encode_envelope,
+    encode_list, encode_watch_event, set_resource_version, wrap,
 };
 pub use error::{Error, StrictError};
 pub use json::{

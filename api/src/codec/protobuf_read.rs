@@ -5,19 +5,19 @@ use serde_json::{Map, Number, Value};
 use super::scalar::{complete, zero};
 use super::wire::{Reader, Wire};
 use super::{DEPTH_MAX, Error};
-use crate::facts::{Container, Element, Facts, Field, Scalar, Special, Type, facts};
 use crate::gvk::GroupVersionKind;
+use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
 use crate::{meta, time};
 
 const WRONG_WIRE: Error = Error::Protobuf("wrong wireType");
 
 /// Decodes a bare message (no envelope) of this kind, and gives it `apiVersion` and `kind`.
 pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Error> {
-    let facts = facts();
-    let ty = facts.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
+    let schema = built_in_schema();
+    let ty = schema.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
     let mut map = Map::new();
-    fields(facts, ty, bytes, &mut map, DEPTH_MAX)?;
-    complete(facts, ty, &mut map);
+    fields(schema, ty, bytes, &mut map, DEPTH_MAX)?;
+    complete(schema, ty, &mut map);
     let mut value = Value::Object(map);
     if ty.has_type_meta() {
         meta::set_gvk(&mut value, gvk);
@@ -26,7 +26,7 @@ pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Er
 }
 
 /// Reads the fields of a message into `map`; zero values are not yet dealt with.
-fn fields(facts: &Facts, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
+fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
     let mut reader = Reader::new(bytes)?;
     while let Some((number, wire)) = reader.next()? {
@@ -37,8 +37,8 @@ fn fields(facts: &Facts, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>, 
         };
         let field = &ty.fields[usize::from(ty.by_number[index])];
         match (field.inline, field.element) {
-            (true, Element::Type(id)) => fields(facts, facts.get(id), message(wire)?, map, depth)?,
-            _ => field_into(facts, field, wire, map, depth)?,
+            (true, Element::Type(id)) => fields(schema, schema.get(id), message(wire)?, map, depth)?,
+            _ => field_into(schema, field, wire, map, depth)?,
         }
     }
     Ok(())
@@ -52,7 +52,7 @@ fn message(wire: Wire<'_>) -> Result<&[u8], Error> {
 }
 
 fn field_into(
-    facts: &Facts,
+    schema: &Schema,
     field: &Field,
     wire: Wire<'_>,
     map: &mut Map<String, Value>,
@@ -60,7 +60,7 @@ fn field_into(
 ) -> Result<(), Error> {
     match field.container {
         Container::One | Container::Pointer => {
-            let value = element(facts, field.element, wire, map.remove(field.name), depth)?;
+            let value = element(schema, field.element, wire, map.remove(field.name), depth)?;
             // A nil `interface{}`, raw JSON or zero time behind a pointer stays visible as null would not: drop it.
             map.insert(field.name.to_owned(), value);
         }
@@ -70,11 +70,11 @@ fn field_into(
             match (field.element, wire) {
                 // Packed numbers are read though never written.
                 (Element::Scalar(scalar), Wire::Bytes(bytes)) if is_varint(scalar) => packed(scalar, bytes, items)?,
-                _ => items.push(element(facts, field.element, wire, None, depth)?),
+                _ => items.push(element(schema, field.element, wire, None, depth)?),
             }
         }
         Container::Map => {
-            let (key, value) = entry(facts, field.element, message(wire)?, depth)?;
+            let (key, value) = entry(schema, field.element, message(wire)?, depth)?;
             let entries = map.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
             entries.as_object_mut().ok_or(WRONG_WIRE)?.insert(key, value);
         }
@@ -117,7 +117,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// One value; `before` is what an earlier occurrence of the field left, which messages merge into.
 fn element(
-    facts: &Facts,
+    schema: &Schema,
     element: Element,
     wire: Wire<'_>,
     before: Option<Value>,
@@ -125,17 +125,17 @@ fn element(
 ) -> Result<Value, Error> {
     match element {
         Element::Type(id) => {
-            let ty = facts.get(id);
+            let ty = schema.get(id);
             let bytes = message(wire)?;
             if let Some(special) = ty.special {
-                return special_value(facts, ty, special, bytes, depth);
+                return special_value(schema, ty, special, bytes, depth);
             }
             let mut map = match before {
                 Some(Value::Object(map)) => map,
                 _ => Map::new(),
             };
-            fields(facts, ty, bytes, &mut map, depth)?;
-            complete(facts, ty, &mut map);
+            fields(schema, ty, bytes, &mut map, depth)?;
+            complete(schema, ty, &mut map);
             Ok(Value::Object(map))
         }
         Element::Scalar(Scalar::String) => Ok(Value::String(text(message(wire)?))),
@@ -160,36 +160,36 @@ pub(super) fn whole_or_float(number: Number) -> Value {
     }
 }
 
-fn entry(facts: &Facts, kind: Element, bytes: &[u8], depth: usize) -> Result<(String, Value), Error> {
+fn entry(schema: &Schema, kind: Element, bytes: &[u8], depth: usize) -> Result<(String, Value), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
     let mut reader = Reader::new(bytes)?;
     let (mut key, mut value) = (String::new(), None);
     while let Some((number, wire)) = reader.next()? {
         match number {
             1 => key = text(message(wire)?),
-            2 => value = Some(element(facts, kind, wire, None, depth)?),
+            2 => value = Some(element(schema, kind, wire, None, depth)?),
             _ => {}
         }
     }
     let absent = || match kind {
         Element::Scalar(Scalar::Bytes) => Value::from(""),
-        other => zero(facts, other),
+        other => zero(schema, other),
     };
     Ok((key, value.unwrap_or_else(absent)))
 }
 
-fn special_value(facts: &Facts, ty: &Type, special: Special, bytes: &[u8], depth: usize) -> Result<Value, Error> {
+fn special_value(schema: &Schema, ty: &Type, special: Special, bytes: &[u8], depth: usize) -> Result<Value, Error> {
     match special {
         Special::Raw => raw(bytes),
         Special::Quantity => quantity(bytes),
         Special::Items => {
             let mut map = Map::new();
-            fields(facts, ty, bytes, &mut map, depth)?;
+            fields(schema, ty, bytes, &mut map, depth)?;
             Ok(map.remove("items").unwrap_or_else(|| Value::Array(Vec::new())))
         }
         Special::SchemaOrBool | Special::SchemaOrArray | Special::SchemaOrStrings => {
             let mut map = Map::new();
-            fields(facts, ty, bytes, &mut map, depth)?;
+            fields(schema, ty, bytes, &mut map, depth)?;
             let schema = map.remove("schema").filter(|schema| !schema.is_null());
             Ok(match special {
                 Special::SchemaOrBool => {

@@ -5,16 +5,16 @@ use serde_json::{Map, Value};
 
 use super::wire::{put_bytes, put_fixed64, put_nested, put_number};
 use super::{DEPTH_MAX, Error};
-use crate::facts::{Container, Element, Facts, Field, Scalar, Special, Type, facts};
 use crate::gvk::GroupVersionKind;
+use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
 use crate::{Quantity, time};
 
 /// Encodes an object of this kind as a bare message (no envelope).
 pub fn encode_protobuf(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>, Error> {
-    let facts = facts();
-    let ty = facts.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
+    let schema = built_in_schema();
+    let ty = schema.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
     let mut out = Vec::with_capacity(1024);
-    message(facts, ty, value.as_object().ok_or_else(|| mismatch(value, ty.name))?, &mut out, DEPTH_MAX)?;
+    message(schema, ty, value.as_object().ok_or_else(|| mismatch(value, ty.name))?, &mut out, DEPTH_MAX)?;
     Ok(out)
 }
 
@@ -30,21 +30,21 @@ fn mismatch(value: &Value, wanted: &str) -> Error {
     Error::Type(format!("json: cannot unmarshal {kind} into Go value of type {wanted}"))
 }
 
-fn message(facts: &Facts, ty: &Type, map: &Map<String, Value>, out: &mut Vec<u8>, depth: usize) -> Result<(), Error> {
+fn message(schema: &Schema, ty: &Type, map: &Map<String, Value>, out: &mut Vec<u8>, depth: usize) -> Result<(), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
     for index in &ty.by_number {
         let field = &ty.fields[usize::from(*index)];
         if let (true, Element::Type(id)) = (field.inline, field.element) {
-            put_nested(out, field.number, |out| message(facts, facts.get(id), map, out, depth))?;
+            put_nested(out, field.number, |out| message(schema, schema.get(id), map, out, depth))?;
             continue;
         }
-        write_field(facts, field, map.get(field.name).filter(|value| !value.is_null()), out, depth)?;
+        write_field(schema, field, map.get(field.name).filter(|value| !value.is_null()), out, depth)?;
     }
     Ok(())
 }
 
 fn write_field(
-    facts: &Facts,
+    schema: &Schema,
     field: &Field,
     value: Option<&Value>,
     out: &mut Vec<u8>,
@@ -55,17 +55,17 @@ fn write_field(
             // A nil slice: bytes, or a list wrapped in a message.
             let nil = match field.element {
                 Element::Scalar(scalar) => scalar == Scalar::Bytes,
-                Element::Type(id) => facts.get(id).special == Some(Special::Items),
+                Element::Type(id) => schema.get(id).special == Some(Special::Items),
             };
-            if nil { Ok(()) } else { element(facts, field.number, field.element, &Value::Null, out, depth) }
+            if nil { Ok(()) } else { element(schema, field.number, field.element, &Value::Null, out, depth) }
         }
         (_, None) => Ok(()),
         (Container::One | Container::Pointer, Some(value)) => {
-            element(facts, field.number, field.element, value, out, depth)
+            element(schema, field.number, field.element, value, out, depth)
         }
         (Container::List, Some(value)) => {
             let items = value.as_array().ok_or_else(|| mismatch(value, field.name))?;
-            items.iter().try_for_each(|item| element(facts, field.number, field.element, item, out, depth))
+            items.iter().try_for_each(|item| element(schema, field.number, field.element, item, out, depth))
         }
         (Container::Map, Some(value)) => {
             let entries = value.as_object().ok_or_else(|| mismatch(value, field.name))?;
@@ -77,7 +77,7 @@ fn write_field(
                     if value.is_null() && field.element == Element::Scalar(Scalar::Bytes) {
                         return Ok(());
                     }
-                    element(facts, 2, field.element, value, out, depth)
+                    element(schema, 2, field.element, value, out, depth)
                 })
             })
         }
@@ -86,7 +86,7 @@ fn write_field(
 
 /// One value under a number; null is the zero value.
 fn element(
-    facts: &Facts,
+    schema: &Schema,
     number: u32,
     element: Element,
     value: &Value,
@@ -96,11 +96,11 @@ fn element(
     match element {
         Element::Scalar(scalar) => write_scalar(number, scalar, value, out),
         Element::Type(id) => {
-            let ty = facts.get(id);
+            let ty = schema.get(id);
             put_nested(out, number, |out| match (ty.special, value) {
-                (Some(special), _) => write_special(facts, ty, special, value, out, depth),
-                (None, Value::Object(map)) => message(facts, ty, map, out, depth),
-                (None, Value::Null) => message(facts, ty, &Map::new(), out, depth),
+                (Some(special), _) => write_special(schema, ty, special, value, out, depth),
+                (None, Value::Object(map)) => message(schema, ty, map, out, depth),
+                (None, Value::Null) => message(schema, ty, &Map::new(), out, depth),
                 (None, other) => Err(mismatch(other, ty.name)),
             })
         }
@@ -139,7 +139,7 @@ fn integer(scalar: Scalar, value: &Value) -> Option<u64> {
 }
 
 fn write_special(
-    facts: &Facts,
+    schema: &Schema,
     ty: &Type,
     special: Special,
     value: &Value,
@@ -188,7 +188,7 @@ fn write_special(
                 (_, Value::Object(_)) => drop(map.insert("schema".into(), value.clone())),
                 (_, other) => return Err(mismatch(other, ty.name)),
             }
-            message(facts, ty, &map, out, depth)?;
+            message(schema, ty, &map, out, depth)?;
         }
     }
     Ok(())

@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value};
 
-use crate::facts::{Container, Element, Facts, Field, Presence, Scalar, Special, Type};
+use crate::schema::{Container, Element, Field, Presence, Scalar, Schema, Special, Type};
 
 /// The zero value of an element as JSON prints it.
-pub(super) fn zero(facts: &Facts, element: Element) -> Value {
+pub(super) fn zero(schema: &Schema, element: Element) -> Value {
     match element {
         Element::Scalar(Scalar::String) => Value::from(""),
         Element::Scalar(Scalar::Bool) => Value::Bool(false),
@@ -14,7 +14,7 @@ pub(super) fn zero(facts: &Facts, element: Element) -> Value {
         }
         Element::Scalar(Scalar::Bytes | Scalar::Any) => Value::Null,
         Element::Type(id) => {
-            let ty = facts.get(id);
+            let ty = schema.get(id);
             match ty.special {
                 Some(Special::Quantity) => Value::from("0"),
                 Some(Special::Duration) => Value::from("0s"),
@@ -23,7 +23,7 @@ pub(super) fn zero(facts: &Facts, element: Element) -> Value {
                 Some(_) => Value::Null,
                 None => {
                     let mut map = Map::new();
-                    complete(facts, ty, &mut map);
+                    complete(schema, ty, &mut map);
                     Value::Object(map)
                 }
             }
@@ -33,10 +33,10 @@ pub(super) fn zero(facts: &Facts, element: Element) -> Value {
 
 /// Turns what was read of an object into what Go would print of it: zero values that are printed are added, those that
 /// are left out removed.
-pub(super) fn complete(facts: &Facts, ty: &Type, map: &mut Map<String, Value>) {
+pub(super) fn complete(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
     for field in &ty.fields {
         if let (true, Element::Type(id)) = (field.inline, field.element) {
-            complete(facts, facts.get(id), map);
+            complete(schema, schema.get(id), map);
             continue;
         }
         let present = match map.get(field.name) {
@@ -48,17 +48,17 @@ pub(super) fn complete(facts: &Facts, ty: &Type, map: &mut Map<String, Value>) {
             (Some(true), _) => {
                 map.remove(field.name);
             }
-            (None, _) => absent(facts, field, map),
+            (None, _) => absent(schema, field, map),
         }
     }
 }
 
 /// A field that is nil, or was not there.
-fn absent(facts: &Facts, field: &Field, map: &mut Map<String, Value>) {
+fn absent(schema: &Schema, field: &Field, map: &mut Map<String, Value>) {
     let is_struct = field.container == Container::One
         && match field.element {
             // A list in Go, whatever it is in protobuf.
-            Element::Type(id) => facts.get(id).special != Some(Special::Items),
+            Element::Type(id) => schema.get(id).special != Some(Special::Items),
             Element::Scalar(_) => false,
         };
     let printed = match field.presence {
@@ -69,7 +69,7 @@ fn absent(facts: &Facts, field: &Field, map: &mut Map<String, Value>) {
     if !printed {
         map.remove(field.name);
     } else if field.container == Container::One {
-        map.insert(field.name.to_owned(), zero(facts, field.element));
+        map.insert(field.name.to_owned(), zero(schema, field.element));
     } else {
         map.insert(field.name.to_owned(), Value::Null);
     }

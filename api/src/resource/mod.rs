@@ -1,6 +1,6 @@
 //! The built-in resources: a row each.
 //!
-//! The data is `facts/v1_35.resources`, which explains its format; `tests/swagger.rs` compares it with upstream's
+//! The data is `schema/v1_35.resources`, which explains its format; `tests/swagger.rs` compares it with upstream's
 //! OpenAPI document.
 
 mod parse;
@@ -111,7 +111,7 @@ pub struct Resource {
 }
 
 static RESOURCES: LazyLock<Vec<Resource>> = LazyLock::new(|| {
-    parse::parse(include_str!("../../facts/v1_35.resources"))
+    parse::parse(include_str!("../../schema/v1_35.resources"))
         .expect("the embedded table is well-formed, as a test shows")
 });
 
@@ -311,12 +311,16 @@ mod tests {
     #[test]
     fn every_resource_has_schema_facts() {
         for resource in resources() {
-            assert!(crate::facts::facts().kind(&resource.gvk()).is_some(), "{}", resource.gvk());
+            assert!(crate::schema::built_in_schema().kind(&resource.gvk()).is_some(), "{}", resource.gvk());
             if !resource.list_kind.is_empty() {
-                assert!(crate::facts::facts().kind(&resource.list_gvk()).is_some(), "{}", resource.list_gvk());
+                assert!(
+                    crate::schema::built_in_schema().kind(&resource.list_gvk()).is_some(),
+                    "{}",
+                    resource.list_gvk()
+                );
             }
             for subresource in &resource.subresources {
-                assert!(crate::facts::facts().kind(&subresource.gvk()).is_some(), "{}", subresource.gvk());
+                assert!(crate::schema::built_in_schema().kind(&subresource.gvk()).is_some(), "{}", subresource.gvk());
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 use xebec_api::resource::{REGISTRY, Resource, Storage, resources};
-use xebec_api::{GroupVersionKind, Status, codec, facts, meta};
+use xebec_api::{GroupVersionKind, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
 use xebec_apiserver_core::custom::Kind;
 use xebec_apiserver_core::fields;
@@ -52,7 +52,7 @@ impl Served {
             storage: resource.storage_gvk(),
             storage_path,
             list_kind: resource.list_kind.clone(),
-            has_protobuf: facts::facts().kind(&gvk).is_some(),
+            has_protobuf: schema::built_in_schema().kind(&gvk).is_some(),
             offer: Offer::from(resource),
             retired: CancellationToken::new(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 use xebec_api::GroupVersion;
-use xebec_api::facts::{Container, Field, facts};
 use xebec_api::resource::{Resource, Verb, group_versions, resources};
+use xebec_api::schema::{Container, Field, built_in_schema};
 
 use super::custom::{self, Defined, published};
 use super::descriptions::Descriptions;
@@ -92,7 +92,7 @@ fn built_in() -> impl Iterator<Item = Entry> {
 
 fn schema_name(group: &str, version: &str, kind: &str) -> String {
     let gvk = xebec_api::GroupVersionKind::new(group, version, kind);
-    facts().kind(&gvk).map_or_else(String::new, |ty| facts().openapi_name(ty.name))
+    built_in_schema().kind(&gvk).map_or_else(String::new, |ty| built_in_schema().openapi_name(ty.name))
 }
 
 impl Entry {
@@ -205,7 +205,7 @@ impl<'a> Builder<'a> {
 
     /// The fields of an options kind as query parameters.
     fn options(&self, kind: &str) -> Vec<Value> {
-        let Some(ty) = facts().by_name(&format!("core.v1.{kind}")) else { return Vec::new() };
+        let Some(ty) = built_in_schema().by_name(&format!("core.v1.{kind}")) else { return Vec::new() };
         let of = |field: &&Field| field.number != 0;
         let render = |field: &Field| {
             let schema = self.schemas.schema(ty);

@@ -1,4 +1,4 @@
-//! OpenAPI v2 and v3 documents, from the facts, the resource table and k8s-openapi's descriptions.
+//! OpenAPI v2 and v3 documents, from the schema, the resource table and k8s-openapi's descriptions.
 //!
 //! A document costs a few milliseconds and some megabytes to make: servers make it when it is first asked for and keep
 //! the compressed bytes. `kubectl explain` and server-side `fieldValidation` negotiation read v3, older clients v2.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use xebec_api::facts::{Container, Element, Facts, Field, ListType, Scalar, Special, Type, facts};
 use xebec_api::resource::group_versions;
+use xebec_api::schema::{Container, Element, Field, ListType, Scalar, Schema, Special, Type, built_in_schema};
 
 use super::Dialect;
 use super::descriptions::Descriptions;
@@ -13,7 +13,7 @@ use super::descriptions::Descriptions;
 pub(super) struct Schemas<'a> {
     pub(super) dialect: Dialect,
     pub(super) descriptions: &'a Descriptions,
-    facts: &'static Facts,
+    api_schema: &'static Schema,
 }
 
 /// The body of PATCH requests, which is no Go struct.
@@ -22,7 +22,7 @@ pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
 /// A type, its discriminator, and each member with the value that chooses it.
 type Union = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
 
-/// Union discriminators, which OpenAPI states and the facts do not.
+/// Union discriminators, which OpenAPI states and the schema do not.
 const UNIONS: [Union; 5] = [
     ("core.v1.AppArmorProfile", "type", &[("localhostProfile", "LocalhostProfile")]),
     ("core.v1.SeccompProfile", "type", &[("localhostProfile", "LocalhostProfile")]),
@@ -33,21 +33,21 @@ const UNIONS: [Union; 5] = [
 
 impl<'a> Schemas<'a> {
     pub(super) fn new(dialect: Dialect, descriptions: &'a Descriptions) -> Self {
-        Self { dialect, descriptions, facts: facts() }
+        Self { dialect, descriptions, api_schema: built_in_schema() }
     }
 
     /// All schemas these lead to, by OpenAPI name.
     pub(super) fn closure(&self, roots: impl IntoIterator<Item = String>) -> Map<String, Value> {
         let mut wanted: Vec<&'static Type> = Vec::new();
         let names: BTreeSet<String> = roots.into_iter().collect();
-        for ty in self.facts.types() {
-            if names.contains(&self.facts.openapi_name(ty.name)) {
+        for ty in self.api_schema.types() {
+            if names.contains(&self.api_schema.openapi_name(ty.name)) {
                 wanted.push(ty);
             }
         }
         let mut out = Map::new();
         while let Some(ty) = wanted.pop() {
-            let name = self.facts.openapi_name(ty.name);
+            let name = self.api_schema.openapi_name(ty.name);
             if out.contains_key(&name) {
                 continue;
             }
@@ -70,7 +70,7 @@ impl<'a> Schemas<'a> {
 
     /// The schema of one type.
     pub(super) fn schema(&self, ty: &Type) -> Value {
-        let name = self.facts.openapi_name(ty.name);
+        let name = self.api_schema.openapi_name(ty.name);
         let description = self.descriptions.of_type(&name);
         if let Some(special) = ty.special {
             return described(self.special(ty, special), description);
@@ -181,7 +181,7 @@ impl<'a> Schemas<'a> {
                 put("default", default);
             }
             if let (Some(values), Container::One | Container::Pointer) =
-                (field.named.and_then(|named| self.facts.enum_values(named)), field.container)
+                (field.named.and_then(|named| self.api_schema.enum_values(named)), field.container)
             {
                 put("enum", json!(values));
             }
@@ -192,11 +192,11 @@ impl<'a> Schemas<'a> {
     fn element(&self, element: Element) -> Value {
         match element {
             Element::Type(id) => {
-                let ty = self.facts.get(id);
+                let ty = self.api_schema.get(id);
                 match ty.special {
                     // A named slice in Go has no schema of its own.
                     Some(Special::Items) => self.special(ty, Special::Items),
-                    _ => json!({"$ref": self.dialect.reference(&self.facts.openapi_name(ty.name))}),
+                    _ => json!({"$ref": self.dialect.reference(&self.api_schema.openapi_name(ty.name))}),
                 }
             }
             Element::Scalar(scalar) => match scalar {

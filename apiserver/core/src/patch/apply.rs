@@ -1,7 +1,7 @@
 //! Server-side apply and the ownership of fields (KEP-555, structured-merge-diff `merge.Updater`).
 
 use serde_json::{Map, Value, json};
-use xebec_api::facts::facts;
+use xebec_api::schema::built_in_schema;
 use xebec_api::status::Cause;
 use xebec_api::{GroupVersionKind, Status, meta};
 
@@ -63,7 +63,7 @@ impl<'a> From<&'a Row> for Target<'a> {
 
 impl<'a> Target<'a> {
     fn walk(self) -> Walk<'a> {
-        let typed = || Shape::Typed(facts().kind_id(self.gvk).map(|id| facts().get(id)));
+        let typed = || Shape::Typed(built_in_schema().kind_id(self.gvk).map(|id| built_in_schema().get(id)));
         Walk::Struct(self.schema.map_or_else(typed, Shape::Object))
     }
 }

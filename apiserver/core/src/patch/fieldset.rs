@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use xebec_api::facts::{Container, Element, Field, ListType, Presence, Type, facts};
+use xebec_api::schema::{Container, Element, Field, ListType, Presence, Type, built_in_schema};
 
 use crate::custom::{self, Additional, Schema};
 
@@ -55,7 +55,7 @@ pub(super) fn walk_field<'s>(shape: Shape<'s>, name: &str, value: &Value) -> Wal
     let schema = match shape {
         Shape::Typed(Some(schema)) => schema,
         Shape::Object(_) if name == "metadata" => {
-            return Walk::Struct(Shape::Typed(facts().by_name("meta.v1.ObjectMeta")));
+            return Walk::Struct(Shape::Typed(built_in_schema().by_name("meta.v1.ObjectMeta")));
         }
         Shape::Custom(schema) | Shape::Object(schema) if schema.field(name).is_some() => {
             return schema.field(name).map_or(Walk::Leaf, |below| walk_custom(below, value));
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_field_may_be_granular_though_its_type_is_atomic() {
-        let types = xebec_api::facts::facts().types();
+        let types = xebec_api::schema::built_in_schema().types();
         let walk = |ty: &str, field: &str| {
             walk_field(Shape::Typed(types.iter().find(|known| known.name == ty)), field, &json!({"name": "a"}))
         };

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 use xebec_api::GroupVersionKind;
-use xebec_api::facts::{Container, Field, Type, facts};
+use xebec_api::schema::{Container, Field, Type, built_in_schema};
 
 use super::PatchError;
 
@@ -23,7 +23,7 @@ pub fn strategic_merge_patch(gvk: &GroupVersionKind, object: &Value, patch: &Val
     let (Some(object), Some(patch)) = (object.as_object(), patch.as_object()) else {
         return Err(PatchError::Malformed("error decoding patch: a strategic merge patch must be an object".into()));
     };
-    merge_map(object.clone(), patch, facts().kind(gvk)).map(Value::Object)
+    merge_map(object.clone(), patch, built_in_schema().kind(gvk)).map(Value::Object)
 }
 
 fn malformed<T>(message: String) -> Result<T, PatchError> {

@@ -179,7 +179,7 @@ async fn try_update(
     } else {
         // Two clients that make the same change of the same version at once: one of them has to be refused, even if the answer
         // to its first attempt was lost.
-        txn.puts.push((key, codec::sign(&encoded, rand::random()).into()));
+        txn.puts.push((key, codec::append_write_nonce(&encoded, rand::random()).into()));
     }
     claims.join(&mut txn)?;
     charges.join(&mut txn);

@@ -1,6 +1,6 @@
 //! What the API types are: fields, protobuf numbers, list types, merge keys, defaults.
 //!
-//! The data is `facts/v1_35.facts`, written by `facts/generate`, which explains its format. It is parsed once, on first
+//! The data is `schema/v1_35.schema`, written by `schema/generate`, which explains its format. It is parsed once, on first
 //! use, into slices of the embedded text, so that a name costs nothing but a pointer.
 
 mod parse;
@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use crate::gvk::GroupVersionKind;
 
-/// A type's place in [`Facts`].
+/// A type's place in [`Schema`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TypeId(u32);
 
@@ -142,7 +142,7 @@ pub struct Field {
 /// A struct, or one of the [`Special`] types.
 #[derive(Clone, Debug)]
 pub struct Type {
-    /// Name in the facts: `core.v1.Container`.
+    /// Name in the schema: `core.v1.Container`.
     pub name: &'static str,
     /// Set for types with a form of their own.
     pub special: Option<Special>,
@@ -165,9 +165,9 @@ pub struct Package {
     pub go: &'static str,
 }
 
-/// All facts.
+/// All schema.
 #[derive(Debug)]
-pub struct Facts {
+pub struct Schema {
     types: Box<[Type]>,
     names: HashMap<&'static str, TypeId>,
     kinds: HashMap<(&'static str, &'static str), TypeId>,
@@ -175,16 +175,17 @@ pub struct Facts {
     enums: HashMap<&'static str, Box<[&'static str]>>,
 }
 
-static FACTS: LazyLock<Facts> = LazyLock::new(|| {
-    parse::parse(include_str!("../../facts/v1_35.facts")).expect("the embedded facts are well-formed, as a test shows")
+static FACTS: LazyLock<Schema> = LazyLock::new(|| {
+    parse::parse(include_str!("../../schema/v1_35.schema"))
+        .expect("the embedded facts are well-formed, as a test shows")
 });
 
-/// The facts of Kubernetes v1.35.
-pub fn facts() -> &'static Facts {
+/// the schema of Kubernetes v1.35.
+pub fn built_in_schema() -> &'static Schema {
     &FACTS
 }
 
-impl Facts {
+impl Schema {
     /// The type of a kind. The generic kinds (`DeleteOptions`, `WatchEvent`, `Status`, ...) exist in every group.
     pub fn kind(&self, gvk: &GroupVersionKind) -> Option<&Type> {
         self.kind_id(gvk).map(|id| self.get(id))
@@ -264,7 +265,7 @@ impl Type {
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find_map(|field| match (field.inline, field.element) {
             (false, _) => (field.name == name).then_some(field),
-            (true, Element::Type(id)) => facts().get(id).field(name),
+            (true, Element::Type(id)) => built_in_schema().get(id).field(name),
             (true, Element::Scalar(_)) => None,
         })
     }
@@ -279,7 +280,7 @@ impl Type {
         let mut fields = Vec::with_capacity(self.fields.len());
         for field in &self.fields {
             match (field.inline, field.element) {
-                (true, Element::Type(id)) => fields.extend(facts().get(id).json_fields()),
+                (true, Element::Type(id)) => fields.extend(built_in_schema().get(id).json_fields()),
                 _ => fields.push(field),
             }
         }
@@ -296,7 +297,7 @@ impl Field {
     /// The type of its element, if that is not a scalar.
     pub fn element_type(&self) -> Option<&'static Type> {
         match self.element {
-            Element::Type(id) => Some(facts().get(id)),
+            Element::Type(id) => Some(built_in_schema().get(id)),
             Element::Scalar(_) => None,
         }
     }

@@ -1,4 +1,4 @@
-module xebec.io/api/facts/generate
+module xebec.io/api/schema/generate
 
 go 1.25.0
 

@@ -1,8 +1,8 @@
-// Command generate writes api/facts/v1_35.facts: what the Kubernetes API types are, as data.
+// Command generate writes api/schema/v1_35.schema: what the Kubernetes API types are, as data.
 //
 // It is run by hand when the Kubernetes version changes, not by the build:
 //
-//	cd api/facts/generate && go run . > ../v1_35.facts
+//	cd api/schema/generate && go run . > ../v1_35.schema
 //
 // Names, numbers and Go shapes of fields come by reflection from the public modules named in go.mod; list types, merge
 // keys, defaults, enumerations and optionality from struct tags and the +markers in those modules' sources. Nothing but
@@ -298,7 +298,7 @@ func contains(list []string, item string) bool {
 
 func (g *generator) print() {
 	out := bufio.NewWriter(os.Stdout)
-	fmt.Fprintln(out, "# Facts about the API types of Kubernetes v1.35. Written by api/facts/generate, which explains the format.")
+	fmt.Fprintln(out, "# Facts about the API types of Kubernetes v1.35. Written by api/schema/generate, which explains the format.")
 	for _, short := range sortedKeys(g.pkgs) {
 		fmt.Fprintf(out, "P %s %s\n", short, g.pkgs[short])
 	}

@@ -1,8 +1,8 @@
-//! The reader of the facts file.
+//! The reader of the schema file.
 
 use std::collections::HashMap;
 
-use super::{Container, Element, Facts, Field, ListType, Package, Presence, Scalar, Special, Type, TypeId};
+use super::{Container, Element, Field, ListType, Package, Presence, Scalar, Schema, Special, Type, TypeId};
 
 /// A line that is not a fact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,9 +13,9 @@ pub(super) struct Error {
 }
 
 /// Reads the whole file.
-pub(super) fn parse(text: &'static str) -> Result<Facts, Error> {
+pub(super) fn parse(text: &'static str) -> Result<Schema, Error> {
     let names = type_names(text);
-    let mut facts = Facts {
+    let mut schema = Schema {
         types: Box::default(),
         names: HashMap::new(),
         kinds: HashMap::new(),
@@ -33,18 +33,18 @@ pub(super) fn parse(text: &'static str) -> Result<Facts, Error> {
                 let (Some(short), Some(openapi), Some(go)) = (words.next(), words.next(), words.next()) else {
                     return Err(error("a package has three names"));
                 };
-                facts.packages.insert(short, Package { openapi, go });
+                schema.packages.insert(short, Package { openapi, go });
             }
             "E" => {
                 let (name, values) = rest.split_once(' ').ok_or(error("an enumeration has values"))?;
-                facts.enums.insert(name, values.split('|').collect());
+                schema.enums.insert(name, values.split('|').collect());
             }
             "T" => types.push(Building::new(rest).ok_or(error("an unknown kind of type"))?),
             "K" => {
                 let kind = rest.split_once(' ').ok_or(error("a kind has an apiVersion"))?;
                 let id =
                     TypeId(u32::try_from(types.len().wrapping_sub(1)).map_err(|_| error("a kind before any type"))?);
-                facts.kinds.insert(kind, id);
+                schema.kinds.insert(kind, id);
                 types.last_mut().ok_or(error("a kind before any type"))?.kinds.push(kind);
             }
             "F" => {
@@ -54,9 +54,9 @@ pub(super) fn parse(text: &'static str) -> Result<Facts, Error> {
             _ => return Err(error("an unknown tag")),
         }
     }
-    facts.types = types.into_iter().map(Building::finish).collect();
-    facts.names = names;
-    Ok(facts)
+    schema.types = types.into_iter().map(Building::finish).collect();
+    schema.names = names;
+    Ok(schema)
 }
 
 fn type_names(text: &'static str) -> HashMap<&'static str, TypeId> {
@@ -221,15 +221,15 @@ mod tests {
 
     #[test]
     fn a_field_has_all_its_flags() {
-        let facts = super::super::facts();
-        let containers = facts.by_name("core.v1.PodSpec").and_then(|spec| spec.field("containers")).unwrap();
+        let schema = super::super::built_in_schema();
+        let containers = schema.by_name("core.v1.PodSpec").and_then(|spec| spec.field("containers")).unwrap();
         assert_eq!(containers.list_type, Some(ListType::Map(["name"].into())));
         assert_eq!((containers.merge_key, containers.merges(), containers.required), (Some("name"), true, true));
         assert_eq!((containers.number, containers.presence), (2, Presence::Keep));
-        let volume = facts.by_name("core.v1.Volume").unwrap();
+        let volume = schema.by_name("core.v1.Volume").unwrap();
         assert!(volume.field("emptyDir").is_some(), "fields of inlined structs are found");
         assert!(volume.field("volumeSource").is_none());
-        assert_eq!(facts.openapi_name("meta.v1.ObjectMeta"), "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta");
-        assert_eq!(facts.go_name("core.v1.PodSpec"), "v1.PodSpec");
+        assert_eq!(schema.openapi_name("meta.v1.ObjectMeta"), "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta");
+        assert_eq!(schema.go_name("core.v1.PodSpec"), "v1.PodSpec");
     }
 }
