@@ -5,6 +5,7 @@
 
 // A refusal is a whole `Status`, built at most once a request: boxing it would cost every caller words, not time.
 #![allow(clippy::result_large_err)]
+#![forbid(unsafe_code)]
 
 pub mod admission;
 pub mod components;
@@ -12,9 +13,11 @@ mod context;
 pub mod conversion;
 pub mod custom;
 pub mod defaults;
+mod deprecated;
 pub mod egress;
 pub mod eviction;
 mod expression;
+pub mod failure_detector;
 pub mod fields;
 pub mod limits;
 pub mod openapi;
@@ -26,6 +29,7 @@ pub mod service;
 pub mod subresource;
 pub mod table;
 pub mod validate;
-pub mod vigil;
 
 pub use context::{RequestContext, SYSTEM_MASTERS, User};
+#[allow(deprecated)]
+pub use deprecated::vigil;

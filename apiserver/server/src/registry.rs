@@ -13,7 +13,7 @@ use xebec_api::{GroupVersionKind, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
 use xebec_apiserver_core::custom::Kind;
 use xebec_apiserver_core::fields;
-use xebec_apiserver_core::registry::{Row, StatusRule};
+use xebec_apiserver_core::registry::{ResourceDescriptor, StatusRule};
 
 /// Numbers what is served, so that a cached object can tell for whom it was encoded.
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
@@ -21,7 +21,7 @@ static NUMBERS: AtomicU64 = AtomicU64::new(1);
 /// One resource in one version.
 pub struct Served {
     /// Names and rules.
-    pub row: Row,
+    pub descriptor: ResourceDescriptor,
     /// The version at rest.
     pub storage: GroupVersionKind,
     /// Path of its keys behind the store's prefix; empty: not stored.
@@ -48,7 +48,7 @@ impl Served {
             Storage::Virtual => String::new(),
         };
         Self {
-            row: Row::new(gvk.clone(), resource.plural, resource.namespaced, status),
+            descriptor: ResourceDescriptor::new(gvk.clone(), resource.plural, resource.namespaced, status),
             storage: resource.storage_gvk(),
             storage_path,
             list_kind: resource.list_kind.clone(),
@@ -63,7 +63,7 @@ impl Served {
     pub fn defined(kind: &Arc<Kind>, retired: CancellationToken) -> Self {
         let gvk = &kind.gvk;
         Self {
-            row: Row::custom(Arc::clone(kind)),
+            descriptor: ResourceDescriptor::custom(Arc::clone(kind)),
             storage: GroupVersionKind::new(&*gvk.group, &*kind.storage_version, &*gvk.kind),
             storage_path: format!("{}/{}", gvk.group, kind.plural),
             list_kind: kind.list_kind.clone(),
@@ -81,18 +81,18 @@ impl Served {
 
     /// Key of an object behind the resource's prefix.
     pub fn local_key(&self, namespace: &str, name: &str) -> String {
-        if self.row.namespaced { format!("{namespace}/{name}") } else { name.to_owned() }
+        if self.descriptor.namespaced { format!("{namespace}/{name}") } else { name.to_owned() }
     }
 
     /// What the keys of a namespace (empty: all) begin with, behind the resource's prefix.
     pub fn local_prefix(&self, namespace: &str) -> String {
-        if self.row.namespaced && !namespace.is_empty() { format!("{namespace}/") } else { String::new() }
+        if self.descriptor.namespaced && !namespace.is_empty() { format!("{namespace}/") } else { String::new() }
     }
 
     /// The object as it is stored: in the storage version, without what the store itself knows.
     pub fn encode(&self, object: &Value) -> Result<Bytes, Status> {
         let mut stored = object.clone();
-        match &self.row.custom {
+        match &self.descriptor.custom {
             Some(kind) => kind.store(&mut stored),
             None => self.conversion().store(&mut stored),
         }
@@ -126,7 +126,7 @@ impl Served {
     /// Whether the served form may differ from the stored one in more than its `apiVersion`. That of a defined resource
     /// depends on its schema of today.
     pub fn converts(&self) -> bool {
-        self.row.custom.is_some() || self.conversion() != Conversion::Same
+        self.descriptor.custom.is_some() || self.conversion() != Conversion::Same
     }
 
     /// A cached object in the version served as JSON, without `apiVersion` and `kind`; encoded once.
@@ -145,23 +145,23 @@ impl Served {
     }
 
     fn conversion(&self) -> Conversion {
-        let (served, stored) = (&self.row.gvk, &self.storage);
+        let (served, stored) = (&self.descriptor.gvk, &self.storage);
         Conversion::of((&served.group, &served.version, &served.kind), (&stored.group, &stored.version))
     }
 
     /// A stored object in the form and with the `apiVersion` and `kind` of the version served.
     pub fn typed(&self, mut object: Value) -> Value {
-        match &self.row.custom {
+        match &self.descriptor.custom {
             Some(kind) => kind.serve(&mut object),
             None => self.conversion().serve(&mut object),
         }
-        meta::set_gvk(&mut object, &self.row.gvk);
+        meta::set_gvk(&mut object, &self.descriptor.gvk);
         object
     }
 
     /// What a stored object of it may be selected by.
     pub fn fields(&self, stored: &Value) -> BTreeMap<String, String> {
-        fields::of_stored(&self.row.gvk.group, &self.row.gvk.kind, stored)
+        fields::of_stored(&self.descriptor.gvk.group, &self.descriptor.gvk.kind, stored)
     }
 }
 

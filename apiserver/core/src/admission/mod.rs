@@ -7,9 +7,9 @@ mod limits;
 mod namespace;
 mod node;
 mod node_pods;
+mod permissions;
 mod pod;
 pub mod quota;
-mod rights;
 mod service_account;
 
 use std::sync::Arc;
@@ -17,8 +17,10 @@ use std::sync::Arc;
 use serde_json::Value;
 use xebec_api::{GroupResource, Status};
 
+#[allow(deprecated)]
+pub use crate::deprecated::{Right, required_rights};
 pub use node_pods::unlisted_token_audience;
-pub use rights::{Right, required_rights};
+pub use permissions::{Permission, required_permissions};
 
 use crate::context::RequestContext;
 

@@ -1,7 +1,7 @@
 //! Custom resources: what a CustomResourceDefinition says of its objects, as data, and what follows from that (kubernetes
 //! `staging/src/k8s.io/apiextensions-apiserver`).
 //!
-//! A definition becomes a [`Kind`] for each version that is served; a [`Row`](crate::registry::Row) holds it where
+//! A definition becomes a [`Kind`] for each version that is served; a [`ResourceDescriptor`](crate::registry::Row) holds it where
 //! built-in kinds have their strategy. An object is read ([`Kind::decode`]), defaulted and validated by its structural
 //! schema. [`naming`] decides which definitions are served.
 

@@ -8,7 +8,7 @@ use xebec_api::{GroupVersionKind, Status, meta};
 use super::fieldset::{FieldSet, Shape, Walk, children, item_element, walk_entry, walk_field};
 use crate::context::RequestContext;
 use crate::custom::Schema;
-use crate::registry::Row;
+use crate::registry::ResourceDescriptor;
 
 /// Metadata that nobody owns.
 const UNOWNED_METADATA: [&str; 9] = [
@@ -55,9 +55,9 @@ impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     }
 }
 
-impl<'a> From<&'a Row> for Target<'a> {
-    fn from(row: &'a Row) -> Self {
-        Self { gvk: &row.gvk, schema: row.custom.as_ref().and_then(|kind| kind.schema()) }
+impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
+    fn from(descriptor: &'a ResourceDescriptor) -> Self {
+        Self { gvk: &descriptor.gvk, schema: descriptor.custom.as_ref().and_then(|kind| kind.schema()) }
     }
 }
 

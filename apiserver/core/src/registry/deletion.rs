@@ -5,8 +5,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use xebec_api::{Status, meta, time};
 
+use super::descriptor::ResourceDescriptor;
 use super::preconditions::check_resource_version;
-use super::row::Row;
 use crate::context::RequestContext;
 use crate::custom;
 use crate::request::{DeleteOptions, Propagation};
@@ -33,15 +33,21 @@ pub enum Deletion {
 ///
 /// # Errors
 /// 409 when a precondition fails.
-pub fn decide(row: &Row, object: &Value, options: &DeleteOptions, ctx: &RequestContext) -> Result<Deletion, Status> {
-    check_resource_version(row, object, options.uid.as_deref(), options.resource_version.as_deref())?;
-    let is_core = |kind: &str| row.gvk.group.is_empty() && row.gvk.kind == kind;
+pub fn decide(
+    descriptor: &ResourceDescriptor,
+    object: &Value,
+    options: &DeleteOptions,
+    ctx: &RequestContext,
+) -> Result<Deletion, Status> {
+    check_resource_version(descriptor, object, options.uid.as_deref(), options.resource_version.as_deref())?;
+    let is_core = |kind: &str| descriptor.gvk.group.is_empty() && descriptor.gvk.kind == kind;
     let mut marked = object.clone();
-    change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(row, object)));
+    change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(descriptor, object)));
     if is_core("Namespace") {
         return Ok(namespace(object, marked, ctx));
     }
-    let defines_kind = row.gvk.group == "apiextensions.k8s.io" && row.gvk.kind == "CustomResourceDefinition";
+    let defines_kind =
+        descriptor.gvk.group == "apiextensions.k8s.io" && descriptor.gvk.kind == "CustomResourceDefinition";
     if defines_kind && meta::deletion_timestamp(object).is_none() {
         return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
     }
@@ -60,9 +66,9 @@ pub fn decide(row: &Row, object: &Value, options: &DeleteOptions, ctx: &RequestC
 
 /// What becomes of dependents where neither the client nor a finalizer says it: Jobs and ReplicationControllers leave
 /// them behind, as they did before there was a garbage collector (`DefaultGarbageCollectionPolicy` of their strategies).
-fn default_propagation(row: &Row, object: &Value) -> Option<Propagation> {
+fn default_propagation(descriptor: &ResourceDescriptor, object: &Value) -> Option<Propagation> {
     let orphans = matches!(
-        (row.gvk.group.as_str(), row.gvk.version.as_str(), row.gvk.kind.as_str()),
+        (descriptor.gvk.group.as_str(), descriptor.gvk.version.as_str(), descriptor.gvk.kind.as_str()),
         ("batch", "v1", "Job") | ("", "v1", "ReplicationController")
     );
     let told = meta::finalizers(object).iter().any(|finalizer| matches!(*finalizer, ORPHAN | FOREGROUND));
@@ -70,11 +76,11 @@ fn default_propagation(row: &Row, object: &Value) -> Option<Propagation> {
 }
 
 /// Whether an update has removed the last thing that kept a dying object: then it is deleted instead of stored.
-pub fn completes_deletion(row: &Row, updated: &Value) -> bool {
+pub fn completes_deletion(descriptor: &ResourceDescriptor, updated: &Value) -> bool {
     if meta::deletion_timestamp(updated).is_none() || !meta::finalizers(updated).is_empty() {
         return false;
     }
-    if row.gvk.group.is_empty() && row.gvk.kind == "Namespace" {
+    if descriptor.gvk.group.is_empty() && descriptor.gvk.kind == "Namespace" {
         return meta::list_at(updated, &["spec", "finalizers"]).is_empty();
     }
     meta::deletion_grace_period_seconds(updated).unwrap_or(0) == 0
@@ -183,8 +189,9 @@ mod tests {
     use xebec_api::GroupVersionKind;
 
     fn run(kind: &str, object: &Value, options: DeleteOptions) -> Deletion {
-        let row = Row::new(GroupVersionKind::new("", "v1", kind), "things", true, StatusRule::Subresource);
-        decide(&row, object, &options, &test_context(User::default())).expect("preconditions hold")
+        let descriptor =
+            ResourceDescriptor::new(GroupVersionKind::new("", "v1", kind), "things", true, StatusRule::Subresource);
+        decide(&descriptor, object, &options, &test_context(User::default())).expect("preconditions hold")
     }
 
     fn grace(seconds: i64) -> DeleteOptions {
@@ -224,11 +231,16 @@ mod tests {
             panic!("marked")
         };
         assert_eq!(meta::deletion_grace_period_seconds(&marked), Some(0));
-        let row = Row::new(GroupVersionKind::new("", "v1", "ConfigMap"), "configmaps", true, StatusRule::Plain);
-        assert!(!completes_deletion(&row, &marked));
+        let descriptor = ResourceDescriptor::new(
+            GroupVersionKind::new("", "v1", "ConfigMap"),
+            "configmaps",
+            true,
+            StatusRule::Plain,
+        );
+        assert!(!completes_deletion(&descriptor, &marked));
         let mut freed = marked.clone();
         meta::set_finalizers::<&str>(&mut freed, &[]);
-        assert!(completes_deletion(&row, &freed));
+        assert!(completes_deletion(&descriptor, &freed));
 
         let plain = json!({"metadata": {"name": "c"}});
         let options = DeleteOptions { propagation: Some(Propagation::Foreground), ..DeleteOptions::default() };
@@ -245,9 +257,10 @@ mod tests {
         assert_eq!(meta::finalizers(&marked), [ORPHAN]);
         let background = DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
         assert_eq!(run("ReplicationController", &plain, background), Deletion::DeleteNow);
-        let row = Row::new(GroupVersionKind::new("batch", "v1", "Job"), "jobs", true, StatusRule::Subresource);
+        let descriptor =
+            ResourceDescriptor::new(GroupVersionKind::new("batch", "v1", "Job"), "jobs", true, StatusRule::Subresource);
         let job = json!({"metadata": {"name": "j", "finalizers": [FOREGROUND]}});
-        let decided = decide(&row, &job, &DeleteOptions::default(), &test_context(User::default()));
+        let decided = decide(&descriptor, &job, &DeleteOptions::default(), &test_context(User::default()));
         let Ok(Deletion::MarkAndUpdate(marked)) = decided else { panic!("marked") };
         assert_eq!(meta::finalizers(&marked), [FOREGROUND]);
     }
@@ -261,31 +274,40 @@ mod tests {
         assert_eq!(run("Namespace", &marked, DeleteOptions::default()), Deletion::Pending);
         let mut done = marked;
         done["spec"]["finalizers"] = json!([]);
-        let row = Row::new(GroupVersionKind::new("", "v1", "Namespace"), "namespaces", false, StatusRule::Subresource);
-        assert!(completes_deletion(&row, &done));
+        let descriptor = ResourceDescriptor::new(
+            GroupVersionKind::new("", "v1", "Namespace"),
+            "namespaces",
+            false,
+            StatusRule::Subresource,
+        );
+        assert!(completes_deletion(&descriptor, &done));
         assert_eq!(run("Namespace", &done, DeleteOptions::default()), Deletion::DeleteNow);
     }
 
     #[test]
     fn preconditions_are_checked() {
-        let row = Row::new(GroupVersionKind::new("", "v1", "Pod"), "pods", true, StatusRule::Subresource);
+        let descriptor =
+            ResourceDescriptor::new(GroupVersionKind::new("", "v1", "Pod"), "pods", true, StatusRule::Subresource);
         let options = DeleteOptions { uid: Some("x".into()), ..DeleteOptions::default() };
-        let error = decide(&row, &pod(), &options, &test_context(User::default())).expect_err("another incarnation");
+        let error =
+            decide(&descriptor, &pod(), &options, &test_context(User::default())).expect_err("another incarnation");
         assert_eq!(error.code, 409);
     }
 
     #[test]
     fn a_definition_waits_for_its_objects() {
         let gvk = GroupVersionKind::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
-        let row = Row::new(gvk, "customresourcedefinitions", false, StatusRule::Subresource);
+        let descriptor = ResourceDescriptor::new(gvk, "customresourcedefinitions", false, StatusRule::Subresource);
         let object = json!({"metadata": {"name": "widgets.e.com"}});
         let ctx = test_context(User::default());
         let options = DeleteOptions::default();
-        let Ok(Deletion::MarkAndUpdate(mut marked)) = decide(&row, &object, &options, &ctx) else { panic!("marked") };
+        let Ok(Deletion::MarkAndUpdate(mut marked)) = decide(&descriptor, &object, &options, &ctx) else {
+            panic!("marked")
+        };
         assert_eq!(meta::finalizers(&marked), [custom::CLEANUP]);
-        assert!(custom::is_true(&marked, "Terminating") && !completes_deletion(&row, &marked));
-        assert_eq!(decide(&row, &marked, &options, &ctx), Ok(Deletion::Pending));
+        assert!(custom::is_true(&marked, "Terminating") && !completes_deletion(&descriptor, &marked));
+        assert_eq!(decide(&descriptor, &marked, &options, &ctx), Ok(Deletion::Pending));
         meta::set_finalizers::<&str>(&mut marked, &[]);
-        assert!(completes_deletion(&row, &marked));
+        assert!(completes_deletion(&descriptor, &marked));
     }
 }

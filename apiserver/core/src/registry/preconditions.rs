@@ -3,30 +3,34 @@
 use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
 
-use super::row::Row;
+use super::descriptor::ResourceDescriptor;
 
 /// Checks a PUT's or PATCH's own `metadata.resourceVersion` and `metadata.uid` against the stored object (apiserver
 /// `registry/generic/registry/store.go`, `Update`).
 ///
 /// # Errors
 /// 409 when the object is newer or another one, 422 when the kind wants a resourceVersion and there is none.
-pub fn check_update_preconditions(row: &Row, new: &Value, old: &Value) -> Result<(), Status> {
+pub fn check_update_preconditions(descriptor: &ResourceDescriptor, new: &Value, old: &Value) -> Result<(), Status> {
     let uid = meta::uid(new);
     if !uid.is_empty() && uid != meta::uid(old) {
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", meta::uid(old));
-        return Err(Status::conflict(&row.resource, meta::name(old), &why));
+        return Err(Status::conflict(&descriptor.resource, meta::name(old), &why));
     }
     let version = meta::resource_version(new);
     if version.is_empty() {
-        if row.strategy.unconditional_update {
+        if descriptor.strategy.unconditional_update {
             return Ok(());
         }
         let path = field::Path::new("metadata.resourceVersion");
         let error = field::Error::invalid(&path, 0, "must be specified for an update");
-        return Err(Status::invalid(&GroupKind::new(&*row.gvk.group, &*row.gvk.kind), meta::name(old), &[error]));
+        return Err(Status::invalid(
+            &GroupKind::new(&*descriptor.gvk.group, &*descriptor.gvk.kind),
+            meta::name(old),
+            &[error],
+        ));
     }
     if version != meta::resource_version(old) {
-        return Err(Status::modified(&row.resource, meta::name(old)));
+        return Err(Status::modified(&descriptor.resource, meta::name(old)));
     }
     Ok(())
 }
@@ -36,21 +40,21 @@ pub fn check_update_preconditions(row: &Row, new: &Value, old: &Value) -> Result
 /// # Errors
 /// 409 when they do not hold.
 pub fn check_resource_version(
-    row: &Row,
+    descriptor: &ResourceDescriptor,
     object: &Value,
     uid: Option<&str>,
     version: Option<&str>,
 ) -> Result<(), Status> {
     if let Some(uid) = uid.filter(|uid| *uid != meta::uid(object)) {
         let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {}", meta::uid(object));
-        return Err(Status::conflict(&row.resource, meta::name(object), &why));
+        return Err(Status::conflict(&descriptor.resource, meta::name(object), &why));
     }
     if let Some(version) = version.filter(|version| *version != meta::resource_version(object)) {
         let why = format!(
             "Precondition failed: ResourceVersion in precondition: {version}, ResourceVersion in object meta: {}",
             meta::resource_version(object)
         );
-        return Err(Status::conflict(&row.resource, meta::name(object), &why));
+        return Err(Status::conflict(&descriptor.resource, meta::name(object), &why));
     }
     Ok(())
 }

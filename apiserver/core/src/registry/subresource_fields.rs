@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use xebec_api::meta;
 
-use super::{Row, StatusRule};
+use super::{ResourceDescriptor, StatusRule};
 
 /// Metadata that every write carries: its preconditions and its field ownership.
 const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
@@ -12,7 +12,7 @@ const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
 const RESIZE_FIELDS: [&str; 2] = ["resources", "resizePolicy"];
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
-impl Row {
+impl ResourceDescriptor {
     /// The stored object with those fields of `sent` that a write to `subresource` may change. The main resource
     /// (`""`) changes everything but a status that has its own subresource.
     pub fn confine(&self, subresource: &str, mut sent: Value, stored: &Value) -> Value {
@@ -129,7 +129,8 @@ mod tests {
     fn every_subresource_of_every_kind_changes_only_its_own_fields() {
         let mut checked = 0;
         for resource in resources() {
-            let row = Row::new(resource.gvk(), resource.plural, resource.namespaced, StatusRule::Subresource);
+            let descriptor =
+                ResourceDescriptor::new(resource.gvk(), resource.plural, resource.namespaced, StatusRule::Subresource);
             let writable = resource.subresources.iter().filter(|one| one.verbs.contains(&Verb::Update));
             for name in writable.map(|one| one.name).filter(|name| *name != "proxy") {
                 let expected = match name {
@@ -147,9 +148,9 @@ mod tests {
                 };
                 let expected: BTreeSet<String> = expected.split(' ').map(str::to_owned).collect();
                 let (mut changed, mut stated) = (BTreeSet::new(), BTreeSet::new());
-                leaves_with(&row.confine(name, object("new"), &object("old")), "new", "", &mut changed);
+                leaves_with(&descriptor.confine(name, object("new"), &object("old")), "new", "", &mut changed);
                 assert_eq!(changed, expected, "{}/{name}", resource.plural);
-                leaves_with(&row.confine_configuration(name, &object("new")), "new", "", &mut stated);
+                leaves_with(&descriptor.confine_configuration(name, &object("new")), "new", "", &mut stated);
                 stated.retain(|path| path != "metadata.name" && path != "metadata.namespace");
                 assert_eq!(stated, expected, "apply to {}/{name}", resource.plural);
                 checked += 1;

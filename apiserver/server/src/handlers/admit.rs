@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::admission::{self, Operation, Request, Snapshot, required_rights};
+use xebec_apiserver_core::admission::{self, Operation, Request, Snapshot, required_permissions};
 use xebec_apiserver_core::rbac::Attributes;
 
 /// Time admission waits for a cache that it has just started.
@@ -29,8 +29,8 @@ impl World {
     /// What the plugins need for this request.
     async fn of(call: &Call, operation: Operation, object: &Value) -> Result<Self, Status> {
         let mut world = Self::default();
-        let core = call.served.row.gvk.group.is_empty();
-        let resource = call.served.row.resource.resource.as_str();
+        let core = call.served.descriptor.gvk.group.is_empty();
+        let resource = call.served.descriptor.resource.resource.as_str();
         let namespace = call.info.namespace.as_str();
         if operation == Operation::Create && !namespace.is_empty() {
             world.fetch(call, "namespaces", "", namespace).await?;
@@ -105,7 +105,7 @@ impl Snapshot for World {
 pub fn request<'a>(call: &'a Call, operation: Operation, name: &'a str, old: Option<&'a Value>) -> Request<'a> {
     Request {
         operation,
-        resource: &call.served.row.resource,
+        resource: &call.served.descriptor.resource,
         subresource: &call.info.subresource,
         namespace: &call.info.namespace,
         name,
@@ -127,26 +127,33 @@ pub async fn mutate(call: &Call, object: &mut Value, old: Option<&Value>) -> Res
     admission::mutate(&world, &request(call, operation, &name, old), object)
 }
 
-/// Runs the plugins that only refuse, and the checks of rights that depend on the object.
+/// Runs the plugins that only refuse, and the checks of permissions that depend on the object.
 pub async fn validate(call: &Call, object: &Value, old: Option<&Value>) -> Result<(), Status> {
     let operation = operation(old);
     let world = World::of(call, operation, object).await?;
     let name = meta::name(object);
     let request = request(call, operation, name, old);
     admission::validate(&world, &request, object)?;
-    let resource = &call.served.row.resource;
+    let resource = &call.served.descriptor.resource;
     if let Some(audience) = admission::unlisted_token_audience(&world, &request, object) {
         let verb = "request-serviceaccounts-token-audience";
         let asked = Attributes::of_resource(&call.ctx.user, verb, "", &audience, &call.info.namespace, name);
         call.app.authorizer.check_attributes(&asked)?;
     }
-    for right in required_rights(&request, object) {
-        let held = right.names.iter().any(|name| {
-            let asked = Attributes::of_resource(&call.ctx.user, right.verb, right.api_group, right.resource, "", name);
+    for permission in required_permissions(&request, object) {
+        let held = permission.names.iter().any(|name| {
+            let asked = Attributes::of_resource(
+                &call.ctx.user,
+                permission.verb,
+                permission.api_group,
+                permission.resource,
+                "",
+                name,
+            );
             call.app.authorizer.decide(&asked).is_allowed()
         });
         if !held {
-            return Err(Status::forbidden(resource, name, &right.refusal));
+            return Err(Status::forbidden(resource, name, &permission.refusal));
         }
     }
     if resource.group == "rbac.authorization.k8s.io" && call.info.subresource.is_empty() {

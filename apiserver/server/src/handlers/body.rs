@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::codec::{self, Decoded};
 use xebec_api::{GroupVersionKind, Status, meta};
-use xebec_apiserver_core::registry::Row;
+use xebec_apiserver_core::registry::ResourceDescriptor;
 use xebec_apiserver_core::request::{FieldValidation, MediaType, negotiate_input};
 
 /// Warnings sent for one request; upstream bounds them by size instead.
@@ -31,15 +31,23 @@ impl Payload {
 
     /// The object of the call's kind, with warnings about fields.
     pub fn object(&self, call: &Call, validation: FieldValidation) -> Result<(Value, Vec<String>), Status> {
-        let row = &call.served.row;
-        if row.custom.is_some() { self.custom_object(row, validation) } else { self.object_of(&row.gvk, validation) }
+        let descriptor = &call.served.descriptor;
+        if descriptor.custom.is_some() {
+            self.custom_object(descriptor, validation)
+        } else {
+            self.object_of(&descriptor.gvk, validation)
+        }
     }
 
     /// An object of a defined kind.
-    fn custom_object(&self, row: &Row, validation: FieldValidation) -> Result<(Value, Vec<String>), Status> {
+    fn custom_object(
+        &self,
+        descriptor: &ResourceDescriptor,
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
         let media = negotiate_input(&self.content_type).map_err(super::negotiation_status)?;
         let refused = |error: &dyn std::fmt::Display| {
-            let GroupVersionKind { version, kind, .. } = &row.gvk;
+            let GroupVersionKind { version, kind, .. } = &descriptor.gvk;
             Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
         };
         let mut found = Vec::new();
@@ -63,11 +71,11 @@ impl Payload {
         if kind.is_empty() {
             return Err(Status::bad_request(format!("Object 'Kind' is missing in '{value}'")));
         }
-        expect_kind(&row.gvk, meta::api_version(&value), kind)?;
-        let Decoded { mut value, strict } = row.decode(&value).map_err(|error| refused(&error))?;
+        expect_kind(&descriptor.gvk, meta::api_version(&value), kind)?;
+        let Decoded { mut value, strict } = descriptor.decode(&value).map_err(|error| refused(&error))?;
         found.extend(strict.iter().map(ToString::to_string));
-        let warnings = check_strict(&row.gvk, &found, validation)?;
-        meta::set_gvk(&mut value, &row.gvk);
+        let warnings = check_strict(&descriptor.gvk, &found, validation)?;
+        meta::set_gvk(&mut value, &descriptor.gvk);
         Ok((value, warnings))
     }
 

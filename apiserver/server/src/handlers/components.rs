@@ -18,7 +18,7 @@ pub async fn read(call: &Call) -> Result<Reply, Status> {
     let (all, revision) = look(call).await;
     if call.info.verb == Verb::Get {
         let found = all.iter().find(|component| meta::name(component) == call.info.name);
-        let found = found.ok_or_else(|| Status::not_found(&call.served.row.resource, &call.info.name))?;
+        let found = found.ok_or_else(|| Status::not_found(&call.served.descriptor.resource, &call.info.name))?;
         return respond::object(call, StatusCode::OK, found);
     }
     let options = ListOptions::parse(&call.query, false).map_err(options_status)?;

@@ -24,24 +24,24 @@ pub enum Deleted {
 
 /// Deletes one object.
 pub async fn delete_object(call: &Call, name: &str, options: &DeleteOptions) -> Result<Deleted, Status> {
-    let row = &call.served.row;
+    let descriptor = &call.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let stored = call.app.objects.get(&call.served, &call.info.namespace, name).await?;
-        let Some(stored) = stored else { return Err(Status::not_found(&row.resource, name)) };
+        let Some(stored) = stored else { return Err(Status::not_found(&descriptor.resource, name)) };
         admit::validate_delete(call, &stored.object).await?;
         if let Some(deleted) = try_delete(call, stored, options).await? {
             return Ok(deleted);
         }
         if options.resource_version.is_some() {
-            return Err(Status::modified(&row.resource, name));
+            return Err(Status::modified(&descriptor.resource, name));
         }
     }
-    Err(Status::modified(&row.resource, name))
+    Err(Status::modified(&descriptor.resource, name))
 }
 
 /// One attempt; `None`: somebody else wrote first.
 async fn try_delete(call: &Call, stored: Stored, options: &DeleteOptions) -> Result<Option<Deleted>, Status> {
-    let decision = deletion::decide(&call.served.row, &stored.object, options, &call.ctx)?;
+    let decision = deletion::decide(&call.served.descriptor, &stored.object, options, &call.ctx)?;
     let check = Check::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
     let mut txn = Txn { checks: vec![check], ..Txn::default() };
     // Held until the transaction is committed: writes that change the claimed node ports take turns.

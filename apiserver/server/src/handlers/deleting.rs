@@ -24,7 +24,7 @@ pub async fn delete(call: &Call, payload: &Payload) -> Result<Reply, Status> {
         }
         Deleted::Gone(object) if returns_object(call) => respond::object(call, StatusCode::OK, &object),
         Deleted::Gone(object) => {
-            let status = Status::deleted(&call.served.row.resource, meta::name(&object), meta::uid(&object));
+            let status = Status::deleted(&call.served.descriptor.resource, meta::name(&object), meta::uid(&object));
             Ok(json_or_protobuf(call, &status))
         }
     }
@@ -86,7 +86,7 @@ pub async fn delete_collection(call: &Call, payload: &Payload) -> Result<Reply, 
             Err(status) => return Err(status),
         }
     }
-    let gvk = &call.served.row.gvk;
+    let gvk = &call.served.descriptor.gvk;
     let list = json!({"apiVersion": gvk.api_version(), "kind": call.served.list_kind,
         "metadata": {"resourceVersion": listed.revision.to_string()}, "items": items});
     respond::value(call, StatusCode::OK, &list)

@@ -83,13 +83,13 @@ impl Call {
         served: Arc<Served>,
         request: &Request<Incoming>,
     ) -> Result<Self, Status> {
-        info.check_route(served.row.namespaced)?;
+        info.check_route(served.descriptor.namespaced)?;
         let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (accept, agent) = (text("accept"), text("user-agent"));
         let accepts_json = accept.contains("application/json") || accept.contains("*/*");
         let mut wanted = negotiate_output(accept, query.get("pretty"), agent, true).map_err(negotiation_status)?;
         let has_protobuf =
-            served.row.custom.is_none() || info.subresource == "scale" || wanted.transform != Transform::None;
+            served.descriptor.custom.is_none() || info.subresource == "scale" || wanted.transform != Transform::None;
         if wanted.media == MediaType::Protobuf && !has_protobuf {
             if !accepts_json {
                 return Err(Status::not_acceptable(&["application/json", "application/yaml"]));
@@ -115,15 +115,17 @@ impl Call {
 
     /// A call that the server makes itself, as system:apiserver.
     pub fn internal(app: &Arc<App>, served: &Arc<Served>, verb: Verb, namespace: &str, name: &str) -> Self {
-        let resource = &served.row.resource;
+        let resource = &served.descriptor.resource;
         let root = if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
-        let path = match (served.row.namespaced, name) {
-            (true, "") => format!("{root}/{}/namespaces/{namespace}/{}", served.row.gvk.version, resource.resource),
-            (true, name) => {
-                format!("{root}/{}/namespaces/{namespace}/{}/{name}", served.row.gvk.version, resource.resource)
+        let path = match (served.descriptor.namespaced, name) {
+            (true, "") => {
+                format!("{root}/{}/namespaces/{namespace}/{}", served.descriptor.gvk.version, resource.resource)
             }
-            (false, "") => format!("{root}/{}/{}", served.row.gvk.version, resource.resource),
-            (false, name) => format!("{root}/{}/{}/{name}", served.row.gvk.version, resource.resource),
+            (true, name) => {
+                format!("{root}/{}/namespaces/{namespace}/{}/{name}", served.descriptor.gvk.version, resource.resource)
+            }
+            (false, "") => format!("{root}/{}/{}", served.descriptor.gvk.version, resource.resource),
+            (false, name) => format!("{root}/{}/{}/{name}", served.descriptor.gvk.version, resource.resource),
         };
         let mut info = RequestInfo::new("GET", &path, &Query::default());
         info.verb = verb;
@@ -179,15 +181,15 @@ impl Call {
         let bad = |error: &dyn std::fmt::Display| Status::bad_request(error.to_string());
         let labels = LabelSelector::parse(&options.label_selector).map_err(|error| bad(&error))?;
         let fields = FieldSelector::parse(&options.field_selector).map_err(|error| bad(&error))?;
-        let gvk = &self.served.row.gvk;
-        let defined = self.served.row.custom.as_ref().map(|kind| kind.selectable.as_slice());
+        let gvk = &self.served.descriptor.gvk;
+        let defined = self.served.descriptor.custom.as_ref().map(|kind| kind.selectable.as_slice());
         core_fields::check(&fields, &gvk.group, &gvk.version, &gvk.kind, defined).map_err(Status::bad_request)?;
         // The cache knows no schema: what a definition makes selectable is read from the object.
         let selects_content =
             fields.requirements().iter().any(|r| defined.is_some_and(|defined| defined.contains(&r.field)));
         let served = selects_content.then(|| Arc::clone(&self.served));
         let name = self.info.name.clone();
-        let namespaced = self.served.row.namespaced;
+        let namespaced = self.served.descriptor.namespaced;
         Ok(Arc::new(move |key: &str, entry: &Entry| {
             let own = if namespaced { key.split_once('/').map_or(key, |(_, name)| name) } else { key };
             (name.is_empty() || own == name)
@@ -212,7 +214,7 @@ pub async fn dispatch(call: Call, request: Request<Incoming>) -> Result<Reply, S
         None => read(&call).await,
         Some(payload) => change(&call, &payload).await,
     }?;
-    let warning = call.served.row.custom.as_ref().and_then(|kind| kind.warning.clone());
+    let warning = call.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone());
     respond::warn(&mut reply, warning.as_slice());
     Ok(reply)
 }

@@ -82,9 +82,9 @@ fn applied(
     }
     let value =
         yaml::read(&payload.bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
-    let row = &call.served.row;
-    let decoded = if *gvk == row.gvk {
-        row.decode(&value)
+    let descriptor = &call.served.descriptor;
+    let decoded = if *gvk == descriptor.gvk {
+        descriptor.decode(&value)
     } else {
         // A Scale, say.
         codec::decode_value(gvk, &value).map_err(|error| error.to_string())

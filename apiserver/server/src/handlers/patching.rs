@@ -14,7 +14,7 @@ use xebec_apiserver_core::request::WriteOptions;
 /// PATCH of an object or of a subresource that has the object's shape.
 pub async fn patch(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     let options = call.write_options("PatchOptions")?;
-    let mut body = PatchBody::read(call, &call.served.row.gvk, payload, &options)?;
+    let mut body = PatchBody::read(call, &call.served.descriptor.gvk, payload, &options)?;
     let warnings = std::mem::take(&mut body.warnings);
     let mut patch = Patch { call, body, options: options.clone(), warnings };
     let written = update_object(call, &call.info.name, &options, &mut patch).await?;
@@ -31,29 +31,30 @@ struct Patch<'a> {
 impl Patch<'_> {
     /// The patched object, decoded like a body.
     fn patched(&mut self, stored: &Value) -> Result<Value, Status> {
-        let row = &self.call.served.row;
-        let gvk = &row.gvk;
+        let descriptor = &self.call.served.descriptor;
+        let gvk = &descriptor.gvk;
         let document = &self.body.value;
         let patched = match self.body.kind {
             PatchType::Json => json_patch(stored, document),
             PatchType::Merge => merge_patch(stored, document),
             PatchType::Strategic => strategic_merge_patch(gvk, stored, document),
             PatchType::Apply => {
-                let stated = row.confine_configuration(&self.call.info.subresource, document);
-                let applied = apply(row, Some(stored), &stated, writer(self.call), self.options.force, &self.call.ctx)?;
+                let stated = descriptor.confine_configuration(&self.call.info.subresource, document);
+                let applied =
+                    apply(descriptor, Some(stored), &stated, writer(self.call), self.options.force, &self.call.ctx)?;
                 return of_subresource(self.call, stored, applied);
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
         let mut strict = self.body.strict.clone();
         let validation = self.options.field_validation;
-        let decoded = row.decode(&patched).map_err(|error| invalid_patch(&error))?;
+        let decoded = descriptor.decode(&patched).map_err(|error| invalid_patch(&error))?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
         self.warnings = strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?;
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
         let mut new = of_subresource(self.call, stored, new)?;
-        track_update(row, &mut new, Some(stored), writer(self.call), &self.call.ctx);
+        track_update(descriptor, &mut new, Some(stored), writer(self.call), &self.call.ctx);
         Ok(new)
     }
 }
@@ -71,11 +72,11 @@ impl Change for Patch<'_> {
         if !uid.is_empty() {
             let why =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
-            return Err(Status::conflict(&self.call.served.row.resource, &self.call.info.name, &why));
+            return Err(Status::conflict(&self.call.served.descriptor.resource, &self.call.info.name, &why));
         }
-        let row = &self.call.served.row;
-        let stated = row.confine_configuration("", &self.body.value);
-        let mut new = apply(row, None, &stated, writer(self.call), self.options.force, &self.call.ctx)?;
+        let descriptor = &self.call.served.descriptor;
+        let stated = descriptor.confine_configuration("", &self.body.value);
+        let mut new = apply(descriptor, None, &stated, writer(self.call), self.options.force, &self.call.ctx)?;
         meta::set_name(&mut new, &self.call.info.name);
         Ok(Some(new))
     }

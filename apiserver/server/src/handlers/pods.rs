@@ -72,15 +72,15 @@ pub async fn evict(call: &Call, payload: &Payload) -> Result<Reply, Status> {
             return respond::value(call, StatusCode::CREATED, &success);
         }
     }
-    Err(Status::modified(&call.served.row.resource, name))
+    Err(Status::modified(&call.served.descriptor.resource, name))
 }
 
 /// One attempt; `false`: the pod changed, and may be covered by a budget now.
 async fn try_evict(call: &Call, options: &DeleteOptions) -> Result<bool, Status> {
-    let (name, row) = (call.info.name.as_str(), &call.served.row);
+    let (name, descriptor) = (call.info.name.as_str(), &call.served.descriptor);
     let found = call.app.objects.live("", "pods", &call.info.namespace, name).await?;
-    let (pod, _) = found.ok_or_else(|| Status::not_found(&row.resource, name))?;
-    check_resource_version(row, &pod, options.uid.as_deref(), options.resource_version.as_deref())?;
+    let (pod, _) = found.ok_or_else(|| Status::not_found(&descriptor.resource, name))?;
+    check_resource_version(descriptor, &pod, options.uid.as_deref(), options.resource_version.as_deref())?;
     let budgets = call.app.objects.all_cached("policy", "poddisruptionbudgets", &call.info.namespace).await?;
     let mut options = options.clone();
     let mut again = false;
@@ -148,8 +148,8 @@ struct Mark<'a> {
 
 impl Change for Mark<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        let row = &self.call.served.row;
-        check_resource_version(row, stored, Some(self.uid), self.version.as_deref())?;
+        let descriptor = &self.call.served.descriptor;
+        check_resource_version(descriptor, stored, Some(self.uid), self.version.as_deref())?;
         Ok(eviction::mark(stored, &self.call.ctx))
     }
 

@@ -34,7 +34,7 @@ impl Charges {
         let (objects, namespace) = (&call.app.objects, call.info.namespace.as_str());
         let mut known = objects.all_cached("", "resourcequotas", namespace).await?;
         // The others need not be read, nor waited for.
-        known.retain(|quota| quota::may_limit(quota, &call.served.row.resource));
+        known.retain(|quota| quota::may_limit(quota, &call.served.descriptor.resource));
         let Some(served) = objects.registry.preferred("", "resourcequotas").filter(|_| !known.is_empty()) else {
             return Ok(Self::default());
         };

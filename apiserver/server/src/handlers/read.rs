@@ -33,7 +33,7 @@ pub struct Listed {
 /// GET of one object.
 pub async fn get(call: &Call) -> Result<Reply, Status> {
     let (served, name) = (&call.served, call.info.name.as_str());
-    let not_found = || Status::not_found(&served.row.resource, name);
+    let not_found = || Status::not_found(&served.descriptor.resource, name);
     if call.query.get("resourceVersion") == Some("0") || is_planted(PlantedBug::StaleCacheRead) {
         let cache = call.app.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {

@@ -25,9 +25,9 @@ pub fn object(call: &Call, code: StatusCode, object: &Value) -> Result<Reply, St
         Transform::Table { version } => {
             let metadata = json!({"resourceVersion": meta::resource_version(object)});
             // A subresource may be exchanged as another kind: a Scale.
-            let gvk = meta::gvk(object).unwrap_or_else(|_| call.served.row.gvk.clone());
-            let own = call.served.row.printer();
-            let printer = if gvk == call.served.row.gvk { own } else { Printer::BuiltIn(&gvk.group, &gvk.kind) };
+            let gvk = meta::gvk(object).unwrap_or_else(|_| call.served.descriptor.gvk.clone());
+            let own = call.served.descriptor.printer();
+            let printer = if gvk == call.served.descriptor.gvk { own } else { Printer::BuiltIn(&gvk.group, &gvk.kind) };
             let table = tables::table(printer, std::slice::from_ref(object), metadata, version, &call.query, true);
             value(call, code, &table)
         }
@@ -88,7 +88,7 @@ pub fn entry(call: &Call, entry: &Entry) -> Result<Reply, Status> {
                 return Ok(compressed(
                     &call.headers,
                     "application/json",
-                    typed_json(&call.served.row.gvk, &call.served.json(entry)),
+                    typed_json(&call.served.descriptor.gvk, &call.served.json(entry)),
                 ));
             }
             MediaType::Protobuf => {
@@ -115,7 +115,8 @@ pub fn list(call: &Call, listed: &Listed) -> Result<Reply, Status> {
     let objects = || listed.entries.iter().map(|entry| call.served.typed(entry.value())).collect::<Vec<_>>();
     match (call.wanted.transform, call.wanted.media) {
         (Transform::Table { version }, _) => {
-            let table = tables::table(call.served.row.printer(), &objects(), metadata, version, &call.query, true);
+            let table =
+                tables::table(call.served.descriptor.printer(), &objects(), metadata, version, &call.query, true);
             value(call, StatusCode::OK, &table)
         }
         (Transform::PartialMetadata { version }, _) => {
@@ -150,8 +151,8 @@ fn json_list(call: &Call, metadata: &Value, listed: &Listed) -> Bytes {
         }
         let json = call.served.json(entry);
         // Items of built-in lists do not say what they are, those of defined ones do, as upstream's.
-        if call.served.row.custom.is_some() {
-            out.put_slice(&typed_json(&call.served.row.gvk, &json));
+        if call.served.descriptor.custom.is_some() {
+            out.put_slice(&typed_json(&call.served.descriptor.gvk, &json));
         } else {
             out.put_slice(&json);
         }
@@ -169,14 +170,14 @@ fn protobuf_list(call: &Call, metadata: &Value, listed: &Listed) -> Result<Reply
 }
 
 fn list_gvk(call: &Call) -> GroupVersionKind {
-    let gvk = &call.served.row.gvk;
+    let gvk = &call.served.descriptor.gvk;
     GroupVersionKind { kind: call.served.list_kind.clone(), ..gvk.clone() }
 }
 
 /// The encoder of a watch, and its Content-Type.
 pub fn watch_encoder(call: &Call) -> Result<(&'static str, Framing, FrameEncoder), Status> {
     let served = Arc::clone(&call.served);
-    let gvk = served.row.gvk.clone();
+    let gvk = served.descriptor.gvk.clone();
     let json_status: crate::watch::RenderStatus = Arc::new(|status| Bytes::from(status.to_value().to_string()));
     let (content_type, framing, render): (_, _, crate::watch::Render) = match (call.wanted.transform, call.wanted.media)
     {
@@ -188,7 +189,7 @@ pub fn watch_encoder(call: &Call) -> Result<(&'static str, Framing, FrameEncoder
                 let metadata = json!({"resourceVersion": entry.revision.to_string()});
                 let rows = if meta::name(&object).is_empty() { &[] } else { std::slice::from_ref(&object) };
                 let columns = first.swap(false, Ordering::Relaxed);
-                let table = tables::table(served.row.printer(), rows, metadata, version, &query, columns);
+                let table = tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
                 Bytes::from(table.to_string())
             };
             ("application/json", Framing::JsonLines, Arc::new(render))
@@ -253,7 +254,7 @@ pub fn typed_json(gvk: &GroupVersionKind, body: &[u8]) -> Bytes {
 
 /// An entry in its envelope, in the version of `served`.
 fn protobuf(served: &Served, entry: &Entry) -> Option<Bytes> {
-    let gvk = &served.row.gvk;
+    let gvk = &served.descriptor.gvk;
     if *gvk != served.storage {
         // Shared bytes are of the stored version; others are rare enough to be made anew.
         return codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from);

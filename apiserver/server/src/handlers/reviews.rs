@@ -14,7 +14,7 @@ use xebec_apiserver_core::rbac::Attributes;
 pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     let options = call.write_options("CreateOptions")?;
     let (mut review, warnings) = payload.object(call, options.field_validation)?;
-    match call.served.row.gvk.kind.as_str() {
+    match call.served.descriptor.gvk.kind.as_str() {
         "TokenReview" => token_review(call, &mut review).await?,
         "SelfSubjectReview" => review["status"] = json!({"userInfo": user_info(&call.ctx.user)}),
         "SelfSubjectRulesReview" => rules_review(call, &mut review)?,
@@ -34,7 +34,7 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
             let user = user_of(&review)?;
             access_review(call, &mut review, &user)?;
         }
-        _ => return Err(Status::method_not_supported(&call.served.row.resource, "create")),
+        _ => return Err(Status::method_not_supported(&call.served.descriptor.resource, "create")),
     }
     let mut reply = respond::value(call, StatusCode::CREATED, &review)?;
     respond::warn(&mut reply, &warnings);
@@ -121,7 +121,11 @@ fn access_review(call: &Call, review: &mut Value, user: &User) -> Result<(), Sta
         _ => {
             let message =
                 "spec: Invalid value: exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            return Err(Status::failure(422, "Invalid", format!("{} is invalid: {message}", call.served.row.gvk.kind)));
+            return Err(Status::failure(
+                422,
+                "Invalid",
+                format!("{} is invalid: {message}", call.served.descriptor.gvk.kind),
+            ));
         }
     };
     let mut status = json!({"allowed": decision.is_allowed()});

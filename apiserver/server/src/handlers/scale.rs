@@ -20,8 +20,8 @@ fn scale_gvk() -> GroupVersionKind {
 
 /// The scale of an object; one without replicas of a kind that scales is a mistake of the object.
 fn scale_of(call: &Call, object: &Value) -> Result<Value, Status> {
-    let row = &call.served.row;
-    row.scale_of(object).ok_or_else(|| match row.custom.as_ref().and_then(|kind| kind.scale.as_ref()) {
+    let descriptor = &call.served.descriptor;
+    descriptor.scale_of(object).ok_or_else(|| match descriptor.custom.as_ref().and_then(|kind| kind.scale.as_ref()) {
         Some(paths) => Status::internal_error(&format!("the spec replicas field {:?} does not exist", paths.spec)),
         None => Status::path_not_found(),
     })
@@ -30,7 +30,7 @@ fn scale_of(call: &Call, object: &Value) -> Result<Value, Status> {
 /// GET of the scale.
 pub async fn get(call: &Call) -> Result<Reply, Status> {
     let stored = call.app.objects.get(&call.served, &call.info.namespace, &call.info.name).await?;
-    let stored = stored.ok_or_else(|| Status::not_found(&call.served.row.resource, &call.info.name))?;
+    let stored = stored.ok_or_else(|| Status::not_found(&call.served.descriptor.resource, &call.info.name))?;
     let scale = scale_of(call, &stored.object)?;
     respond::object(call, StatusCode::OK, &scale)
 }
@@ -93,15 +93,15 @@ impl Change for Scale<'_> {
         let current = scale_of(self.call, stored)?;
         let (wanted, warnings) = self.wanted(&current)?;
         self.warnings = warnings;
-        let (row, ctx, writer) = (&self.call.served.row, &self.call.ctx, writer(self.call));
-        let place = row.replicas_path();
-        let mut scaled = apply_scale(stored, &wanted, &row.resource, &place)?;
+        let (descriptor, ctx, writer) = (&self.call.served.descriptor, &self.call.ctx, writer(self.call));
+        let place = descriptor.replicas_path();
+        let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
             // Who applies a scale owns the replicas of the workload (apimachinery `managedfields/scalehandler.go`).
-            let stated = scale_statement(&row.gvk, &wanted, &place);
-            return apply(row, Some(stored), &stated, writer, self.options.force, ctx);
+            let stated = scale_statement(&descriptor.gvk, &wanted, &place);
+            return apply(descriptor, Some(stored), &stated, writer, self.options.force, ctx);
         }
-        track_update(row, &mut scaled, Some(stored), writer, ctx);
+        track_update(descriptor, &mut scaled, Some(stored), writer, ctx);
         Ok(scaled)
     }
 

@@ -9,7 +9,7 @@ use crate::store::{Check, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::limits;
-use xebec_apiserver_core::registry::{Row, check_update_preconditions, deletion};
+use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_planted::{PlantedBug, is_planted};
 
@@ -48,19 +48,19 @@ pub trait Change: Send {
 /// Stores a new object.
 pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -> Result<Written, Status> {
     let served = &call.served;
-    let row = &served.row;
+    let descriptor = &served.descriptor;
     let generated = meta::name(&object).is_empty();
     if generated && meta::generate_name(&object).is_empty() {
-        return Err(nameless(row));
+        return Err(nameless(descriptor));
     }
     let defined = definition_of(call, meta::name(&object))?;
     let (mut names, mut numbers) = (0, 0);
     while names < NAME_ATTEMPTS_MAX && numbers < NUMBER_ATTEMPTS_MAX {
         let mut new = object.clone();
         prepare(call, &mut new, None).await?;
-        row.before_create(&mut new, &call.info.namespace, &call.ctx, names)?;
+        descriptor.before_create(&mut new, &call.info.namespace, &call.ctx, names)?;
         admit::validate(call, &new, None).await?;
-        let warnings = (row.strategy.warnings)(&new, None);
+        let warnings = (descriptor.strategy.warnings)(&new, None);
         let charges = Charges::of(call, &new, None).await?;
         let claims = Claims::for_create(call, &mut new).await?;
         if options.dry_run {
@@ -83,7 +83,9 @@ pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -
                 return Ok(Written { object: new, created: true, warnings });
             }
             Commit::Refused(index) if defined.is_some() && index == last => return Err(Status::path_not_found()),
-            Commit::Refused(0) if !generated => return Err(Status::already_exists(&row.resource, meta::name(&new))),
+            Commit::Refused(0) if !generated => {
+                return Err(Status::already_exists(&descriptor.resource, meta::name(&new)));
+            }
             Commit::Refused(0) => names += 1,
             // Other numbers, or other charges to a quota: the next attempt finds them.
             Commit::Refused(index) => {
@@ -93,9 +95,9 @@ pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -
         }
     }
     if generated && names == NAME_ATTEMPTS_MAX {
-        return Err(Status::generate_name_conflict(&row.resource, meta::generate_name(&object), 1));
+        return Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1));
     }
-    Err(Status::server_timeout(&row.resource, "create", 1))
+    Err(Status::server_timeout(&descriptor.resource, "create", 1))
 }
 
 /// For an object of a defined kind, that the definition is still there: its objects are gone before it, and another server may
@@ -104,14 +106,14 @@ pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -
 /// # Errors
 /// 403 while it is being deleted.
 fn definition_of(call: &Call, name: &str) -> Result<Option<Check>, Status> {
-    let row = &call.served.row;
-    let Some(kind) = &row.custom else { return Ok(None) };
+    let descriptor = &call.served.descriptor;
+    let Some(kind) = &descriptor.custom else { return Ok(None) };
     if kind.is_terminating {
         let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(&row.resource, name, why));
+        return Err(Status::forbidden(&descriptor.resource, name, why));
     }
     let objects = &call.app.objects;
-    Ok(Some(Check::Present { key: objects.key(objects.definitions(), "", &row.resource.to_string()) }))
+    Ok(Some(Check::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
 }
 
 /// Stores a new version of an object, or deletes it if the change removed the last thing that kept it.
@@ -121,7 +123,7 @@ pub async fn update_object(
     options: &WriteOptions,
     change: &mut dyn Change,
 ) -> Result<Written, Status> {
-    let row = &call.served.row;
+    let descriptor = &call.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let Some(stored) = call.app.objects.get(&call.served, &call.info.namespace, name).await? else {
             return match change.absent()? {
@@ -129,19 +131,19 @@ pub async fn update_object(
                     call.authorize_create()?;
                     create_object(call, object, options).await
                 }
-                None => Err(Status::not_found(&row.resource, name)),
+                None => Err(Status::not_found(&descriptor.resource, name)),
             };
         };
         let new = change.apply(&stored.object)?;
         let conditional = !meta::resource_version(&new).is_empty() && !change.repeats();
-        check_update_preconditions(row, &new, &stored.object)?;
+        check_update_preconditions(descriptor, &new, &stored.object)?;
         match try_update(call, &stored, new, options).await? {
             Ok(written) => return Ok(written),
-            Err(0) if conditional => return Err(Status::modified(&row.resource, name)),
+            Err(0) if conditional => return Err(Status::modified(&descriptor.resource, name)),
             Err(_) => {}
         }
     }
-    Err(Status::modified(&row.resource, name))
+    Err(Status::modified(&descriptor.resource, name))
 }
 
 /// One attempt; an inner error: somebody else wrote first, to the key of the check with this number (0: the object's own).
@@ -151,21 +153,21 @@ async fn try_update(
     mut new: Value,
     options: &WriteOptions,
 ) -> Result<Result<Written, usize>, Status> {
-    let row = &call.served.row;
+    let descriptor = &call.served.descriptor;
     let old = &stored.object;
     prepare(call, &mut new, Some(old)).await?;
-    row.before_update(&mut new, old, &call.info.subresource)?;
+    descriptor.before_update(&mut new, old, &call.info.subresource)?;
     admit::validate(call, &new, Some(old)).await?;
     let is_part = !call.info.subresource.is_empty();
-    let warnings = if is_part { Vec::new() } else { (row.strategy.warnings)(&new, Some(old)) };
-    let removes = deletion::completes_deletion(row, &new);
+    let warnings = if is_part { Vec::new() } else { (descriptor.strategy.warnings)(&new, Some(old)) };
+    let removes = deletion::completes_deletion(descriptor, &new);
     let charges = if removes { Charges::default() } else { Charges::of(call, &new, Some(old)).await? };
     let claims =
         if removes { Claims::of_deleted(call, old).await? } else { Claims::for_update(call, &mut new, old).await? };
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
     let encoded = call.served.encode(&new)?;
-    if Row::is_unchanged(&new, old) || options.dry_run || encoded == call.served.encode(old)? {
+    if ResourceDescriptor::is_unchanged(&new, old) || options.dry_run || encoded == call.served.encode(old)? {
         return Ok(Ok(Written { object: new, created: false, warnings }));
     }
     let key = stored.key.clone();
@@ -198,7 +200,7 @@ async fn try_update(
 /// Defaults, mutating admission, defaults again.
 async fn prepare(call: &Call, new: &mut Value, old: Option<&Value>) -> Result<(), Status> {
     if call.info.subresource.is_empty() {
-        call.served.row.default(new);
+        call.served.descriptor.default(new);
     }
     limits::check_object(new, old)?;
     admit::mutate(call, new, old).await
@@ -206,14 +208,14 @@ async fn prepare(call: &Call, new: &mut Value, old: Option<&Value>) -> Result<()
 
 async fn refuse_existing(call: &Call, new: &Value) -> Result<(), Status> {
     match call.app.objects.get(&call.served, meta::namespace(new), meta::name(new)).await? {
-        Some(_) => Err(Status::already_exists(&call.served.row.resource, meta::name(new))),
+        Some(_) => Err(Status::already_exists(&call.served.descriptor.resource, meta::name(new))),
         None => Ok(()),
     }
 }
 
-fn nameless(row: &Row) -> Status {
+fn nameless(descriptor: &ResourceDescriptor) -> Status {
     let path = xebec_api::field::Path::new("metadata.name");
     let error = xebec_api::field::Error::required(&path, "name or generateName is required");
-    let kind = xebec_api::GroupKind::new(&*row.gvk.group, &*row.gvk.kind);
+    let kind = xebec_api::GroupKind::new(&*descriptor.gvk.group, &*descriptor.gvk.kind);
     Status::invalid(&kind, "", &[error])
 }

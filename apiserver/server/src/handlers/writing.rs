@@ -15,7 +15,7 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
     }
     let options = call.write_options("CreateOptions")?;
     let (mut object, warnings) = payload.object(call, options.field_validation)?;
-    track_update(&call.served.row, &mut object, None, writer(call), &call.ctx);
+    track_update(&call.served.descriptor, &mut object, None, writer(call), &call.ctx);
     let written = create_object(call, object, &options).await?;
     respond::written(call, &written, &warnings)
 }
@@ -51,19 +51,19 @@ struct Replace<'a> {
 impl Change for Replace<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let mut new = of_subresource(self.call, stored, self.object.clone())?;
-        track_update(&self.call.served.row, &mut new, Some(stored), writer(self.call), &self.call.ctx);
+        track_update(&self.call.served.descriptor, &mut new, Some(stored), writer(self.call), &self.call.ctx);
         Ok(new)
     }
 
     fn absent(&mut self) -> Result<Option<Value>, Status> {
-        let creates = self.call.served.row.strategy.create_on_update && self.call.info.subresource.is_empty();
+        let creates = self.call.served.descriptor.strategy.create_on_update && self.call.info.subresource.is_empty();
         // A version or identity was expected: that object is gone.
         let expected = !meta::resource_version(&self.object).is_empty() || !meta::uid(&self.object).is_empty();
         if !creates || expected {
             return Ok(None);
         }
         let mut new = self.object.clone();
-        track_update(&self.call.served.row, &mut new, None, writer(self.call), &self.call.ctx);
+        track_update(&self.call.served.descriptor, &mut new, None, writer(self.call), &self.call.ctx);
         Ok(Some(new))
     }
 
@@ -74,9 +74,9 @@ impl Change for Replace<'_> {
 
 /// The stored object with what the request's subresource takes over from `sent`.
 pub fn of_subresource(call: &Call, stored: &Value, sent: Value) -> Result<Value, Status> {
-    let (row, name) = (&call.served.row, call.info.subresource.as_str());
-    let mut new = row.confine(name, sent, stored);
-    if row.gvk.kind == "CertificateSigningRequest" && row.custom.is_none() && !name.is_empty() {
+    let (descriptor, name) = (&call.served.descriptor, call.info.subresource.as_str());
+    let mut new = descriptor.confine(name, sent, stored);
+    if descriptor.gvk.kind == "CertificateSigningRequest" && descriptor.custom.is_none() && !name.is_empty() {
         let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };
         new["status"] = status_of(stored, &new, &call.ctx)?["status"].take();
     }

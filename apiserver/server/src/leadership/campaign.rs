@@ -1,8 +1,8 @@
 //! One candidate's campaign, as long as its connection lasts.
 
 use super::Fence;
+use super::failure_detector::end_with_its_server;
 use super::fence::Holder;
-use super::vigil::end_with_its_server;
 use crate::store::{Check, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -88,7 +88,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         renewed: asked,
         looked: asked,
         fence: None,
-        vigil: None,
+        failure_detector: None,
     };
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
@@ -120,7 +120,7 @@ struct Candidate<'a> {
     looked: Instant,
     fence: Option<Fence>,
     /// Over the API server of whoever leads, while that is another one.
-    vigil: Option<(Holder, AbortOnDropHandle<()>)>,
+    failure_detector: Option<(Holder, AbortOnDropHandle<()>)>,
 }
 
 /// The campaigns of a process tick together, so that the store confirms their renewals in one round.
@@ -222,7 +222,7 @@ impl Candidate<'_> {
             self.watch_over(leader);
             return Ok(true);
         }
-        self.vigil = None;
+        self.failure_detector = None;
         if self.fence.is_some() {
             return Ok(true);
         }
@@ -234,11 +234,11 @@ impl Candidate<'_> {
     /// Begins a vigil over the leader's API server, unless there is one. Campaigns through this very server need none.
     fn watch_over(&mut self, leader: &Kv) {
         let holder = Holder::of(leader).filter(|holder| holder.server != self.candidacy.server);
-        if self.vigil.as_ref().map(|(watched, _)| *watched) == holder {
+        if self.failure_detector.as_ref().map(|(watched, _)| *watched) == holder {
             return;
         }
         let begin = |holder| tokio::spawn(end_with_its_server(Arc::clone(self.store), holder));
-        self.vigil = holder.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
+        self.failure_detector = holder.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
     }
 }
 

@@ -1,8 +1,8 @@
 //! Elections over the store, and the fence that every write of a leader carries ("Leadership" in ARCHITECTURE.md).
 
 mod campaign;
+mod failure_detector;
 mod fence;
-mod vigil;
 
 #[cfg(test)]
 use campaign::Line;

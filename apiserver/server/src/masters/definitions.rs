@@ -105,7 +105,7 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: 
         let mut new = old.clone();
         new["status"] = settled["status"].clone();
         let writer = Writer { manager: &ctx.field_manager, subresource: "status" };
-        track_update(&definitions.row, &mut new, Some(&old), writer, &ctx);
+        track_update(&definitions.descriptor, &mut new, Some(&old), writer, &ctx);
         let key = app.objects.key(definitions, "", name);
         txn.checks.push(Check::Unchanged { key: key.clone(), mod_revision: entry.revision });
         txn.puts.push((key, definitions.encode(&new)?));

@@ -27,7 +27,7 @@ pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
 pub async fn v3_index(app: &App) -> Reply {
     let defined = Defined::now(app).await;
     let catalog = app.objects.catalog();
-    let paths = openapi::v3_paths(catalog.all().map(|served| served.row.gvk.group_version()));
+    let paths = openapi::v3_paths(catalog.all().map(|served| served.descriptor.gvk.group_version()));
     let paths: Vec<(String, String)> = paths.into_iter().map(|path| (defined.hash(&path), path)).collect();
     let index = openapi::v3_index(paths.iter().map(|(hash, path)| (path.as_str(), hash.as_str())));
     json_reply(StatusCode::OK, &index)

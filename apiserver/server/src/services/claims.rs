@@ -106,7 +106,7 @@ impl Claims {
 }
 
 fn is_service(call: &Call) -> bool {
-    call.served.row.gvk.group.is_empty() && call.served.row.gvk.kind == "Service"
+    call.served.descriptor.gvk.group.is_empty() && call.served.descriptor.gvk.kind == "Service"
 }
 
 fn check_range(call: &Call, service: &Value, named: &[IpAddr]) -> Result<(), Status> {
@@ -166,6 +166,6 @@ fn port_refused(call: &Call, service: &Value, refusal: &Refusal) -> Status {
 }
 
 fn invalid(call: &Call, name: &str, path: &field::Path, value: &Value, why: &str) -> Status {
-    let gvk = &call.served.row.gvk;
+    let gvk = &call.served.descriptor.gvk;
     Status::invalid(&GroupKind::new(&*gvk.group, &*gvk.kind), name, &[field::Error::invalid(path, value.clone(), why)])
 }

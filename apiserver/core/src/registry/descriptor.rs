@@ -15,7 +15,7 @@ use crate::{custom, subresource};
 
 /// What the registry knows of a kind.
 #[derive(Clone)]
-pub struct Row {
+pub struct ResourceDescriptor {
     /// Group, version and kind of the objects.
     pub gvk: GroupVersionKind,
     /// Group and lower-case plural, for messages.
@@ -30,7 +30,7 @@ pub struct Row {
     pub custom: Option<Arc<custom::Kind>>,
 }
 
-impl Row {
+impl ResourceDescriptor {
     /// A kind with the built-in rules of its group and kind.
     pub fn new(gvk: GroupVersionKind, plural: &str, namespaced: bool, status: StatusRule) -> Self {
         let strategy = strategy_of(&gvk.group, &gvk.kind);
@@ -47,8 +47,8 @@ impl Row {
             ..Strategy::DEFAULT
         };
         let status = if kind.has_status { StatusRule::Subresource } else { StatusRule::Plain };
-        let row = Self::new(kind.gvk.clone(), &kind.plural, kind.namespaced, status);
-        Self { strategy: &CUSTOM, custom: Some(kind), ..row }
+        let descriptor = Self::new(kind.gvk.clone(), &kind.plural, kind.namespaced, status);
+        Self { strategy: &CUSTOM, custom: Some(kind), ..descriptor }
     }
 
     /// Fills in absent fields; idempotent.
@@ -268,17 +268,17 @@ mod tests {
     use crate::context::{User, test_context};
     use serde_json::json;
 
-    fn row(kind: &str, plural: &str) -> Row {
-        Row::new(GroupVersionKind::new("apps", "v1", kind), plural, true, StatusRule::Subresource)
+    fn descriptor(kind: &str, plural: &str) -> ResourceDescriptor {
+        ResourceDescriptor::new(GroupVersionKind::new("apps", "v1", kind), plural, true, StatusRule::Subresource)
     }
 
     /// A custom kind with a status and without a schema.
-    fn widgets() -> Row {
+    fn widgets() -> ResourceDescriptor {
         let names = json!({"plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList"});
         let version = json!({"name": "v1", "served": true, "storage": true, "subresources": {"status": {}}});
         let definition = json!({"spec": {"group": "e.com", "scope": "Namespaced", "names": names, "versions": [version]},
             "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]}});
-        Row::custom(Arc::clone(&custom::Definition::parse(&definition).kinds[0]))
+        ResourceDescriptor::custom(Arc::clone(&custom::Definition::parse(&definition).kinds[0]))
     }
 
     fn revision() -> Value {
@@ -288,9 +288,9 @@ mod tests {
     #[test]
     fn creation_fills_system_fields_and_wipes_status() {
         let ctx = test_context(User::default());
-        let row = widgets();
+        let descriptor = widgets();
         let mut object = revision();
-        row.before_create(&mut object, "ns", &ctx, 0).expect("valid");
+        descriptor.before_create(&mut object, "ns", &ctx, 0).expect("valid");
         assert!(meta::name(&object).starts_with("a-") && meta::name(&object).len() == 7);
         assert_eq!(meta::namespace(&object), "ns");
         assert_eq!(meta::uid(&object), ctx.uid);
@@ -298,45 +298,45 @@ mod tests {
         assert_eq!(meta::creation_timestamp(&object), Some("2026-11-21T02:00:00Z"));
         assert!(object.get("status").is_none());
         let mut elsewhere = json!({"metadata": {"name": "a", "namespace": "other"}});
-        assert_eq!(row.before_create(&mut elsewhere, "ns", &ctx, 0).expect_err("contradiction").code, 400);
+        assert_eq!(descriptor.before_create(&mut elsewhere, "ns", &ctx, 0).expect_err("contradiction").code, 400);
     }
 
     #[test]
     fn updates_keep_status_and_count_generations() {
         let ctx = test_context(User::default());
-        let row = widgets();
+        let descriptor = widgets();
         let mut old = revision();
-        row.before_create(&mut old, "ns", &ctx, 0).expect("valid");
+        descriptor.before_create(&mut old, "ns", &ctx, 0).expect("valid");
         old["status"] = json!({"y": 2});
         let mut new = old.clone();
         new["spec"]["x"] = json!(2);
         new["status"] = json!({"y": 3});
         meta::remove(&mut new, &["metadata", "uid"]);
-        row.before_update(&mut new, &old, "").expect("valid");
+        descriptor.before_update(&mut new, &old, "").expect("valid");
         assert_eq!((meta::generation(&new), &new["status"], meta::uid(&new)), (2, &json!({"y": 2}), meta::uid(&old)));
 
         let mut status = old.clone();
         status["spec"]["x"] = json!(9);
         status["status"] = json!({"y": 4});
-        row.before_update(&mut status, &old, "status").expect("valid");
+        descriptor.before_update(&mut status, &old, "status").expect("valid");
         assert_eq!(
             (meta::generation(&status), &status["status"], &status["spec"]),
             (1, &json!({"y": 4}), &json!({"x": 1}))
         );
 
         let mut same = old.clone();
-        row.before_update(&mut same, &old, "").expect("valid");
-        assert!(Row::is_unchanged(&same, &old));
+        descriptor.before_update(&mut same, &old, "").expect("valid");
+        assert!(ResourceDescriptor::is_unchanged(&same, &old));
 
         let mut renamed = old.clone();
         meta::set_uid(&mut renamed, "other");
-        assert_eq!(row.before_update(&mut renamed, &old, "").expect_err("another object").code, 422);
+        assert_eq!(descriptor.before_update(&mut renamed, &old, "").expect_err("another object").code, 422);
     }
 
     #[test]
     fn built_in_rows_find_their_strategy() {
         let mut deployment = json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": "i"}]}}}});
-        row("Deployment", "deployments").default(&mut deployment);
+        descriptor("Deployment", "deployments").default(&mut deployment);
         assert_eq!(deployment["spec"]["replicas"], json!(1));
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use xebec_apiserver_core::vigil::{Sign, Step, Vigil};
+use xebec_apiserver_core::failure_detector::{FailureDetector, ProbeResult, Step};
 
 /// Time that the server watched over may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,25 +35,25 @@ pub(super) async fn end_with_its_server(store: Arc<Store>, holder: Holder) {
 }
 
 async fn death_of(server: SocketAddr) {
-    let mut vigil = Vigil::default();
-    while let Step::Connect { after } = vigil.step(look(server).await) {
+    let mut failure_detector = FailureDetector::default();
+    while let Step::Connect { after } = failure_detector.step(look(server).await) {
         tokio::time::sleep(after).await;
     }
 }
 
 /// Holds a connection for as long as it lasts. Nothing is said on it: the server hangs up after a while, which shows
 /// only that it lives, and the next connection takes its place.
-async fn look(server: SocketAddr) -> Sign {
+async fn look(server: SocketAddr) -> ProbeResult {
     let mut stream = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Sign::Refused,
-        Ok(Err(_)) | Err(_) => return Sign::Unreachable,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return ProbeResult::Refused,
+        Ok(Err(_)) | Err(_) => return ProbeResult::Unreachable,
     };
     let accepted = Instant::now();
     let mut heard = [0; 64];
     // Whatever it says, it is alive; an error is an end like any other.
     while stream.read(&mut heard).await.is_ok_and(|bytes| bytes > 0) {}
-    Sign::Ended { after: accepted.elapsed() }
+    ProbeResult::Ended { after: accepted.elapsed() }
 }
 
 #[cfg(test)]

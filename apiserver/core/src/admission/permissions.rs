@@ -1,13 +1,13 @@
-//! Rights a write needs beyond the one to write: CertificateApproval and CertificateSigning.
+//! Permissions a write needs beyond the one to write: CertificateApproval and CertificateSigning.
 
 use serde_json::Value;
 use xebec_api::meta;
 
 use super::Request;
 
-/// A right the caller must hold; any of the names will do.
+/// A permission the caller must hold; any of the names will do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Right {
+pub struct Permission {
     /// `approve`, `sign`.
     pub verb: &'static str,
     /// The API group.
@@ -20,8 +20,8 @@ pub struct Right {
     pub refusal: String,
 }
 
-/// The rights this request needs besides its own.
-pub fn required_rights(request: &Request<'_>, object: &Value) -> Vec<Right> {
+/// The permissions this request needs besides its own.
+pub fn required_permissions(request: &Request<'_>, object: &Value) -> Vec<Permission> {
     if !request.is("certificates.k8s.io", "certificatesigningrequests") {
         return Vec::new();
     }
@@ -36,7 +36,7 @@ pub fn required_rights(request: &Request<'_>, object: &Value) -> Vec<Right> {
     let signer = meta::str_at(old, &["spec", "signerName"]).to_owned();
     let domain = signer.split('/').next().unwrap_or("");
     let refusal = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    vec![Right {
+    vec![Permission {
         verb,
         api_group: "certificates.k8s.io",
         resource: "signers",
@@ -67,7 +67,7 @@ mod tests {
             old: Some(&old),
             ctx: &ctx,
         };
-        let rights = required_rights(&request, &old);
-        assert_eq!((rights[0].verb, rights[0].names[1].as_str()), ("approve", "kubernetes.io/*"));
+        let permissions = required_permissions(&request, &old);
+        assert_eq!((permissions[0].verb, permissions[0].names[1].as_str()), ("approve", "kubernetes.io/*"));
     }
 }

@@ -14,7 +14,7 @@ const BLIND_PAUSE: Duration = Duration::from_secs(2);
 
 /// What an attempt at holding a connection showed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sign {
+pub enum ProbeResult {
     /// It was accepted, and ended after so long.
     Ended {
         /// From the acceptance to the end.
@@ -40,23 +40,23 @@ pub enum Step {
 
 /// The memory of one vigil.
 #[derive(Debug, Default)]
-pub struct Vigil {
+pub struct FailureDetector {
     was_accepted: bool,
 }
 
-impl Vigil {
+impl FailureDetector {
     /// Judges a sign.
     ///
     /// A refusal counts only of one that accepted before. An address that never answers here, behind a firewall or
     /// mistaken, must not cost its owner one leadership after the other.
-    pub fn step(&mut self, sign: Sign) -> Step {
-        match sign {
-            Sign::Ended { after } => {
+    pub fn step(&mut self, probe: ProbeResult) -> Step {
+        match probe {
+            ProbeResult::Ended { after } => {
                 self.was_accepted = true;
                 Step::Connect { after: if after < BRIEF { BRIEF_PAUSE } else { Duration::ZERO } }
             }
-            Sign::Refused if self.was_accepted => Step::Dead,
-            Sign::Refused | Sign::Unreachable => Step::Connect { after: BLIND_PAUSE },
+            ProbeResult::Refused if self.was_accepted => Step::Dead,
+            ProbeResult::Refused | ProbeResult::Unreachable => Step::Connect { after: BLIND_PAUSE },
         }
     }
 }
@@ -65,12 +65,12 @@ impl Vigil {
 mod tests {
     use super::*;
 
-    const LONG: Sign = Sign::Ended { after: Duration::from_secs(10) };
-    const SHORT: Sign = Sign::Ended { after: Duration::from_millis(3) };
+    const LONG: ProbeResult = ProbeResult::Ended { after: Duration::from_secs(10) };
+    const SHORT: ProbeResult = ProbeResult::Ended { after: Duration::from_millis(3) };
 
-    fn last(signs: &[Sign]) -> Step {
-        let mut vigil = Vigil::default();
-        signs.iter().map(|sign| vigil.step(*sign)).last().expect("a sign")
+    fn last(signs: &[ProbeResult]) -> Step {
+        let mut failure_detector = FailureDetector::default();
+        signs.iter().map(|probe| failure_detector.step(*probe)).last().expect("a sign")
     }
 
     #[test]
@@ -78,13 +78,13 @@ mod tests {
         let again = |after| Step::Connect { after };
         for (signs, expected) in [
             (&[LONG][..], again(Duration::ZERO)),
-            (&[LONG, Sign::Refused], Step::Dead),
-            (&[SHORT, Sign::Refused], Step::Dead),
+            (&[LONG, ProbeResult::Refused], Step::Dead),
+            (&[SHORT, ProbeResult::Refused], Step::Dead),
             (&[SHORT], again(BRIEF_PAUSE)),
-            (&[Sign::Refused], again(BLIND_PAUSE)),
-            (&[Sign::Refused, Sign::Refused], again(BLIND_PAUSE)),
-            (&[LONG, Sign::Unreachable], again(BLIND_PAUSE)),
-            (&[LONG, Sign::Unreachable, Sign::Refused], Step::Dead),
+            (&[ProbeResult::Refused], again(BLIND_PAUSE)),
+            (&[ProbeResult::Refused, ProbeResult::Refused], again(BLIND_PAUSE)),
+            (&[LONG, ProbeResult::Unreachable], again(BLIND_PAUSE)),
+            (&[LONG, ProbeResult::Unreachable, ProbeResult::Refused], Step::Dead),
         ] {
             assert_eq!(last(signs), expected, "{signs:?}");
         }
