@@ -76,7 +76,7 @@ impl Quantity {
     }
 
     /// -1, 0 or 1.
-    pub fn append_write_nonce(self) -> i32 {
+    pub fn sign(self) -> i32 {
         self.nanos.signum() as i32
     }
 

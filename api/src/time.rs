@@ -142,7 +142,7 @@ pub fn format_duration(nanos: i64) -> String {
     if nanos == 0 {
         return "0s".to_owned();
     }
-    let append_write_nonce = if nanos < 0 { "-" } else { "" };
+    let sign = if nanos < 0 { "-" } else { "" };
     let magnitude = nanos.unsigned_abs();
     if magnitude < 1_000_000_000 {
         let (unit, scale) = match magnitude {

@@ -5,7 +5,7 @@ use crate::authz::Authorizer;
 use crate::egress::Egress;
 use crate::http::Metrics;
 use crate::objects::Objects;
-use crate::touch::Touch;
+use crate::store_health::StoreHealth;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::Status;
 
 /// Namespaces whose charged writes may be under way at once.
-const QUOTA_TURNS: usize = 64;
+const QUOTA_LOCKS: usize = 64;
 
 /// Requests in flight, by what they do; watches and streams do not count.
 pub struct Inflight {
@@ -81,10 +81,10 @@ pub struct App {
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
     /// Whether the store answers.
-    pub touch: Touch,
+    pub store_health: StoreHealth,
     bootstrapped: watch::Sender<bool>,
     node_ports: Arc<Mutex<()>>,
-    quotas: [Arc<Mutex<()>>; QUOTA_TURNS],
+    quotas: [Arc<Mutex<()>>; QUOTA_LOCKS],
 }
 
 impl App {
@@ -100,7 +100,7 @@ impl App {
             settings,
             metrics: Metrics::new(),
             inflight,
-            touch: Touch::new(stop.clone()),
+            store_health: StoreHealth::new(stop.clone()),
             stop,
             bootstrapped: watch::Sender::new(false),
             node_ports: Arc::new(Mutex::new(())),
@@ -109,16 +109,16 @@ impl App {
     }
 
     /// The turn of a write that changes the claimed node ports; it ends with the guard.
-    pub async fn node_ports_turn(&self) -> OwnedMutexGuard<()> {
+    pub async fn lock_node_ports(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.node_ports).lock_owned().await
     }
 
     /// The turn of a write that is charged to the quotas of a namespace; it ends with the guard. Who needs the node ports'
     /// turn, too, takes this one first.
-    pub async fn quota_turn(&self, namespace: &str) -> OwnedMutexGuard<()> {
+    pub async fn lock_quotas(&self, namespace: &str) -> OwnedMutexGuard<()> {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
-        let index = hasher.finish() as usize % QUOTA_TURNS;
+        let index = hasher.finish() as usize % QUOTA_LOCKS;
         Arc::clone(&self.quotas[index]).lock_owned().await
     }
 

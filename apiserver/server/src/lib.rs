@@ -3,31 +3,33 @@
 
 // A refusal is a whole `Status`, which is what the client gets; failures are rare, and boxing would buy nothing.
 #![allow(clippy::result_large_err)]
+#![forbid(unsafe_code)]
 
+mod api_resource;
 mod app;
 mod authn;
 mod authz;
 mod cache;
-mod catalog;
+mod crd_registry;
 mod egress;
 mod error;
 mod flags;
 mod handlers;
 mod http;
 mod leadership;
-mod masters;
 mod nonresource;
 mod objects;
-mod offer;
+mod post_start;
 mod proxy;
 mod registry;
 mod router;
 mod server;
 mod services;
+mod storage;
 mod store;
+mod store_health;
 #[cfg(test)]
 mod testing;
-mod touch;
 mod watch;
 
 pub use error::Error;

@@ -1,8 +1,8 @@
 //! Objects in the store and in the caches, by resource.
 
 use crate::cache::{Cache, Caches, Decode, Entry};
-use crate::catalog::Catalog;
-use crate::registry::{Registry, Served};
+use crate::crd_registry::CrdRegistry;
+use crate::registry::{Registry, ServedResource};
 use crate::store::{Store, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -41,8 +41,8 @@ pub struct Objects {
     pub caches: Caches,
     /// What is built in.
     pub registry: Registry,
-    catalog: ArcSwap<Catalog>,
-    catalog_turn: Mutex<()>,
+    crd_registry: ArcSwap<CrdRegistry>,
+    crd_registry_lock: Mutex<()>,
     prefix: String,
 }
 
@@ -50,58 +50,58 @@ impl Objects {
     /// Objects under `prefix` (`/registry`).
     pub fn new(store: Arc<Store>, caches: Caches, registry: Registry, prefix: &str) -> Self {
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        let (catalog, catalog_turn) = (ArcSwap::default(), Mutex::default());
-        Self { store, caches, registry, catalog, catalog_turn, prefix }
+        let (crd_registry, crd_registry_lock) = (ArcSwap::default(), Mutex::default());
+        Self { store, caches, registry, crd_registry, crd_registry_lock, prefix }
     }
 
     /// The resource of CustomResourceDefinitions.
-    pub fn definitions(&self) -> &Arc<Served> {
+    pub fn definitions(&self) -> &Arc<ServedResource> {
         self.registry.preferred(DEFINITIONS.0, DEFINITIONS.1).expect("definitions are in the resource table")
     }
 
     /// The defined resources, as this server's cache has them now.
-    pub fn catalog(&self) -> Arc<Catalog> {
-        let known = self.catalog.load_full();
+    pub fn crd_registry(&self) -> Arc<CrdRegistry> {
+        let known = self.crd_registry.load_full();
         let Some((snapshot, number)) = self.cache(self.definitions()).changed_since(known.number()) else {
             return known;
         };
         // One at a time: what a definition is read to is there once, and ends once.
-        let _turn = self.catalog_turn.lock();
-        let known = self.catalog.load_full();
+        let _turn = self.crd_registry_lock.lock();
+        let known = self.crd_registry.load_full();
         if known.number() >= Some(number) {
             return known;
         }
         let next = Arc::new(known.next(&snapshot, number));
-        self.catalog.store(Arc::clone(&next));
+        self.crd_registry.store(Arc::clone(&next));
         next
     }
 
     /// The defined resources, as the store has them now, if it answers: discovery must not lag behind what a client was told.
-    pub async fn current_catalog(&self) -> Arc<Catalog> {
+    pub async fn current_crd_registry(&self) -> Arc<CrdRegistry> {
         let cache = self.cache(self.definitions());
         let now = if cache.is_exact() { self.store.current_revision().await.unwrap_or(1) } else { 1 };
         if !cache.wait(now, FILL_WAIT).await {
             tracing::debug!(now, "definitions may be out of date");
         }
-        self.catalog()
+        self.crd_registry()
     }
 
     /// The resource of a URL. One that another server has only just established is waited for.
     ///
     /// # Errors
     /// 404: there is none. 503: nobody can say yet.
-    pub async fn find(&self, group: &str, version: &str, plural: &str) -> Result<Arc<Served>, Status> {
+    pub async fn find(&self, group: &str, version: &str, plural: &str) -> Result<Arc<ServedResource>, Status> {
         if let Some(served) = self.registry.find(group, version, plural) {
             return Ok(Arc::clone(served));
         }
-        if let Some(served) = self.catalog().find(group, version, plural) {
+        if let Some(served) = self.crd_registry().find(group, version, plural) {
             return Ok(Arc::clone(served));
         }
         // Groups that can be defined have a dot.
         if group.contains('.') {
             self.learn(&format!("{plural}.{group}")).await?;
         }
-        self.catalog().find(group, version, plural).cloned().ok_or_else(Status::path_not_found)
+        self.crd_registry().find(group, version, plural).cloned().ok_or_else(Status::path_not_found)
     }
 
     /// Waits until the cache has a definition as the store has it.
@@ -122,17 +122,17 @@ impl Objects {
     }
 
     /// Prefix of a resource's keys, ending in a slash.
-    pub fn prefix_of(&self, served: &Served) -> String {
+    pub fn prefix_of(&self, served: &ServedResource) -> String {
         format!("{}/{}/", self.prefix, served.storage_path)
     }
 
     /// Key of an object.
-    pub fn key(&self, served: &Served, namespace: &str, name: &str) -> String {
+    pub fn key(&self, served: &ServedResource, namespace: &str, name: &str) -> String {
         format!("{}{}", self.prefix_of(served), served.local_key(namespace, name))
     }
 
     /// Reads an object from the store.
-    pub async fn get(&self, served: &Served, namespace: &str, name: &str) -> Result<Option<Stored>, Status> {
+    pub async fn get(&self, served: &ServedResource, namespace: &str, name: &str) -> Result<Option<Stored>, Status> {
         let key = self.key(served, namespace, name);
         let (found, _) = self.store.get(&key).await?;
         let Some(kv) = found else { return Ok(None) };
@@ -141,19 +141,24 @@ impl Objects {
     }
 
     /// Reads an object from the store as the cache would hold it.
-    pub async fn get_entry(&self, served: &Served, namespace: &str, name: &str) -> Result<Option<Entry>, Status> {
+    pub async fn get_entry(
+        &self,
+        served: &ServedResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Entry>, Status> {
         let (found, _) = self.store.get(&self.key(served, namespace, name)).await?;
         let local = served.local_key(namespace, name);
         found.map(|kv| self.entry(served, &local, &kv.value, kv.mod_revision)).transpose()
     }
 
     /// An entry of stored bytes.
-    pub fn entry(&self, served: &Served, key: &str, stored: &Bytes, revision: i64) -> Result<Entry, Status> {
+    pub fn entry(&self, served: &ServedResource, key: &str, stored: &Bytes, revision: i64) -> Result<Entry, Status> {
         decode_entry(served, stored, revision).map_err(|error| Status::internal_error(&format!("{key}: {error}")))
     }
 
     /// The cache of a resource.
-    pub fn cache(&self, served: &Arc<Served>) -> Arc<Cache> {
+    pub fn cache(&self, served: &Arc<ServedResource>) -> Arc<Cache> {
         let decode = || -> Decode {
             let served = Arc::clone(served);
             Arc::new(move |_, stored, revision| decode_entry(&served, stored, revision))
@@ -211,7 +216,7 @@ impl Objects {
     }
 
     /// All objects of a resource as the store knows them, at one revision.
-    pub async fn all_of(&self, served: &Served) -> Result<Vec<Value>, Status> {
+    pub async fn all_of(&self, served: &ServedResource) -> Result<Vec<Value>, Status> {
         let prefix = self.prefix_of(served);
         let (mut start, end) = (prefix.clone().into_bytes(), prefix_end(prefix.as_bytes()));
         let (mut objects, mut revision) = (Vec::new(), 0);
@@ -229,14 +234,14 @@ impl Objects {
         }
     }
 
-    fn served(&self, group: &str, resource: &str) -> Result<&Arc<Served>, Status> {
+    fn served(&self, group: &str, resource: &str) -> Result<&Arc<ServedResource>, Status> {
         self.registry
             .preferred(group, resource)
             .ok_or_else(|| Status::internal_error(&format!("{resource}.{group} is not served")))
     }
 }
 
-fn decode_entry(served: &Served, stored: &Bytes, revision: i64) -> Result<Entry, String> {
+fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {
     let mut object = codec::decode_any(stored).map_err(|error| error.to_string())?;
     meta::set_resource_version(&mut object, revision.unsigned_abs());
     let labels = meta::labels(&object).cloned().unwrap_or_default();

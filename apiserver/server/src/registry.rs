@@ -1,7 +1,7 @@
 //! What is served: the rows of the resource table, bound to their rules, and defined resources, which are rows like these.
 
+use crate::api_resource::ApiResource;
 use crate::cache::Entry;
-use crate::offer::Offer;
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
@@ -19,7 +19,7 @@ use xebec_apiserver_core::registry::{ResourceDescriptor, StatusRule};
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
 /// One resource in one version.
-pub struct Served {
+pub struct ServedResource {
     /// Names and rules.
     pub descriptor: ResourceDescriptor,
     /// The version at rest.
@@ -31,14 +31,14 @@ pub struct Served {
     /// Whether it has a protobuf form.
     pub has_protobuf: bool,
     /// What discovery says of it.
-    pub offer: Offer,
+    pub api: ApiResource,
     /// Ends with what a definition said when watches began; of a built-in resource never.
     pub retired: CancellationToken,
     /// Tells it from others, and from itself under an earlier definition.
     number: u64,
 }
 
-impl Served {
+impl ServedResource {
     fn of(resource: &'static Resource) -> Self {
         let gvk = GroupVersionKind::new(resource.group, resource.version, resource.kind);
         let with_status = resource.subresources.iter().any(|sub| sub.name == "status");
@@ -53,7 +53,7 @@ impl Served {
             storage_path,
             list_kind: resource.list_kind.clone(),
             has_protobuf: schema::built_in_schema().kind(&gvk).is_some(),
-            offer: Offer::from(resource),
+            api: ApiResource::from(resource),
             retired: CancellationToken::new(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
         }
@@ -68,7 +68,7 @@ impl Served {
             storage_path: format!("{}/{}", gvk.group, kind.plural),
             list_kind: kind.list_kind.clone(),
             has_protobuf: false,
-            offer: Offer::from(&**kind),
+            api: ApiResource::from(&**kind),
             retired,
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
         }
@@ -167,18 +167,18 @@ impl Served {
 
 /// Everything that is built in.
 pub struct Registry {
-    all: Vec<Arc<Served>>,
-    by_name: HashMap<String, Arc<Served>>,
-    preferred: HashMap<String, Arc<Served>>,
+    all: Vec<Arc<ServedResource>>,
+    by_name: HashMap<String, Arc<ServedResource>>,
+    preferred: HashMap<String, Arc<ServedResource>>,
 }
 
 impl Registry {
     /// The built-in resources.
     pub fn built_in() -> Self {
         let (mut all, mut by_name) = (Vec::new(), HashMap::new());
-        let mut preferred: HashMap<String, Arc<Served>> = HashMap::new();
+        let mut preferred: HashMap<String, Arc<ServedResource>> = HashMap::new();
         for resource in resources() {
-            let served = Arc::new(Served::of(resource));
+            let served = Arc::new(ServedResource::of(resource));
             all.push(Arc::clone(&served));
             by_name.insert(format!("{}/{}/{}", resource.group, resource.version, resource.plural), Arc::clone(&served));
             // Caches decode what is stored, so that the storage version is the one to read in.
@@ -194,17 +194,17 @@ impl Registry {
     }
 
     /// Every resource in every version, in the table's order.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Served>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
         self.all.iter()
     }
 
     /// The resource of a URL.
-    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Served>> {
+    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<ServedResource>> {
         self.by_name.get(&format!("{group}/{version}/{plural}"))
     }
 
     /// A resource in the version in which it is stored.
-    pub fn preferred(&self, group: &str, plural: &str) -> Option<&Arc<Served>> {
+    pub fn preferred(&self, group: &str, plural: &str) -> Option<&Arc<ServedResource>> {
         self.preferred.get(&format!("{group}/{plural}"))
     }
 }

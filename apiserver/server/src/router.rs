@@ -1,7 +1,7 @@
 //! The way of every request: identify, authenticate, authorize, bound, dispatch, count.
 
 use crate::app::App;
-use crate::handlers::{self, Call};
+use crate::handlers::{self, ResourceRequest};
 use crate::http::{Peer, Reply, status_reply, status_reply_to};
 use crate::{authn, nonresource};
 use ::http::header::ACCEPT;
@@ -91,7 +91,7 @@ async fn answer(
         return nonresource::serve(&app, &request, &info).await;
     }
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
-    handlers::dispatch(Call::new(app, user, info, query, served, &request)?, request).await
+    handlers::dispatch(ResourceRequest::new(app, user, info, query, served, &request)?, request).await
 }
 
 /// While the server starts it has not read the roles yet, and would refuse everybody who may. Upstream does

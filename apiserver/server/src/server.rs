@@ -9,7 +9,7 @@ use crate::http::serve;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::store::{Store, StoreConfig};
-use crate::{Error, Flags, masters, router};
+use crate::{Error, Flags, post_start, router};
 use futures::{FutureExt as _, future::BoxFuture};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
@@ -65,19 +65,19 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     let app = Arc::new(build(&flags, local.port(), &streams, &background)?);
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
-    tasks.spawn(masters::bootstrap(Arc::clone(&app)));
-    tasks.spawn(masters::compact(Arc::clone(&app.objects.store)));
-    tasks.spawn(masters::define(Arc::clone(&app)));
-    let present = tokio::spawn(masters::present(Arc::clone(&app)));
+    tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
+    tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
+    tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
+    let present = tokio::spawn(post_start::present(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
-    let touched = Arc::clone(&app);
+    let monitored = Arc::clone(&app);
     tasks.spawn(async move {
-        let store = &touched.objects.store;
-        touched.touch.follow(|| async move { store.current_revision().await.is_ok() }).await;
+        let store = &monitored.objects.store;
+        monitored.store_health.follow(|| async move { store.current_revision().await.is_ok() }).await;
     });
     let handled = Arc::clone(&app);
     let handle = move |peer, request| router::handle(Arc::clone(&handled), peer, request);
-    serve(listener, tls, handle, &app.touch, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
+    serve(listener, tls, handle, &app.store_health, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
     if tokio::time::timeout(BACKGROUND_GRACE, present).await.is_err() {
         tracing::debug!("the master's lease was not revoked in time");
     }

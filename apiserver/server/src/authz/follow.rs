@@ -3,7 +3,7 @@
 use super::Authorizer;
 use crate::cache::{Cache, Cursor, Event, Snapshot};
 use crate::objects::Objects;
-use crate::registry::Served;
+use crate::registry::ServedResource;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,8 +30,8 @@ pub(super) async fn follow(authorizer: Arc<Authorizer>, objects: Arc<Objects>) {
     futures::future::join_all(followers).await;
 }
 
-async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<Served>, cache: Arc<Cache>) {
-    let resource = served.offer.plural.as_str();
+async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, cache: Arc<Cache>) {
+    let resource = served.api.plural.as_str();
     let mut known = Snapshot::default();
     let mut is_unread = true;
     loop {
@@ -52,7 +52,7 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<Served>, cache: Arc
     }
 }
 
-async fn drain(authorizer: &Authorizer, served: &Served, mut cursor: Cursor, known: &mut Snapshot) {
+async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cursor, known: &mut Snapshot) {
     while let Ok(batch) = cursor.next().await {
         for event in batch.events {
             change(authorizer, served, &event, known);
@@ -60,16 +60,16 @@ async fn drain(authorizer: &Authorizer, served: &Served, mut cursor: Cursor, kno
     }
 }
 
-fn change(authorizer: &Authorizer, served: &Served, event: &Event, known: &mut Snapshot) {
+fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Snapshot) {
     match &event.current {
         Some(entry) => {
             known.insert(Arc::clone(&event.key), Arc::clone(entry));
-            authorizer.apply(&served.offer.plural, &served.typed(entry.value()));
+            authorizer.apply(&served.api.plural, &served.typed(entry.value()));
         }
         None => {
             known.remove(&event.key);
             let (namespace, name) = split(&event.key);
-            authorizer.remove(&served.offer.plural, namespace, name);
+            authorizer.remove(&served.api.plural, namespace, name);
         }
     }
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::store::{Check, Outcome, Txn};
+use crate::store::{Compare, Outcome, Txn};
 use crate::testing::Etcd;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ async fn put(store: &Store, key: &str, value: &'static str) -> i64 {
     let (current, _) = store.get(key).await.expect("answer");
     let mod_revision = current.map_or(0, |kv| kv.mod_revision);
     let txn = Txn {
-        checks: vec![Check::Unchanged { key: key.into(), mod_revision }],
+        checks: vec![Compare::Unchanged { key: key.into(), mod_revision }],
         puts: vec![(key.into(), Bytes::from_static(value.as_bytes()))],
         ..Txn::default()
     };

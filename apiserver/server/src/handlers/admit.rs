@@ -1,8 +1,8 @@
 //! Admission: brings the pure plugins what they look up.
 
-use super::Call;
+use super::ResourceRequest;
 use crate::cache::Snapshot as Cached;
-use crate::registry::Served;
+use crate::registry::ServedResource;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,47 +21,47 @@ const OF_CLAIMS: [(&str, &str); 2] = [("", "limitranges"), ("storage.k8s.io", "s
 /// The world as the plugins may see it: caches, and what was looked up in the store beforehand.
 #[derive(Default)]
 struct World {
-    caches: HashMap<(String, String), (Arc<Served>, Cached)>,
+    caches: HashMap<(String, String), (Arc<ServedResource>, Cached)>,
     fetched: HashMap<(String, String, String), Arc<Value>>,
 }
 
 impl World {
     /// What the plugins need for this request.
-    async fn of(call: &Call, operation: Operation, object: &Value) -> Result<Self, Status> {
+    async fn of(request: &ResourceRequest, operation: Operation, object: &Value) -> Result<Self, Status> {
         let mut world = Self::default();
-        let core = call.served.descriptor.gvk.group.is_empty();
-        let resource = call.served.descriptor.resource.resource.as_str();
-        let namespace = call.info.namespace.as_str();
+        let core = request.served.descriptor.gvk.group.is_empty();
+        let resource = request.served.descriptor.resource.resource.as_str();
+        let namespace = request.info.namespace.as_str();
         if operation == Operation::Create && !namespace.is_empty() {
-            world.fetch(call, "namespaces", "", namespace).await?;
+            world.fetch(request, "namespaces", "", namespace).await?;
         }
         if core && resource == "pods" {
-            world.cache(call, &OF_PODS).await?;
+            world.cache(request, &OF_PODS).await?;
             if operation == Operation::Create {
                 let account = meta::str_at(object, &["spec", "serviceAccountName"]);
                 world
-                    .fetch(call, "serviceaccounts", namespace, if account.is_empty() { "default" } else { account })
+                    .fetch(request, "serviceaccounts", namespace, if account.is_empty() { "default" } else { account })
                     .await?;
             }
         }
         if core && resource == "persistentvolumeclaims" {
-            world.cache(call, &OF_CLAIMS).await?;
+            world.cache(request, &OF_CLAIMS).await?;
         }
         // A node's heartbeats concern no pod; asking the store for one took two rounds to a quorum each.
-        if let Some(node) = call.ctx.user.node_name().filter(|_| core && operation == Operation::Create) {
-            world.fetch(call, "nodes", "", node).await?;
+        if let Some(node) = request.ctx.user.node_name().filter(|_| core && operation == Operation::Create) {
+            world.fetch(request, "nodes", "", node).await?;
             let pod = meta::str_at(object, &["spec", "boundObjectRef", "name"]);
-            for name in [call.info.name.as_str(), pod].into_iter().filter(|name| !name.is_empty()) {
-                world.fetch(call, "pods", namespace, name).await?;
+            for name in [request.info.name.as_str(), pod].into_iter().filter(|name| !name.is_empty()) {
+                world.fetch(request, "pods", namespace, name).await?;
             }
         }
         Ok(world)
     }
 
-    async fn cache(&mut self, call: &Call, wanted: &[(&str, &str)]) -> Result<(), Status> {
+    async fn cache(&mut self, request: &ResourceRequest, wanted: &[(&str, &str)]) -> Result<(), Status> {
         for (group, resource) in wanted {
-            let Some(served) = call.app.objects.registry.preferred(group, resource) else { continue };
-            let cache = call.app.objects.cache(served);
+            let Some(served) = request.app.objects.registry.preferred(group, resource) else { continue };
+            let cache = request.app.objects.cache(served);
             if !cache.wait(1, FILL_WAIT).await {
                 return Err(
                     Status::service_unavailable(format!("{resource} are not known yet")).with_retry_after_seconds(1)
@@ -73,8 +73,14 @@ impl World {
         Ok(())
     }
 
-    async fn fetch(&mut self, call: &Call, resource: &str, namespace: &str, name: &str) -> Result<(), Status> {
-        if let Some(found) = call.app.objects.cached("", resource, namespace, name).await? {
+    async fn fetch(
+        &mut self,
+        request: &ResourceRequest,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<(), Status> {
+        if let Some(found) = request.app.objects.cached("", resource, namespace, name).await? {
             self.fetched.insert((resource.to_owned(), namespace.to_owned(), name.to_owned()), Arc::new(found));
         }
         Ok(())
@@ -102,15 +108,20 @@ impl Snapshot for World {
 }
 
 /// The request as the plugins see it.
-pub fn request<'a>(call: &'a Call, operation: Operation, name: &'a str, old: Option<&'a Value>) -> Request<'a> {
+pub fn plugin_request<'a>(
+    request: &'a ResourceRequest,
+    operation: Operation,
+    name: &'a str,
+    old: Option<&'a Value>,
+) -> Request<'a> {
     Request {
         operation,
-        resource: &call.served.descriptor.resource,
-        subresource: &call.info.subresource,
-        namespace: &call.info.namespace,
+        resource: &request.served.descriptor.resource,
+        subresource: &request.info.subresource,
+        namespace: &request.info.namespace,
         name,
         old,
-        ctx: &call.ctx,
+        ctx: &request.ctx,
     }
 }
 
@@ -120,52 +131,52 @@ pub fn operation(old: Option<&Value>) -> Operation {
 }
 
 /// Runs the plugins that may change the object.
-pub async fn mutate(call: &Call, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+pub async fn mutate(request: &ResourceRequest, object: &mut Value, old: Option<&Value>) -> Result<(), Status> {
     let operation = operation(old);
-    let world = World::of(call, operation, object).await?;
+    let world = World::of(request, operation, object).await?;
     let name = meta::name(object).to_owned();
-    admission::mutate(&world, &request(call, operation, &name, old), object)
+    admission::mutate(&world, &plugin_request(request, operation, &name, old), object)
 }
 
 /// Runs the plugins that only refuse, and the checks of permissions that depend on the object.
-pub async fn validate(call: &Call, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+pub async fn validate(request: &ResourceRequest, object: &Value, old: Option<&Value>) -> Result<(), Status> {
     let operation = operation(old);
-    let world = World::of(call, operation, object).await?;
+    let world = World::of(request, operation, object).await?;
     let name = meta::name(object);
-    let request = request(call, operation, name, old);
-    admission::validate(&world, &request, object)?;
-    let resource = &call.served.descriptor.resource;
-    if let Some(audience) = admission::unlisted_token_audience(&world, &request, object) {
+    let admitted = plugin_request(request, operation, name, old);
+    admission::validate(&world, &admitted, object)?;
+    let resource = &request.served.descriptor.resource;
+    if let Some(audience) = admission::unlisted_token_audience(&world, &admitted, object) {
         let verb = "request-serviceaccounts-token-audience";
-        let asked = Attributes::of_resource(&call.ctx.user, verb, "", &audience, &call.info.namespace, name);
-        call.app.authorizer.check_attributes(&asked)?;
+        let asked = Attributes::of_resource(&request.ctx.user, verb, "", &audience, &request.info.namespace, name);
+        request.app.authorizer.check_attributes(&asked)?;
     }
-    for permission in required_permissions(&request, object) {
+    for permission in required_permissions(&admitted, object) {
         let held = permission.names.iter().any(|name| {
             let asked = Attributes::of_resource(
-                &call.ctx.user,
+                &request.ctx.user,
                 permission.verb,
                 permission.api_group,
                 permission.resource,
                 "",
                 name,
             );
-            call.app.authorizer.decide(&asked).is_allowed()
+            request.app.authorizer.decide(&asked).is_allowed()
         });
         if !held {
             return Err(Status::forbidden(resource, name, &permission.refusal));
         }
     }
-    if resource.group == "rbac.authorization.k8s.io" && call.info.subresource.is_empty() {
-        let checked = call.app.authorizer.escalation(&call.ctx.user, object, old);
+    if resource.group == "rbac.authorization.k8s.io" && request.info.subresource.is_empty() {
+        let checked = request.app.authorizer.escalation(&request.ctx.user, object, old);
         return checked.map_err(|why| Status::forbidden(resource, name, &why));
     }
     Ok(())
 }
 
 /// Runs the plugins on a delete.
-pub async fn validate_delete(call: &Call, stored: &Value) -> Result<(), Status> {
-    let world = World::of(call, Operation::Delete, stored).await?;
+pub async fn validate_delete(request: &ResourceRequest, stored: &Value) -> Result<(), Status> {
+    let world = World::of(request, Operation::Delete, stored).await?;
     let name = meta::name(stored);
-    admission::mutate(&world, &request(call, Operation::Delete, name, Some(stored)), &mut Value::Null)
+    admission::mutate(&world, &plugin_request(request, Operation::Delete, name, Some(stored)), &mut Value::Null)
 }

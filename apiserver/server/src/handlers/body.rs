@@ -1,6 +1,6 @@
 //! Decoding request bodies.
 
-use super::{Call, yaml};
+use super::{ResourceRequest, yaml};
 use crate::http;
 use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderMap, Request};
@@ -24,14 +24,18 @@ pub struct Payload {
 
 impl Payload {
     /// Reads the body of a request.
-    pub async fn read(request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
-        let content_type = content_type(request.headers()).to_owned();
-        Ok(Self { bytes: http::read_body(request.into_body()).await?, content_type })
+    pub async fn read(http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
+        let content_type = content_type(http_request.headers()).to_owned();
+        Ok(Self { bytes: http::read_body(http_request.into_body()).await?, content_type })
     }
 
     /// The object of the call's kind, with warnings about fields.
-    pub fn object(&self, call: &Call, validation: FieldValidation) -> Result<(Value, Vec<String>), Status> {
-        let descriptor = &call.served.descriptor;
+    pub fn object(
+        &self,
+        request: &ResourceRequest,
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
+        let descriptor = &request.served.descriptor;
         if descriptor.custom.is_some() {
             self.custom_object(descriptor, validation)
         } else {

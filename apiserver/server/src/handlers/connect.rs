@@ -1,6 +1,6 @@
 //! Requests that are carried to kubelets, pods and Services: logs, exec, attach, port forwarding and proxy.
 
-use super::Call;
+use super::ResourceRequest;
 use crate::egress::Tls;
 use crate::http::Reply;
 use crate::proxy::{Target, forward, stream_path};
@@ -11,50 +11,50 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
 
 /// Serves log, exec, attach, portforward and proxy.
-pub async fn serve(call: &Call, request: Request<Incoming>) -> Result<Reply, Status> {
-    let target = match call.info.subresource.as_str() {
-        "proxy" => proxy_target(call, request.uri().query().unwrap_or_default()).await?,
-        subresource => stream_target(call, subresource).await?,
+pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+    let target = match request.info.subresource.as_str() {
+        "proxy" => proxy_target(request, http_request.uri().query().unwrap_or_default()).await?,
+        subresource => stream_target(request, subresource).await?,
     };
-    forward(request, target).await
+    forward(http_request, target).await
 }
 
-async fn stream_target(call: &Call, subresource: &str) -> Result<Target, Status> {
+async fn stream_target(request: &ResourceRequest, subresource: &str) -> Result<Target, Status> {
     if subresource != "log" {
-        call.authorize_create()?;
+        request.authorize_create()?;
     }
-    let pod = object(call, "pods", &call.info.name).await?;
-    let path = stream_path(&pod, subresource, &call.query)?;
+    let pod = object(request, "pods", &request.info.name).await?;
+    let path = stream_path(&pod, subresource, &request.query)?;
     let node = meta::str_at(&pod, &["spec", "nodeName"]);
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod))));
     }
-    kubelet_target(call, node, path).await
+    kubelet_target(request, node, path).await
 }
 
-async fn proxy_target(call: &Call, query: &str) -> Result<Target, Status> {
-    let (scheme, name, port) = split_name(&call.info.name);
-    let path = backend_path(call, query);
-    let endpoint = match call.info.resource.as_str() {
-        "nodes" => return kubelet_target(call, name, path).await,
-        "pods" => pod_endpoint(&object(call, "pods", name).await?, port)?,
-        _ => service_endpoint(call, &object(call, "services", name).await?, port).await?,
+async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, Status> {
+    let (scheme, name, port) = split_name(&request.info.name);
+    let path = backend_path(request, query);
+    let endpoint = match request.info.resource.as_str() {
+        "nodes" => return kubelet_target(request, name, path).await,
+        "pods" => pod_endpoint(&object(request, "pods", name).await?, port)?,
+        _ => service_endpoint(request, &object(request, "services", name).await?, port).await?,
     };
     let tls = (scheme == "https").then(|| Tls::anonymous(&endpoint.host));
-    let connection = call.app.egress.connect(&endpoint, tls.as_ref()).await?;
+    let connection = request.app.egress.connect(&endpoint, tls.as_ref()).await?;
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new() })
 }
 
-async fn kubelet_target(call: &Call, node: &str, path: String) -> Result<Target, Status> {
-    let (connection, endpoint) = call.app.egress.kubelet(node).await?;
+async fn kubelet_target(request: &ResourceRequest, node: &str, path: String) -> Result<Target, Status> {
+    let (connection, endpoint) = request.app.egress.kubelet(node).await?;
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new() })
 }
 
 /// A ready endpoint that is a pod of the Service's own namespace.
-async fn service_endpoint(call: &Call, service: &Value, port: &str) -> Result<Endpoint, Status> {
-    for candidate in call.app.egress.endpoints(service, port).await? {
+async fn service_endpoint(request: &ResourceRequest, service: &Value, port: &str) -> Result<Endpoint, Status> {
+    for candidate in request.app.egress.endpoints(service, port).await? {
         let Some(name) = &candidate.pod else { continue };
-        let Some(pod) = call.app.objects.cached("", "pods", &call.info.namespace, name).await? else { continue };
+        let Some(pod) = request.app.objects.cached("", "pods", &request.info.namespace, name).await? else { continue };
         if pod_has_address(&pod, &candidate.endpoint.host) {
             let node = Some(meta::str_at(&pod, &["spec", "nodeName"]).to_owned());
             return Ok(Endpoint { node, ..candidate.endpoint });
@@ -63,8 +63,8 @@ async fn service_endpoint(call: &Call, service: &Value, port: &str) -> Result<En
     Err(Status::service_unavailable(format!("no endpoints available for service {:?}", meta::name(service))))
 }
 
-async fn object(call: &Call, resource: &str, name: &str) -> Result<Value, Status> {
-    let found = call.app.objects.live("", resource, &call.info.namespace, name).await?;
+async fn object(request: &ResourceRequest, resource: &str, name: &str) -> Result<Value, Status> {
+    let found = request.app.objects.live("", resource, &request.info.namespace, name).await?;
     found.map(|(object, _)| object).ok_or_else(|| Status::not_found(&xebec_api::GroupResource::new("", resource), name))
 }
 
@@ -79,9 +79,9 @@ fn split_name(text: &str) -> (&str, &str, &str) {
 }
 
 /// The path behind `proxy`, and the query as it came.
-fn backend_path(call: &Call, query: &str) -> String {
-    let rest: Vec<String> = call.info.parts.iter().skip(3).map(|part| escape(part)).collect();
-    let slash = if !rest.is_empty() && call.info.path.ends_with('/') { "/" } else { "" };
+fn backend_path(request: &ResourceRequest, query: &str) -> String {
+    let rest: Vec<String> = request.info.parts.iter().skip(3).map(|part| escape(part)).collect();
+    let slash = if !rest.is_empty() && request.info.path.ends_with('/') { "/" } else { "" };
     let separator = if query.is_empty() { "" } else { "?" };
     format!("/{}{slash}{separator}{query}", rest.join("/"))
 }

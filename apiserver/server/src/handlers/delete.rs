@@ -1,71 +1,94 @@
-//! Delete and deletecollection.
+//! DELETE.
 
-use super::Call;
-use super::admit;
-use super::commit::{Commit, commit};
-use crate::objects::Stored;
-use crate::services::Claims;
-use crate::store::{Check, Txn};
-use serde_json::Value;
-use xebec_api::{Status, meta};
-use xebec_apiserver_core::registry::deletion::{self, Deletion};
-use xebec_apiserver_core::request::DeleteOptions;
+use super::body::Payload;
+use super::read::collect;
+use super::{ResourceRequest, options_status, respond};
+use crate::http::{Reply, json_reply};
+use crate::storage::{Deleted, delete_object};
+use http::StatusCode;
+use serde_json::{Value, json};
+use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions};
 
-/// Tries of a delete without a resourceVersion, while others write the same object.
-const CONFLICT_ATTEMPTS_MAX: usize = 16;
-
-/// The outcome of a delete.
-pub enum Deleted {
-    /// It is gone; as it was.
-    Gone(Value),
-    /// It is marked and goes later; as it is.
-    Marked(Value),
-}
-
-/// Deletes one object.
-pub async fn delete_object(call: &Call, name: &str, options: &DeleteOptions) -> Result<Deleted, Status> {
-    let descriptor = &call.served.descriptor;
-    for _ in 0..CONFLICT_ATTEMPTS_MAX {
-        let stored = call.app.objects.get(&call.served, &call.info.namespace, name).await?;
-        let Some(stored) = stored else { return Err(Status::not_found(&descriptor.resource, name)) };
-        admit::validate_delete(call, &stored.object).await?;
-        if let Some(deleted) = try_delete(call, stored, options).await? {
-            return Ok(deleted);
+/// DELETE of one object.
+pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = options(request, payload)?;
+    match delete_object(request, &request.info.name, &options).await? {
+        Deleted::Marked(object) => {
+            // Pods and others that linger are answered with themselves; 202 says that it is not done.
+            let waits_for_others = !meta::finalizers(&object).is_empty();
+            let code =
+                if waits_for_others && request.info.resource != "pods" { StatusCode::ACCEPTED } else { StatusCode::OK };
+            let code =
+                if code == StatusCode::ACCEPTED && options.propagation.is_none() { StatusCode::OK } else { code };
+            respond::object(request, code, &object)
         }
-        if options.resource_version.is_some() {
-            return Err(Status::modified(&descriptor.resource, name));
+        Deleted::Gone(object) if returns_object(request) => respond::object(request, StatusCode::OK, &object),
+        Deleted::Gone(object) => {
+            let status = Status::deleted(&request.served.descriptor.resource, meta::name(&object), meta::uid(&object));
+            Ok(json_or_protobuf(request, &status))
         }
     }
-    Err(Status::modified(&descriptor.resource, name))
 }
 
-/// One attempt; `None`: somebody else wrote first.
-async fn try_delete(call: &Call, stored: Stored, options: &DeleteOptions) -> Result<Option<Deleted>, Status> {
-    let decision = deletion::decide(&call.served.descriptor, &stored.object, options, &call.ctx)?;
-    let check = Check::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
-    let mut txn = Txn { checks: vec![check], ..Txn::default() };
-    // Held until the transaction is committed: writes that change the claimed node ports take turns.
-    let claims = match decision {
-        Deletion::DeleteNow => Claims::of_deleted(call, &stored.object).await?,
-        _ => Claims::default(),
-    };
-    let (mut object, gone) = match decision {
-        Deletion::Pending => return Ok(Some(Deleted::Marked(stored.object))),
-        Deletion::DeleteNow => {
-            txn.deletes.push(stored.key.clone());
-            claims.join(&mut txn)?;
-            (stored.object, true)
-        }
-        Deletion::MarkAndUpdate(marked) => {
-            txn.puts.push((stored.key.clone(), call.served.encode(&marked)?));
-            (marked, false)
-        }
-    };
-    if !options.dry_run {
-        match commit(&call.app, txn, call.fence.as_ref()).await? {
-            Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
-            Commit::Refused(_) => return Ok(None),
+/// Kinds whose removal answers with the object (upstream's `ReturnDeletedObject`).
+fn returns_object(request: &ResourceRequest) -> bool {
+    matches!(
+        (request.info.api_group.as_str(), request.info.resource.as_str()),
+        (
+            "",
+            "pods"
+                | "services"
+                | "serviceaccounts"
+                | "persistentvolumes"
+                | "persistentvolumeclaims"
+                | "podtemplates"
+                | "resourcequotas"
+        ) | ("policy", "poddisruptionbudgets")
+            | ("storage.k8s.io", _)
+    )
+}
+
+fn json_or_protobuf(request: &ResourceRequest, status: &Status) -> Reply {
+    respond::value(request, StatusCode::OK, &status.to_value())
+        .unwrap_or_else(|_| json_reply(StatusCode::OK, &status.to_value()))
+}
+
+fn options(request: &ResourceRequest, payload: &Payload) -> Result<DeleteOptions, Status> {
+    if payload.bytes.is_empty() {
+        return DeleteOptions::from_query(&request.query).map_err(options_status);
+    }
+    let gvk = GroupVersionKind::new("", "v1", "DeleteOptions");
+    let (body, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
+    DeleteOptions::from_body(&body).map_err(options_status)
+}
+
+/// DELETE of a collection: what is listed is deleted one by one.
+pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = options(request, payload)?;
+    let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
+    let listed = collect(request, &list).await?;
+    let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
+    for entry in &listed.entries {
+        let object = entry.value();
+        let mut one = super::ResourceRequest::internal(
+            &request.app,
+            &request.served,
+            xebec_apiserver_core::request::Verb::Delete,
+            meta::namespace(&object),
+            meta::name(&object),
+        );
+        one.ctx = request.ctx.clone();
+        one.fence.clone_from(&request.fence);
+        match delete_object(&one, meta::name(&object), &options).await {
+            Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(object),
+            // Somebody else was faster.
+            Err(status) if status.code == 404 => {}
+            Err(status) => return Err(status),
         }
     }
-    Ok(Some(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
+    let gvk = &request.served.descriptor.gvk;
+    let list = json!({"apiVersion": gvk.api_version(), "kind": request.served.list_kind,
+        "metadata": {"resourceVersion": listed.revision.to_string()}, "items": items});
+    respond::value(request, StatusCode::OK, &list)
 }

@@ -1,36 +1,30 @@
 //! The one pipeline of all resources and verbs, and the few subresources with a life of their own.
 
-mod account_token;
-mod admit;
+pub mod admit;
 mod body;
-pub mod commit;
 mod components;
 mod connect;
-mod continuation;
+mod continue_token;
 mod delete;
-mod deleting;
+mod patch;
 mod patch_body;
-mod patching;
 mod pods;
-mod quota;
 mod read;
 mod respond;
 mod reviews;
 mod scale;
 mod tables;
-mod watching;
-mod write;
-mod writing;
+mod token_request;
+mod update;
+mod watch;
 mod yaml;
-
-pub use delete::{Deleted, delete_object};
-pub use write::{Change, create_object, update_object};
 
 use crate::app::App;
 use crate::cache::Entry;
 use crate::http::Reply;
 use crate::leadership::Fence;
-use crate::registry::Served;
+use crate::registry::ServedResource;
+use crate::storage::commit;
 use http::{HeaderMap, Request};
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -52,7 +46,7 @@ const UNKNOWN_MANAGER: &str = "unknown";
 const FENCE_HEADER: &str = "x-xebec-fence";
 
 /// One authorized request for a resource.
-pub struct Call {
+pub struct ResourceRequest {
     /// The server.
     pub app: Arc<App>,
     /// Where it is in the URL space.
@@ -62,7 +56,7 @@ pub struct Call {
     /// Who, when, and fresh randomness.
     pub ctx: RequestContext,
     /// The resource.
-    pub served: Arc<Served>,
+    pub served: Arc<ServedResource>,
     /// The leadership it is made under.
     pub fence: Option<Fence>,
     /// What the client wants back.
@@ -73,18 +67,19 @@ pub struct Call {
     pub headers: HeaderMap,
 }
 
-impl Call {
+impl ResourceRequest {
     /// Reads a request; the body stays where it is.
     pub fn new(
         app: Arc<App>,
         user: User,
         info: RequestInfo,
         query: Query,
-        served: Arc<Served>,
-        request: &Request<Incoming>,
+        served: Arc<ServedResource>,
+        http_request: &Request<Incoming>,
     ) -> Result<Self, Status> {
         info.check_route(served.descriptor.namespaced)?;
-        let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let text =
+            |name: &str| http_request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (accept, agent) = (text("accept"), text("user-agent"));
         let accepts_json = accept.contains("application/json") || accept.contains("*/*");
         let mut wanted = negotiate_output(accept, query.get("pretty"), agent, true).map_err(negotiation_status)?;
@@ -109,12 +104,12 @@ impl Call {
             user,
             field_manager: manager.or(agent).unwrap_or(UNKNOWN_MANAGER).to_owned(),
         };
-        let headers = request.headers().clone();
+        let headers = http_request.headers().clone();
         Ok(Self { app, info, query, ctx, served, fence, wanted, accepts_json, headers })
     }
 
     /// A call that the server makes itself, as system:apiserver.
-    pub fn internal(app: &Arc<App>, served: &Arc<Served>, verb: Verb, namespace: &str, name: &str) -> Self {
+    pub fn internal(app: &Arc<App>, served: &Arc<ServedResource>, verb: Verb, namespace: &str, name: &str) -> Self {
         let resource = &served.descriptor.resource;
         let root = if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
         let path = match (served.descriptor.namespaced, name) {
@@ -153,10 +148,10 @@ impl Call {
     pub fn of_other(&self, group: &str, resource: &str, verb: Verb, name: &str) -> Result<Self, Status> {
         let registry = &self.app.objects.registry;
         let served = registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
-        let mut call = Self::internal(&self.app, served, verb, &self.info.namespace, name);
-        call.ctx = self.ctx.clone();
-        call.fence.clone_from(&self.fence);
-        Ok(call)
+        let mut request = Self::internal(&self.app, served, verb, &self.info.namespace, name);
+        request.ctx = self.ctx.clone();
+        request.fence.clone_from(&self.fence);
+        Ok(request)
     }
 
     /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
@@ -203,62 +198,66 @@ impl Call {
 }
 
 /// Answers a request for a resource.
-pub async fn dispatch(call: Call, request: Request<Incoming>) -> Result<Reply, Status> {
-    known_verb(&call)?;
-    if call.info.is_connect() || (call.info.api_group.is_empty() && call.info.subresource == "log") {
-        return connect::serve(&call, request).await;
+pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+    known_verb(&request)?;
+    if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
+        return connect::serve(&request, http_request).await;
     }
-    let reads = matches!(call.info.verb, Verb::Get | Verb::List | Verb::Watch);
-    let payload = if reads { None } else { Some(body::Payload::read(request).await?) };
+    let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
+    let payload = if reads { None } else { Some(body::Payload::read(http_request).await?) };
     let mut reply = match payload {
-        None => read(&call).await,
-        Some(payload) => change(&call, &payload).await,
+        None => read(&request).await,
+        Some(payload) => change(&request, &payload).await,
     }?;
-    let warning = call.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone());
+    let warning = request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone());
     respond::warn(&mut reply, warning.as_slice());
     Ok(reply)
 }
 
-async fn read(call: &Call) -> Result<Reply, Status> {
-    match (call.info.api_group.as_str(), call.info.resource.as_str()) {
-        ("", "componentstatuses") => return components::read(call).await,
-        _ if call.served.is_stored() => {}
+async fn read(request: &ResourceRequest) -> Result<Reply, Status> {
+    match (request.info.api_group.as_str(), request.info.resource.as_str()) {
+        ("", "componentstatuses") => return components::read(request).await,
+        _ if request.served.is_stored() => {}
         _ => return Err(Status::method_not_allowed()),
     }
-    match (call.info.verb, call.info.subresource.as_str()) {
-        (Verb::List, _) => read::list(call).await,
-        (Verb::Watch, "") => watching::watch(call).await,
-        (Verb::Get, "" | "status" | "approval" | "ephemeralcontainers" | "resize") => read::get(call).await,
-        (Verb::Get, "scale") => scale::get(call).await,
+    match (request.info.verb, request.info.subresource.as_str()) {
+        (Verb::List, _) => read::list(request).await,
+        (Verb::Watch, "") => watch::watch(request).await,
+        (Verb::Get, "" | "status" | "approval" | "ephemeralcontainers" | "resize") => read::get(request).await,
+        (Verb::Get, "scale") => scale::get(request).await,
         _ => Err(Status::path_not_found()),
     }
 }
 
-async fn change(call: &Call, payload: &body::Payload) -> Result<Reply, Status> {
-    let group = call.info.api_group.as_str();
-    match (group, call.info.resource.as_str(), call.info.subresource.as_str(), call.info.verb) {
-        ("", "pods", "binding", Verb::Create) | ("", "bindings", "", Verb::Create) => pods::bind(call, payload).await,
-        ("", "pods", "eviction", Verb::Create) => pods::evict(call, payload).await,
-        ("", "serviceaccounts", "token", Verb::Create) => account_token::create(call, payload).await,
-        ("authentication.k8s.io" | "authorization.k8s.io", _, "", Verb::Create) => reviews::create(call, payload).await,
-        (_, _, "scale", Verb::Update | Verb::Patch) => scale::change(call, payload).await,
-        _ if !call.served.is_stored() => Err(Status::method_not_allowed()),
-        (_, _, "", Verb::Create) => writing::create(call, payload).await,
-        (_, _, _, Verb::Update) => writing::update(call, payload).await,
-        (_, _, _, Verb::Patch) => patching::patch(call, payload).await,
-        (_, _, "", Verb::Delete) => deleting::delete(call, payload).await,
-        (_, _, "", Verb::DeleteCollection) => deleting::delete_collection(call, payload).await,
+async fn change(request: &ResourceRequest, payload: &body::Payload) -> Result<Reply, Status> {
+    let group = request.info.api_group.as_str();
+    match (group, request.info.resource.as_str(), request.info.subresource.as_str(), request.info.verb) {
+        ("", "pods", "binding", Verb::Create) | ("", "bindings", "", Verb::Create) => {
+            pods::bind(request, payload).await
+        }
+        ("", "pods", "eviction", Verb::Create) => pods::evict(request, payload).await,
+        ("", "serviceaccounts", "token", Verb::Create) => token_request::create(request, payload).await,
+        ("authentication.k8s.io" | "authorization.k8s.io", _, "", Verb::Create) => {
+            reviews::create(request, payload).await
+        }
+        (_, _, "scale", Verb::Update | Verb::Patch) => scale::change(request, payload).await,
+        _ if !request.served.is_stored() => Err(Status::method_not_allowed()),
+        (_, _, "", Verb::Create) => update::create(request, payload).await,
+        (_, _, _, Verb::Update) => update::update(request, payload).await,
+        (_, _, _, Verb::Patch) => patch::patch(request, payload).await,
+        (_, _, "", Verb::Delete) => delete::delete(request, payload).await,
+        (_, _, "", Verb::DeleteCollection) => delete::delete_collection(request, payload).await,
         _ => Err(Status::method_not_allowed()),
     }
 }
 
 /// 404 for subresources that the resource does not have, 405 for what discovery does not promise: a collection of
 /// Namespaces, say, is not deleted.
-fn known_verb(call: &Call) -> Result<(), Status> {
-    let (offer, info) = (&call.served.offer, &call.info);
+fn known_verb(request: &ResourceRequest) -> Result<(), Status> {
+    let (api, info) = (&request.served.api, &request.info);
     let verbs = match info.subresource.as_str() {
-        "" => &offer.verbs,
-        name => &offer.part(name).ok_or_else(Status::path_not_found)?.verbs,
+        "" => &api.verbs,
+        name => &api.subresource(name).ok_or_else(Status::path_not_found)?.verbs,
     };
     let of_one = matches!(info.verb, Verb::Update | Verb::Patch | Verb::Delete);
     // A proxy passes on every method, OPTIONS too.

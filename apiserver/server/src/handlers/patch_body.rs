@@ -1,7 +1,7 @@
 //! The document of a PATCH, and what strict decoding finds in the document itself (apiserver `handlers/patch.go`).
 
 use super::body::Payload;
-use super::{Call, yaml};
+use super::{ResourceRequest, yaml};
 use serde_json::Value;
 use xebec_api::codec::{Decoded, StrictError};
 use xebec_api::{GroupVersionKind, Status, codec, meta};
@@ -26,22 +26,22 @@ pub struct PatchBody {
 impl PatchBody {
     /// Reads a patch of an object, or of a subresource, of this kind.
     pub fn read(
-        call: &Call,
+        request: &ResourceRequest,
         gvk: &GroupVersionKind,
         payload: &Payload,
         options: &WriteOptions,
     ) -> Result<Self, Status> {
         let unsupported = || {
-            let strategic = call.served.has_protobuf;
+            let strategic = request.served.has_protobuf;
             let accepted = PatchType::ACCEPTED.into_iter().filter(|media| strategic || !media.contains("strategic"));
             Status::unsupported_media_type(&accepted.collect::<Vec<_>>())
         };
         let kind = PatchType::of_content_type(&payload.content_type).ok_or_else(unsupported)?;
-        if kind == PatchType::Strategic && !call.served.has_protobuf {
+        if kind == PatchType::Strategic && !request.served.has_protobuf {
             return Err(unsupported());
         }
         if kind == PatchType::Apply {
-            return applied(call, gvk, payload, options);
+            return applied(request, gvk, payload, options);
         }
         if options.force {
             let why = "may not be specified for non-apply patch";
@@ -71,7 +71,7 @@ fn unknown_members(patch: &Value) -> impl Iterator<Item = String> {
 }
 
 fn applied(
-    call: &Call,
+    request: &ResourceRequest,
     gvk: &GroupVersionKind,
     payload: &Payload,
     options: &WriteOptions,
@@ -82,7 +82,7 @@ fn applied(
     }
     let value =
         yaml::read(&payload.bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
-    let descriptor = &call.served.descriptor;
+    let descriptor = &request.served.descriptor;
     let decoded = if *gvk == descriptor.gvk {
         descriptor.decode(&value)
     } else {
@@ -90,8 +90,8 @@ fn applied(
         codec::decode_value(gvk, &value).map_err(|error| error.to_string())
     };
     let decoded = decoded.map_err(Status::bad_request)?;
-    check_applied(call, gvk, &value)?;
-    declared(call, gvk, &decoded.strict)?;
+    check_applied(request, gvk, &value)?;
+    declared(request, gvk, &decoded.strict)?;
     let complaint = Some(options.field_validation)
         .filter(|validation| *validation != FieldValidation::Ignore)
         .and_then(|_| yaml::complaint(&payload.bytes));
@@ -107,7 +107,7 @@ fn applied(
 
 /// Who applies owns every field he states, so that an unknown one is refused whatever `fieldValidation` says
 /// (apimachinery `managedfields/internal/structuredmerge.go`; its errors have neither a code nor a reason of their own).
-fn declared(call: &Call, gvk: &GroupVersionKind, strict: &[StrictError]) -> Result<(), Status> {
+fn declared(request: &ResourceRequest, gvk: &GroupVersionKind, strict: &[StrictError]) -> Result<(), Status> {
     let unknown: Vec<String> = strict
         .iter()
         .map(|error| match error {
@@ -120,7 +120,7 @@ fn declared(call: &Call, gvk: &GroupVersionKind, strict: &[StrictError]) -> Resu
         [one] => one.clone(),
         many => format!("errors:\n  {}", many.join("\n  ")),
     };
-    let info = &call.info;
+    let info = &request.info;
     let message = format!(
         "failed to create typed patch object ({}/{}; {}, Kind={}): {list}",
         info.namespace,
@@ -131,7 +131,7 @@ fn declared(call: &Call, gvk: &GroupVersionKind, strict: &[StrictError]) -> Resu
     Err(Status::failure(500, "", message))
 }
 
-fn check_applied(call: &Call, gvk: &GroupVersionKind, body: &Value) -> Result<(), Status> {
+fn check_applied(request: &ResourceRequest, gvk: &GroupVersionKind, body: &Value) -> Result<(), Status> {
     let (api_version, kind) = (meta::api_version(body), meta::kind(body));
     if kind.is_empty() || api_version.is_empty() {
         return Err(Status::bad_request("the applied object must have apiVersion and kind"));
@@ -143,9 +143,9 @@ fn check_applied(call: &Call, gvk: &GroupVersionKind, body: &Value) -> Result<()
         )));
     }
     let name = meta::name(body);
-    if !name.is_empty() && name != call.info.name {
+    if !name.is_empty() && name != request.info.name {
         let message =
-            format!("the name of the object ({name}) does not match the name on the URL ({})", call.info.name);
+            format!("the name of the object ({name}) does not match the name on the URL ({})", request.info.name);
         return Err(Status::bad_request(message));
     }
     if meta::get(body, &["metadata", "managedFields"])

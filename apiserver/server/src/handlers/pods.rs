@@ -1,8 +1,9 @@
 //! Binding a pod to a node, and evicting one.
 
 use super::body::Payload;
-use super::{Call, Change, delete_object, respond, update_object};
+use super::{ResourceRequest, respond};
 use crate::http::Reply;
+use crate::storage::{ObjectUpdater, delete_object, update_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
@@ -16,144 +17,144 @@ use xebec_planted::{PlantedBug, is_planted};
 const EVICTION_ATTEMPTS_MAX: usize = 16;
 
 /// POST of a Binding, to `pods/{name}/binding` or to `bindings`.
-pub async fn bind(call: &Call, payload: &Payload) -> Result<Reply, Status> {
-    let options = call.write_options("CreateOptions")?;
+pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("", "v1", "Binding");
     let (binding, _) = payload.object_of(&gvk, options.field_validation)?;
-    let name = if call.info.resource == "pods" { call.info.name.as_str() } else { meta::name(&binding) };
+    let name = if request.info.resource == "pods" { request.info.name.as_str() } else { meta::name(&binding) };
     if meta::name(&binding) != name {
         return Err(Status::bad_request(format!(
             "name in URL does not match name in Binding object: {name} {}",
             meta::name(&binding)
         )));
     }
-    let pods = call.of_other("", "pods", Verb::Update, name)?;
-    let pods = Call {
+    let pods = request.of_other("", "pods", Verb::Update, name)?;
+    let pods = ResourceRequest {
         info: xebec_apiserver_core::request::RequestInfo { subresource: "binding".into(), ..pods.info.clone() },
         ..pods
     };
-    update_object(&pods, name, &options, &mut Bind { call, binding: binding.clone() }).await?;
+    update_object(&pods, name, &options, &mut Bind { request, binding: binding.clone() }).await?;
     let mut success = Status::success().to_value();
     success["code"] = json!(201);
-    respond::value(call, StatusCode::CREATED, &success)
+    respond::value(request, StatusCode::CREATED, &success)
 }
 
 struct Bind<'a> {
-    call: &'a Call,
+    request: &'a ResourceRequest,
     binding: Value,
 }
 
-impl Change for Bind<'_> {
+impl ObjectUpdater for Bind<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        subresource::bind(stored, &self.binding, &self.call.ctx)
+        subresource::bind(stored, &self.binding, &self.request.ctx)
     }
 
-    fn repeats(&self) -> bool {
+    fn retries_on_conflict(&self) -> bool {
         true
     }
 }
 
 /// POST of an Eviction: a delete that respects PodDisruptionBudgets.
-pub async fn evict(call: &Call, payload: &Payload) -> Result<Reply, Status> {
+pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let gvk = GroupVersionKind::new("policy", "v1", "Eviction");
     let (eviction, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
-    let name = call.info.name.as_str();
+    let name = request.info.name.as_str();
     if !meta::name(&eviction).is_empty() && meta::name(&eviction) != name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
     let null = Value::Null;
     let body = eviction.get("deleteOptions").unwrap_or(&null);
     let mut options = DeleteOptions::from_body(body).map_err(super::options_status)?;
-    options.dry_run |= call.write_options("CreateOptions")?.dry_run;
+    options.dry_run |= request.write_options("CreateOptions")?.dry_run;
     for _ in 0..EVICTION_ATTEMPTS_MAX {
-        if try_evict(call, &options).await? {
+        if try_evict(request, &options).await? {
             let mut success = Status::success().to_value();
             success["code"] = json!(201);
-            return respond::value(call, StatusCode::CREATED, &success);
+            return respond::value(request, StatusCode::CREATED, &success);
         }
     }
-    Err(Status::modified(&call.served.descriptor.resource, name))
+    Err(Status::modified(&request.served.descriptor.resource, name))
 }
 
 /// One attempt; `false`: the pod changed, and may be covered by a budget now.
-async fn try_evict(call: &Call, options: &DeleteOptions) -> Result<bool, Status> {
-    let (name, descriptor) = (call.info.name.as_str(), &call.served.descriptor);
-    let found = call.app.objects.live("", "pods", &call.info.namespace, name).await?;
+async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result<bool, Status> {
+    let (name, descriptor) = (request.info.name.as_str(), &request.served.descriptor);
+    let found = request.app.objects.live("", "pods", &request.info.namespace, name).await?;
     let (pod, _) = found.ok_or_else(|| Status::not_found(&descriptor.resource, name))?;
     check_resource_version(descriptor, &pod, options.uid.as_deref(), options.resource_version.as_deref())?;
-    let budgets = call.app.objects.all_cached("policy", "poddisruptionbudgets", &call.info.namespace).await?;
+    let budgets = request.app.objects.all_cached("policy", "poddisruptionbudgets", &request.info.namespace).await?;
     let mut options = options.clone();
     let mut again = false;
-    match eviction::permit(&pod, &budgets, &call.ctx)? {
+    match eviction::permit(&pod, &budgets, &request.ctx)? {
         Permit::Free => {}
         Permit::WhileUnchanged => {
             again = options.resource_version.is_none();
             options.resource_version = Some(meta::resource_version(&pod).to_owned());
         }
         Permit::Spend(_) if is_planted(PlantedBug::ForgetDisruption) => {}
-        Permit::Spend(budget) => spend(call, &pod, meta::name(&budget), options.dry_run).await?,
+        Permit::Spend(budget) => spend(request, &pod, meta::name(&budget), options.dry_run).await?,
     }
-    match remove(call, &pod, options).await {
+    match remove(request, &pod, options).await {
         Err(status) if again && status.code == 409 => Ok(false),
         removed => removed.map(|()| true),
     }
 }
 
-async fn remove(call: &Call, pod: &Value, mut options: DeleteOptions) -> Result<(), Status> {
+async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptions) -> Result<(), Status> {
     let name = meta::name(pod);
     if !options.dry_run && meta::deletion_timestamp(pod).is_none() {
-        let mut pods = call.of_other("", "pods", Verb::Update, name)?;
+        let mut pods = request.of_other("", "pods", Verb::Update, name)?;
         pods.info.subresource = "status".into();
-        let mut mark = Mark { call, uid: meta::uid(pod), version: options.resource_version.take() };
+        let mut mark = Mark { request, uid: meta::uid(pod), version: options.resource_version.take() };
         let marked = update_object(&pods, name, &WriteOptions::default(), &mut mark).await?;
         options.resource_version = mark.version.map(|_| meta::resource_version(&marked.object).to_owned());
     }
     options.uid = Some(meta::uid(pod).to_owned());
-    let pods = call.of_other("", "pods", Verb::Delete, name)?;
+    let pods = request.of_other("", "pods", Verb::Delete, name)?;
     delete_object(&pods, name, &options).await.map(drop)
 }
 
 /// Takes one disruption from the budget that covers the pod, in the store, so that two evictions never share it.
-async fn spend(call: &Call, pod: &Value, budget: &str, dry_run: bool) -> Result<(), Status> {
-    let mut budgets = call.of_other("policy", "poddisruptionbudgets", Verb::Update, budget)?;
+async fn spend(request: &ResourceRequest, pod: &Value, budget: &str, dry_run: bool) -> Result<(), Status> {
+    let mut budgets = request.of_other("policy", "poddisruptionbudgets", Verb::Update, budget)?;
     budgets.info.subresource = "status".into();
     let options = WriteOptions { dry_run, ..WriteOptions::default() };
-    update_object(&budgets, budget, &options, &mut Spend { call, pod }).await.map(drop)
+    update_object(&budgets, budget, &options, &mut Spend { request, pod }).await.map(drop)
 }
 
 struct Spend<'a> {
-    call: &'a Call,
+    request: &'a ResourceRequest,
     pod: &'a Value,
 }
 
-impl Change for Spend<'_> {
+impl ObjectUpdater for Spend<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        match eviction::permit(self.pod, std::slice::from_ref(stored), &self.call.ctx)? {
+        match eviction::permit(self.pod, std::slice::from_ref(stored), &self.request.ctx)? {
             Permit::Spend(spent) => Ok(spent),
             Permit::Free | Permit::WhileUnchanged => Ok(stored.clone()),
         }
     }
 
-    fn repeats(&self) -> bool {
+    fn retries_on_conflict(&self) -> bool {
         true
     }
 }
 
 /// Writes on the pod why it goes, for those who tell a failure from a disruption.
 struct Mark<'a> {
-    call: &'a Call,
+    request: &'a ResourceRequest,
     uid: &'a str,
     version: Option<String>,
 }
 
-impl Change for Mark<'_> {
+impl ObjectUpdater for Mark<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        let descriptor = &self.call.served.descriptor;
+        let descriptor = &self.request.served.descriptor;
         check_resource_version(descriptor, stored, Some(self.uid), self.version.as_deref())?;
-        Ok(eviction::mark(stored, &self.call.ctx))
+        Ok(eviction::mark(stored, &self.request.ctx))
     }
 
-    fn repeats(&self) -> bool {
+    fn retries_on_conflict(&self) -> bool {
         true
     }
 }

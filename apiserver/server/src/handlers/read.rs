@@ -1,7 +1,7 @@
 //! Get and list.
 
-use super::continuation::Continuation;
-use super::{Call, respond};
+use super::continue_token::ContinueToken;
+use super::{ResourceRequest, respond};
 use crate::cache::{Entry, Snapshot};
 use crate::http::{Reply, expired};
 use crate::store::prefix_end;
@@ -31,89 +31,95 @@ pub struct Listed {
 }
 
 /// GET of one object.
-pub async fn get(call: &Call) -> Result<Reply, Status> {
-    let (served, name) = (&call.served, call.info.name.as_str());
+pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
+    let (served, name) = (&request.served, request.info.name.as_str());
     let not_found = || Status::not_found(&served.descriptor.resource, name);
-    if call.query.get("resourceVersion") == Some("0") || is_planted(PlantedBug::StaleCacheRead) {
-        let cache = call.app.objects.cache(served);
+    if request.query.get("resourceVersion") == Some("0") || is_planted(PlantedBug::StaleCacheRead) {
+        let cache = request.app.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {
-            let key = served.local_key(&call.info.namespace, name);
+            let key = served.local_key(&request.info.namespace, name);
             let entry = cache.snapshot().0.get(key.as_str()).cloned().ok_or_else(not_found)?;
-            return respond::entry(call, &entry);
+            return respond::entry(request, &entry);
         }
     }
-    if let Some(wanted) = revision_of(call.query.get("resourceVersion").unwrap_or_default())? {
-        has_arrived(call, wanted).await?;
+    if let Some(wanted) = revision_of(request.query.get("resourceVersion").unwrap_or_default())? {
+        has_arrived(request, wanted).await?;
     }
-    let stored = call.app.objects.get_entry(served, &call.info.namespace, name).await?.ok_or_else(not_found)?;
-    respond::entry(call, &stored)
+    let stored = request.app.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
+    respond::entry(request, &stored)
 }
 
 /// GET of a collection.
-pub async fn list(call: &Call) -> Result<Reply, Status> {
-    let options = ListOptions::parse(&call.query, false).map_err(super::options_status)?;
-    let listed = collect(call, &options).await?;
-    respond::list(call, &listed)
+pub async fn list(request: &ResourceRequest) -> Result<Reply, Status> {
+    let options = ListOptions::parse(&request.query, false).map_err(super::options_status)?;
+    let listed = collect(request, &options).await?;
+    respond::list(request, &listed)
 }
 
 /// The objects of a collection as the options want them.
-pub async fn collect(call: &Call, options: &ListOptions) -> Result<Listed, Status> {
-    let filter = call.filter(options)?;
+pub async fn collect(request: &ResourceRequest, options: &ListOptions) -> Result<Listed, Status> {
+    let filter = request.filter(options)?;
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
     if !options.continue_token.is_empty() {
         if !matches!(options.resource_version.as_str(), "" | "0") {
             return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
-        let token = Continuation::decode(&options.continue_token)?;
+        let token = ContinueToken::decode(&options.continue_token)?;
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
-        return from_store(call, page).await;
+        return from_store(request, page).await;
     }
     let wanted = revision_of(&options.resource_version)?.or(is_planted(PlantedBug::StaleCacheRead).then_some(0));
     let exact = options.resource_version_match == Some(ResourceVersionMatch::Exact)
         || (options.resource_version_match.is_none() && limit > 0 && wanted.is_some_and(|revision| revision > 0));
     if let (true, Some(revision)) = (exact, wanted) {
-        return from_store(call, Page { filter: &filter, limit, start: "", revision }).await;
+        return from_store(request, Page { filter: &filter, limit, start: "", revision }).await;
     }
-    let cache = call.app.objects.cache(&call.served);
+    let cache = request.app.objects.cache(&request.served);
     match wanted {
         Some(0) => {
             if !cache.wait(1, FUTURE_WAIT).await {
-                return from_store(call, Page { filter: &filter, limit, start: "", revision: 0 }).await;
+                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
             }
         }
         Some(revision) => {
-            if !has_arrived(call, revision).await? {
-                return from_store(call, Page { filter: &filter, limit, start: "", revision: 0 }).await;
+            if !has_arrived(request, revision).await? {
+                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
             }
         }
         None => {
             let consistent = cache.is_exact() && {
-                let now = call.app.objects.store.current_revision().await?;
+                let now = request.app.objects.store.current_revision().await?;
                 cache.wait(now, CACHE_WAIT).await
             };
             if !consistent {
-                return from_store(call, Page { filter: &filter, limit, start: "", revision: 0 }).await;
+                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
             }
         }
     }
     let (snapshot, revision) = cache.snapshot();
-    Ok(from_snapshot(call, &snapshot, revision, &filter, limit))
+    Ok(from_snapshot(request, &snapshot, revision, &filter, limit))
 }
 
 /// Waits for a revision: whether the cache has it; if only the store has, it is `false`.
 ///
 /// # Errors
 /// 504: there is no such revision yet (upstream's cacher, `waitUntilFreshAndBlock`).
-async fn has_arrived(call: &Call, revision: i64) -> Result<bool, Status> {
-    if call.app.objects.cache(&call.served).wait(revision, FUTURE_WAIT).await {
+async fn has_arrived(request: &ResourceRequest, revision: i64) -> Result<bool, Status> {
+    if request.app.objects.cache(&request.served).wait(revision, FUTURE_WAIT).await {
         return Ok(true);
     }
-    let now = call.app.objects.store.current_revision().await?;
+    let now = request.app.objects.store.current_revision().await?;
     if revision > now { Err(too_large(revision, now)) } else { Ok(false) }
 }
 
-fn from_snapshot(call: &Call, snapshot: &Snapshot, revision: i64, filter: &super::Filter, limit: usize) -> Listed {
-    let prefix = call.served.local_prefix(&call.info.namespace);
+fn from_snapshot(
+    request: &ResourceRequest,
+    snapshot: &Snapshot,
+    revision: i64,
+    filter: &super::Filter,
+    limit: usize,
+) -> Listed {
+    let prefix = request.served.local_prefix(&request.info.namespace);
     let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
     let mut matching = range.filter(|(key, entry)| filter(key, entry));
     let mut listed = Listed { entries: Vec::new(), revision, rest: String::new(), remaining: None };
@@ -128,9 +134,9 @@ fn from_snapshot(call: &Call, snapshot: &Snapshot, revision: i64, filter: &super
     if let Some(last) = last {
         let remaining = matching.count();
         if remaining > 0 {
-            listed.rest = Continuation::after(revision, &last[prefix.len()..]).encode();
+            listed.rest = ContinueToken::after(revision, &last[prefix.len()..]).encode();
             // With a selector upstream does not say how many remain.
-            listed.remaining = (!call.has_selector()).then_some(remaining);
+            listed.remaining = (!request.has_selector()).then_some(remaining);
         }
     }
     listed
@@ -144,10 +150,10 @@ struct Page<'a> {
 }
 
 /// Reads from the store itself: old revisions, further pages, and whenever the cache is behind.
-async fn from_store(call: &Call, page: Page<'_>) -> Result<Listed, Status> {
-    let objects = &call.app.objects;
-    let local = call.served.local_prefix(&call.info.namespace);
-    let prefix = format!("{}{local}", objects.prefix_of(&call.served));
+async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed, Status> {
+    let objects = &request.app.objects;
+    let local = request.served.local_prefix(&request.info.namespace);
+    let prefix = format!("{}{local}", objects.prefix_of(&request.served));
     let end = prefix_end(prefix.as_bytes());
     let mut start = format!("{prefix}{}", page.start).into_bytes();
     let mut listed = Listed { entries: Vec::new(), revision: page.revision, rest: String::new(), remaining: None };
@@ -164,15 +170,15 @@ async fn from_store(call: &Call, page: Page<'_>) -> Result<Listed, Status> {
         for kv in &read.kvs {
             left = left.saturating_sub(1);
             let key = String::from_utf8_lossy(&kv.key);
-            let Some(key) = key.strip_prefix(&objects.prefix_of(&call.served)) else { continue };
-            let entry = objects.entry(&call.served, key, &kv.value, kv.mod_revision)?;
+            let Some(key) = key.strip_prefix(&objects.prefix_of(&request.served)) else { continue };
+            let entry = objects.entry(&request.served, key, &kv.value, kv.mod_revision)?;
             if !(page.filter)(key, &entry) {
                 continue;
             }
             listed.entries.push(Arc::new(entry));
             if page.limit > 0 && listed.entries.len() == page.limit && left > 0 {
-                listed.rest = Continuation::after(listed.revision, key.strip_prefix(&local).unwrap_or(key)).encode();
-                listed.remaining = (!call.has_selector()).then_some(left);
+                listed.rest = ContinueToken::after(listed.revision, key.strip_prefix(&local).unwrap_or(key)).encode();
+                listed.remaining = (!request.has_selector()).then_some(left);
                 return Ok(listed);
             }
         }

@@ -1,11 +1,11 @@
 //! Answers in the form the client accepts: JSON, YAML or protobuf; the object itself, a Table, or its metadata.
 
 use super::read::Listed;
-use super::write::Written;
-use super::{Call, tables};
+use super::{ResourceRequest, tables};
 use crate::cache::Entry;
 use crate::http::{Reply, bytes_reply, compressed, json_reply, status_reply, stream_body};
-use crate::registry::Served;
+use crate::registry::ServedResource;
+use crate::storage::Written;
 use crate::watch::{FrameEncoder, Framing};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{HeaderValue, StatusCode};
@@ -19,26 +19,27 @@ use xebec_apiserver_core::table::Printer;
 const PROTOBUF_WATCH: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
 /// An object as a reply.
-pub fn object(call: &Call, code: StatusCode, object: &Value) -> Result<Reply, Status> {
-    match call.wanted.transform {
-        Transform::None => value(call, code, object),
+pub fn object(request: &ResourceRequest, code: StatusCode, object: &Value) -> Result<Reply, Status> {
+    match request.wanted.transform {
+        Transform::None => value(request, code, object),
         Transform::Table { version } => {
             let metadata = json!({"resourceVersion": meta::resource_version(object)});
             // A subresource may be exchanged as another kind: a Scale.
-            let gvk = meta::gvk(object).unwrap_or_else(|_| call.served.descriptor.gvk.clone());
-            let own = call.served.descriptor.printer();
-            let printer = if gvk == call.served.descriptor.gvk { own } else { Printer::BuiltIn(&gvk.group, &gvk.kind) };
-            let table = tables::table(printer, std::slice::from_ref(object), metadata, version, &call.query, true);
-            value(call, code, &table)
+            let gvk = meta::gvk(object).unwrap_or_else(|_| request.served.descriptor.gvk.clone());
+            let own = request.served.descriptor.printer();
+            let printer =
+                if gvk == request.served.descriptor.gvk { own } else { Printer::BuiltIn(&gvk.group, &gvk.kind) };
+            let table = tables::table(printer, std::slice::from_ref(object), metadata, version, &request.query, true);
+            value(request, code, &table)
         }
-        Transform::PartialMetadata { version } => value(call, code, &partial(object, version)),
+        Transform::PartialMetadata { version } => value(request, code, &partial(object, version)),
     }
 }
 
 /// What a write answers.
-pub fn written(call: &Call, written: &Written, warnings: &[String]) -> Result<Reply, Status> {
+pub fn written(request: &ResourceRequest, written: &Written, warnings: &[String]) -> Result<Reply, Status> {
     let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
-    let mut reply = object(call, code, &written.object)?;
+    let mut reply = object(request, code, &written.object)?;
     warn(&mut reply, warnings);
     warn(&mut reply, &written.warnings);
     Ok(reply)
@@ -55,10 +56,10 @@ pub fn warn(reply: &mut Reply, warnings: &[String]) {
 }
 
 /// A value of whatever kind in the wanted encoding.
-pub fn value(call: &Call, code: StatusCode, value: &Value) -> Result<Reply, Status> {
+pub fn value(request: &ResourceRequest, code: StatusCode, value: &Value) -> Result<Reply, Status> {
     let failed = |error: &dyn std::fmt::Display| Status::internal_error(&error.to_string());
-    match call.wanted.media {
-        MediaType::Json if call.wanted.pretty => {
+    match request.wanted.media {
+        MediaType::Json if request.wanted.pretty => {
             let text = serde_json::to_string_pretty(value).map_err(|error| failed(&error))?;
             Ok(bytes_reply(code, "application/json", format!("{text}\n")))
         }
@@ -72,7 +73,7 @@ pub fn value(call: &Call, code: StatusCode, value: &Value) -> Result<Reply, Stat
             match codec::encode_envelope(&gvk, value) {
                 Ok(bytes) => Ok(bytes_reply(code, MediaType::Protobuf.as_str(), bytes)),
                 // Custom kinds have no protobuf; a client that lists JSON behind it gets that.
-                Err(_) if call.accepts_json => Ok(json_reply(code, value)),
+                Err(_) if request.accepts_json => Ok(json_reply(code, value)),
                 Err(error) => Err(Status::not_acceptable(&["application/json", "application/yaml"])
                     .with_cause(xebec_api::status::Cause { message: error.to_string(), ..Default::default() })),
             }
@@ -81,30 +82,30 @@ pub fn value(call: &Call, code: StatusCode, value: &Value) -> Result<Reply, Stat
 }
 
 /// A cached or stored object as a reply; its bytes are sent as they are where possible.
-pub fn entry(call: &Call, entry: &Entry) -> Result<Reply, Status> {
-    if matches!(call.wanted, Wanted { transform: Transform::None, pretty: false, .. }) {
-        match call.wanted.media {
+pub fn entry(request: &ResourceRequest, entry: &Entry) -> Result<Reply, Status> {
+    if matches!(request.wanted, Wanted { transform: Transform::None, pretty: false, .. }) {
+        match request.wanted.media {
             MediaType::Json => {
                 return Ok(compressed(
-                    &call.headers,
+                    &request.headers,
                     "application/json",
-                    typed_json(&call.served.descriptor.gvk, &call.served.json(entry)),
+                    typed_json(&request.served.descriptor.gvk, &request.served.json(entry)),
                 ));
             }
             MediaType::Protobuf => {
-                let is_same = !call.served.converts();
-                if let Some(bytes) = is_same.then(|| protobuf(&call.served, entry)).flatten() {
-                    return Ok(compressed(&call.headers, MediaType::Protobuf.as_str(), bytes));
+                let is_same = !request.served.converts();
+                if let Some(bytes) = is_same.then(|| protobuf(&request.served, entry)).flatten() {
+                    return Ok(compressed(&request.headers, MediaType::Protobuf.as_str(), bytes));
                 }
             }
             MediaType::Yaml => {}
         }
     }
-    object(call, StatusCode::OK, &call.served.typed(entry.value()))
+    object(request, StatusCode::OK, &request.served.typed(entry.value()))
 }
 
 /// A collection as a reply: a concatenation of what is encoded already.
-pub fn list(call: &Call, listed: &Listed) -> Result<Reply, Status> {
+pub fn list(request: &ResourceRequest, listed: &Listed) -> Result<Reply, Status> {
     let mut metadata = json!({"resourceVersion": listed.revision.to_string()});
     if !listed.rest.is_empty() {
         metadata["continue"] = Value::from(listed.rest.as_str());
@@ -112,34 +113,34 @@ pub fn list(call: &Call, listed: &Listed) -> Result<Reply, Status> {
             metadata["remainingItemCount"] = Value::from(remaining);
         }
     }
-    let objects = || listed.entries.iter().map(|entry| call.served.typed(entry.value())).collect::<Vec<_>>();
-    match (call.wanted.transform, call.wanted.media) {
+    let objects = || listed.entries.iter().map(|entry| request.served.typed(entry.value())).collect::<Vec<_>>();
+    match (request.wanted.transform, request.wanted.media) {
         (Transform::Table { version }, _) => {
             let table =
-                tables::table(call.served.descriptor.printer(), &objects(), metadata, version, &call.query, true);
-            value(call, StatusCode::OK, &table)
+                tables::table(request.served.descriptor.printer(), &objects(), metadata, version, &request.query, true);
+            value(request, StatusCode::OK, &table)
         }
         (Transform::PartialMetadata { version }, _) => {
             let items: Vec<Value> = objects().iter().map(|object| partial(object, version)).collect();
             let list = json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "PartialObjectMetadataList",
                 "metadata": metadata, "items": items});
-            value(call, StatusCode::OK, &list)
+            value(request, StatusCode::OK, &list)
         }
-        (Transform::None, MediaType::Json) if !call.wanted.pretty => {
-            Ok(compressed(&call.headers, "application/json", json_list(call, &metadata, listed)))
+        (Transform::None, MediaType::Json) if !request.wanted.pretty => {
+            Ok(compressed(&request.headers, "application/json", json_list(request, &metadata, listed)))
         }
-        (Transform::None, MediaType::Protobuf) => protobuf_list(call, &metadata, listed),
+        (Transform::None, MediaType::Protobuf) => protobuf_list(request, &metadata, listed),
         (Transform::None, _) => {
             let items = objects();
-            let gvk = list_gvk(call);
+            let gvk = list_gvk(request);
             let list = json!({"apiVersion": gvk.api_version(), "kind": gvk.kind, "metadata": metadata, "items": items});
-            value(call, StatusCode::OK, &list)
+            value(request, StatusCode::OK, &list)
         }
     }
 }
 
-fn json_list(call: &Call, metadata: &Value, listed: &Listed) -> Bytes {
-    let gvk = list_gvk(call);
+fn json_list(request: &ResourceRequest, metadata: &Value, listed: &Listed) -> Bytes {
+    let gvk = list_gvk(request);
     let bytes: usize = listed.entries.iter().map(|entry| entry.json.len() + 1).sum();
     let mut out = BytesMut::with_capacity(bytes + 256);
     let head = json!({"apiVersion": gvk.api_version(), "kind": gvk.kind, "metadata": metadata}).to_string();
@@ -149,10 +150,10 @@ fn json_list(call: &Call, metadata: &Value, listed: &Listed) -> Bytes {
         if index > 0 {
             out.put_u8(b',');
         }
-        let json = call.served.json(entry);
+        let json = request.served.json(entry);
         // Items of built-in lists do not say what they are, those of defined ones do, as upstream's.
-        if call.served.descriptor.custom.is_some() {
-            out.put_slice(&typed_json(&call.served.descriptor.gvk, &json));
+        if request.served.descriptor.custom.is_some() {
+            out.put_slice(&typed_json(&request.served.descriptor.gvk, &json));
         } else {
             out.put_slice(&json);
         }
@@ -161,59 +162,60 @@ fn json_list(call: &Call, metadata: &Value, listed: &Listed) -> Bytes {
     out.freeze()
 }
 
-fn protobuf_list(call: &Call, metadata: &Value, listed: &Listed) -> Result<Reply, Status> {
-    let encoded: Option<Vec<Bytes>> = listed.entries.iter().map(|entry| protobuf(&call.served, entry)).collect();
+fn protobuf_list(request: &ResourceRequest, metadata: &Value, listed: &Listed) -> Result<Reply, Status> {
+    let encoded: Option<Vec<Bytes>> = listed.entries.iter().map(|entry| protobuf(&request.served, entry)).collect();
     let encoded = encoded.ok_or_else(|| Status::not_acceptable(&["application/json", "application/yaml"]))?;
-    let bytes = codec::encode_list(&list_gvk(call), metadata, encoded.iter().map(AsRef::as_ref))
+    let bytes = codec::encode_list(&list_gvk(request), metadata, encoded.iter().map(AsRef::as_ref))
         .map_err(|error| Status::internal_error(&error.to_string()))?;
-    Ok(compressed(&call.headers, MediaType::Protobuf.as_str(), Bytes::from(bytes)))
+    Ok(compressed(&request.headers, MediaType::Protobuf.as_str(), Bytes::from(bytes)))
 }
 
-fn list_gvk(call: &Call) -> GroupVersionKind {
-    let gvk = &call.served.descriptor.gvk;
-    GroupVersionKind { kind: call.served.list_kind.clone(), ..gvk.clone() }
+fn list_gvk(request: &ResourceRequest) -> GroupVersionKind {
+    let gvk = &request.served.descriptor.gvk;
+    GroupVersionKind { kind: request.served.list_kind.clone(), ..gvk.clone() }
 }
 
 /// The encoder of a watch, and its Content-Type.
-pub fn watch_encoder(call: &Call) -> Result<(&'static str, Framing, FrameEncoder), Status> {
-    let served = Arc::clone(&call.served);
+pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing, FrameEncoder), Status> {
+    let served = Arc::clone(&request.served);
     let gvk = served.descriptor.gvk.clone();
     let json_status: crate::watch::RenderStatus = Arc::new(|status| Bytes::from(status.to_value().to_string()));
-    let (content_type, framing, render): (_, _, crate::watch::Render) = match (call.wanted.transform, call.wanted.media)
-    {
-        (Transform::Table { version }, _) => {
-            let query = call.query.clone();
-            let first = AtomicBool::new(true);
-            let render = move |entry: &Entry| {
-                let object = served.typed(entry.value());
-                let metadata = json!({"resourceVersion": entry.revision.to_string()});
-                let rows = if meta::name(&object).is_empty() { &[] } else { std::slice::from_ref(&object) };
-                let columns = first.swap(false, Ordering::Relaxed);
-                let table = tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
-                Bytes::from(table.to_string())
-            };
-            ("application/json", Framing::JsonLines, Arc::new(render))
-        }
-        (Transform::PartialMetadata { version }, MediaType::Json | MediaType::Yaml) => {
-            let render = move |entry: &Entry| Bytes::from(partial(&served.typed(entry.value()), version).to_string());
-            ("application/json", Framing::JsonLines, Arc::new(render))
-        }
-        (Transform::PartialMetadata { version }, MediaType::Protobuf) => {
-            let render = move |entry: &Entry| {
-                let object = partial(&served.typed(entry.value()), version);
-                enveloped(&object)
-            };
-            (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
-        }
-        (Transform::None, MediaType::Protobuf) if call.served.has_protobuf => {
-            let render = move |entry: &Entry| protobuf(&served, entry).unwrap_or_default();
-            (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
-        }
-        (Transform::None, _) => {
-            let render = move |entry: &Entry| typed_json(&gvk, &served.json(entry));
-            ("application/json", Framing::JsonLines, Arc::new(render))
-        }
-    };
+    let (content_type, framing, render): (_, _, crate::watch::Render) =
+        match (request.wanted.transform, request.wanted.media) {
+            (Transform::Table { version }, _) => {
+                let query = request.query.clone();
+                let first = AtomicBool::new(true);
+                let render = move |entry: &Entry| {
+                    let object = served.typed(entry.value());
+                    let metadata = json!({"resourceVersion": entry.revision.to_string()});
+                    let rows = if meta::name(&object).is_empty() { &[] } else { std::slice::from_ref(&object) };
+                    let columns = first.swap(false, Ordering::Relaxed);
+                    let table = tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
+                    Bytes::from(table.to_string())
+                };
+                ("application/json", Framing::JsonLines, Arc::new(render))
+            }
+            (Transform::PartialMetadata { version }, MediaType::Json | MediaType::Yaml) => {
+                let render =
+                    move |entry: &Entry| Bytes::from(partial(&served.typed(entry.value()), version).to_string());
+                ("application/json", Framing::JsonLines, Arc::new(render))
+            }
+            (Transform::PartialMetadata { version }, MediaType::Protobuf) => {
+                let render = move |entry: &Entry| {
+                    let object = partial(&served.typed(entry.value()), version);
+                    enveloped(&object)
+                };
+                (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
+            }
+            (Transform::None, MediaType::Protobuf) if request.served.has_protobuf => {
+                let render = move |entry: &Entry| protobuf(&served, entry).unwrap_or_default();
+                (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
+            }
+            (Transform::None, _) => {
+                let render = move |entry: &Entry| typed_json(&gvk, &served.json(entry));
+                ("application/json", Framing::JsonLines, Arc::new(render))
+            }
+        };
     let render_status = match framing {
         Framing::JsonLines => json_status,
         Framing::Protobuf => Arc::new(|status: &Status| enveloped(&status.to_value())),
@@ -227,9 +229,9 @@ fn enveloped(value: &Value) -> Bytes {
 }
 
 /// The reply to a watch from too far in the past: a stream that says so and ends.
-pub fn gone_watch(call: &Call, since: i64, oldest: i64) -> Reply {
+pub fn gone_watch(request: &ResourceRequest, since: i64, oldest: i64) -> Reply {
     let status = Status::expired(format!("too old resource version: {since} ({oldest})"));
-    match watch_encoder(call) {
+    match watch_encoder(request) {
         Ok((content_type, _, encoder)) => {
             let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
             let frame = encoder.error_frame(&status);
@@ -253,7 +255,7 @@ pub fn typed_json(gvk: &GroupVersionKind, body: &[u8]) -> Bytes {
 }
 
 /// An entry in its envelope, in the version of `served`.
-fn protobuf(served: &Served, entry: &Entry) -> Option<Bytes> {
+fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
     let gvk = &served.descriptor.gvk;
     if *gvk != served.storage {
         // Shared bytes are of the stored version; others are rare enough to be made anew.

@@ -1,7 +1,7 @@
 //! TokenReview, SubjectAccessReview and its family, SelfSubjectReview: questions, not objects.
 
 use super::body::Payload;
-use super::{Call, respond};
+use super::{ResourceRequest, respond};
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -11,37 +11,37 @@ use xebec_apiserver_core::User;
 use xebec_apiserver_core::rbac::Attributes;
 
 /// POST of a review.
-pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
-    let options = call.write_options("CreateOptions")?;
-    let (mut review, warnings) = payload.object(call, options.field_validation)?;
-    match call.served.descriptor.gvk.kind.as_str() {
-        "TokenReview" => token_review(call, &mut review).await?,
-        "SelfSubjectReview" => review["status"] = json!({"userInfo": user_info(&call.ctx.user)}),
-        "SelfSubjectRulesReview" => rules_review(call, &mut review)?,
-        "SelfSubjectAccessReview" => access_review(call, &mut review, &call.ctx.user)?,
+pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = request.write_options("CreateOptions")?;
+    let (mut review, warnings) = payload.object(request, options.field_validation)?;
+    match request.served.descriptor.gvk.kind.as_str() {
+        "TokenReview" => token_review(request, &mut review).await?,
+        "SelfSubjectReview" => review["status"] = json!({"userInfo": user_info(&request.ctx.user)}),
+        "SelfSubjectRulesReview" => rules_review(request, &mut review)?,
+        "SelfSubjectAccessReview" => access_review(request, &mut review, &request.ctx.user)?,
         "SubjectAccessReview" => {
             let user = user_of(&review)?;
-            access_review(call, &mut review, &user)?;
+            access_review(request, &mut review, &user)?;
         }
         "LocalSubjectAccessReview" => {
             let namespace = meta::str_at(&review, &["spec", "resourceAttributes", "namespace"]);
-            if namespace != call.info.namespace {
+            if namespace != request.info.namespace {
                 return Err(Status::bad_request(format!(
                     "spec.resourceAttributes.namespace must match namespace: {}",
-                    call.info.namespace
+                    request.info.namespace
                 )));
             }
             let user = user_of(&review)?;
-            access_review(call, &mut review, &user)?;
+            access_review(request, &mut review, &user)?;
         }
-        _ => return Err(Status::method_not_supported(&call.served.descriptor.resource, "create")),
+        _ => return Err(Status::method_not_supported(&request.served.descriptor.resource, "create")),
     }
-    let mut reply = respond::value(call, StatusCode::CREATED, &review)?;
+    let mut reply = respond::value(request, StatusCode::CREATED, &review)?;
     respond::warn(&mut reply, &warnings);
     Ok(reply)
 }
 
-async fn token_review(call: &Call, review: &mut Value) -> Result<(), Status> {
+async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(), Status> {
     let token = meta::str_at(review, &["spec", "token"]).to_owned();
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
@@ -51,9 +51,9 @@ async fn token_review(call: &Call, review: &mut Value) -> Result<(), Status> {
         .filter_map(|one| one.as_str().map(str::to_owned))
         .collect();
     if audiences.is_empty() {
-        audiences.clone_from(&call.app.authenticator.audiences);
+        audiences.clone_from(&request.app.authenticator.audiences);
     }
-    review["status"] = match call.app.authenticator.authenticate_token(&token, &audiences).await? {
+    review["status"] = match request.app.authenticator.authenticate_token(&token, &audiences).await? {
         Some((user, audiences)) => json!({"authenticated": true, "user": user_info(&user), "audiences": audiences}),
         None => json!({"user": {}, "error": "the token is not valid"}),
     };
@@ -99,14 +99,14 @@ fn user_of(review: &Value) -> Result<User, Status> {
     Ok(user)
 }
 
-fn access_review(call: &Call, review: &mut Value, user: &User) -> Result<(), Status> {
+fn access_review(request: &ResourceRequest, review: &mut Value, user: &User) -> Result<(), Status> {
     let text = |path: &[&str]| meta::str_at(review, path).to_owned();
     let decision = match (review.pointer("/spec/resourceAttributes"), review.pointer("/spec/nonResourceAttributes")) {
         (Some(resource), None) if resource.is_object() => {
             let at = |key: &str| meta::str_at(resource, &[key]);
             let asked =
                 Attributes::of_resource(user, at("verb"), at("group"), at("resource"), at("namespace"), at("name"));
-            call.app.authorizer.decide(&Attributes { subresource: at("subresource"), ..asked })
+            request.app.authorizer.decide(&Attributes { subresource: at("subresource"), ..asked })
         }
         (None, Some(path)) if path.is_object() => {
             let (verb, path) =
@@ -116,7 +116,7 @@ fn access_review(call: &Call, review: &mut Value, user: &User) -> Result<(), Sta
                 path: &path,
                 ..Attributes::of_resource(user, &verb, "", "", "", "")
             };
-            call.app.authorizer.decide(&asked)
+            request.app.authorizer.decide(&asked)
         }
         _ => {
             let message =
@@ -124,7 +124,7 @@ fn access_review(call: &Call, review: &mut Value, user: &User) -> Result<(), Sta
             return Err(Status::failure(
                 422,
                 "Invalid",
-                format!("{} is invalid: {message}", call.served.descriptor.gvk.kind),
+                format!("{} is invalid: {message}", request.served.descriptor.gvk.kind),
             ));
         }
     };
@@ -136,12 +136,12 @@ fn access_review(call: &Call, review: &mut Value, user: &User) -> Result<(), Sta
     Ok(())
 }
 
-fn rules_review(call: &Call, review: &mut Value) -> Result<(), Status> {
+fn rules_review(request: &ResourceRequest, review: &mut Value) -> Result<(), Status> {
     let namespace = meta::str_at(review, &["spec", "namespace"]).to_owned();
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
     }
-    let rules = call.app.authorizer.rules_for(&call.ctx.user, &namespace);
+    let rules = request.app.authorizer.rules_for(&request.ctx.user, &namespace);
     let (paths, resources): (Vec<_>, Vec<_>) = rules.iter().partition(|rule| !rule.non_resource_urls.is_empty());
     let values =
         |rules: Vec<&xebec_apiserver_core::rbac::Rule>| rules.iter().map(|rule| rule.to_value()).collect::<Vec<_>>();

@@ -1,11 +1,12 @@
 //! The scale subresource.
 
 use super::body::{Payload, strict_warnings};
+use super::patch::invalid_patch;
 use super::patch_body::PatchBody;
-use super::patching::invalid_patch;
-use super::writing::writer;
-use super::{Call, Change, respond, update_object};
+use super::update::writer;
+use super::{ResourceRequest, respond};
 use crate::http::Reply;
+use crate::storage::{ObjectUpdater, update_object};
 use http::StatusCode;
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
@@ -19,8 +20,8 @@ fn scale_gvk() -> GroupVersionKind {
 }
 
 /// The scale of an object; one without replicas of a kind that scales is a mistake of the object.
-fn scale_of(call: &Call, object: &Value) -> Result<Value, Status> {
-    let descriptor = &call.served.descriptor;
+fn scale_of(request: &ResourceRequest, object: &Value) -> Result<Value, Status> {
+    let descriptor = &request.served.descriptor;
     descriptor.scale_of(object).ok_or_else(|| match descriptor.custom.as_ref().and_then(|kind| kind.scale.as_ref()) {
         Some(paths) => Status::internal_error(&format!("the spec replicas field {:?} does not exist", paths.spec)),
         None => Status::path_not_found(),
@@ -28,26 +29,26 @@ fn scale_of(call: &Call, object: &Value) -> Result<Value, Status> {
 }
 
 /// GET of the scale.
-pub async fn get(call: &Call) -> Result<Reply, Status> {
-    let stored = call.app.objects.get(&call.served, &call.info.namespace, &call.info.name).await?;
-    let stored = stored.ok_or_else(|| Status::not_found(&call.served.descriptor.resource, &call.info.name))?;
-    let scale = scale_of(call, &stored.object)?;
-    respond::object(call, StatusCode::OK, &scale)
+pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
+    let stored = request.app.objects.get(&request.served, &request.info.namespace, &request.info.name).await?;
+    let stored = stored.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, &request.info.name))?;
+    let scale = scale_of(request, &stored.object)?;
+    respond::object(request, StatusCode::OK, &scale)
 }
 
 /// PUT or PATCH of the scale.
-pub async fn change(call: &Call, payload: &Payload) -> Result<Reply, Status> {
-    let is_patch = call.info.verb == Verb::Patch;
-    let options = call.write_options(if is_patch { "PatchOptions" } else { "UpdateOptions" })?;
+pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let is_patch = request.info.verb == Verb::Patch;
+    let options = request.write_options(if is_patch { "PatchOptions" } else { "UpdateOptions" })?;
     let sent = if is_patch {
-        Sent::Patch(PatchBody::read(call, &scale_gvk(), payload, &options)?)
+        Sent::Patch(PatchBody::read(request, &scale_gvk(), payload, &options)?)
     } else {
         Sent::Whole(payload.object_of(&scale_gvk(), options.field_validation)?)
     };
-    let mut change = Scale { call, sent, options: options.clone(), warnings: Vec::new() };
-    let written = update_object(call, &call.info.name, &options, &mut change).await?;
-    let scale = scale_of(call, &written.object)?;
-    let mut reply = respond::object(call, StatusCode::OK, &scale)?;
+    let mut change = Scale { request, sent, options: options.clone(), warnings: Vec::new() };
+    let written = update_object(request, &request.info.name, &options, &mut change).await?;
+    let scale = scale_of(request, &written.object)?;
+    let mut reply = respond::object(request, StatusCode::OK, &scale)?;
     respond::warn(&mut reply, &change.warnings);
     Ok(reply)
 }
@@ -59,7 +60,7 @@ enum Sent {
 }
 
 struct Scale<'a> {
-    call: &'a Call,
+    request: &'a ResourceRequest,
     sent: Sent,
     options: WriteOptions,
     warnings: Vec<String>,
@@ -88,12 +89,12 @@ impl Scale<'_> {
     }
 }
 
-impl Change for Scale<'_> {
+impl ObjectUpdater for Scale<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
-        let current = scale_of(self.call, stored)?;
+        let current = scale_of(self.request, stored)?;
         let (wanted, warnings) = self.wanted(&current)?;
         self.warnings = warnings;
-        let (descriptor, ctx, writer) = (&self.call.served.descriptor, &self.call.ctx, writer(self.call));
+        let (descriptor, ctx, writer) = (&self.request.served.descriptor, &self.request.ctx, writer(self.request));
         let place = descriptor.replicas_path();
         let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
@@ -105,7 +106,7 @@ impl Change for Scale<'_> {
         Ok(scaled)
     }
 
-    fn repeats(&self) -> bool {
+    fn retries_on_conflict(&self) -> bool {
         match &self.sent {
             Sent::Whole((scale, _)) => meta::resource_version(scale).is_empty(),
             Sent::Patch(patch) => meta::resource_version(&patch.value).is_empty(),

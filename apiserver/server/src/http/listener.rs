@@ -1,7 +1,7 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
 use super::reply::Reply;
-use crate::touch::Touch;
+use crate::store_health::StoreHealth;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -48,7 +48,7 @@ pub async fn serve<H, F>(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
     handle: H,
-    touch: &Touch,
+    store_health: &StoreHealth,
     stop: CancellationToken,
     grace: Duration,
 ) where
@@ -62,7 +62,7 @@ pub async fn serve<H, F>(
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
-            () = touch.turned_away() => {
+            () = store_health.goaway_wanted() => {
                 leaving.spawn(std::mem::take(&mut graceful).shutdown());
                 while leaving.try_join_next().is_some() {}
                 continue;

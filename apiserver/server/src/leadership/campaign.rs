@@ -3,7 +3,7 @@
 use super::Fence;
 use super::failure_detector::end_with_its_server;
 use super::fence::Holder;
-use crate::store::{Check, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
+use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -139,7 +139,7 @@ impl Candidate<'_> {
         let Candidacy { name, identity, server } = self.candidacy;
         let key = Fence::candidate_key(name, self.lease.id);
         let enter = Txn {
-            checks: vec![Check::Unchanged { key: key.clone(), mod_revision: 0 }],
+            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
             puts: vec![(key.clone(), Holder::value(identity, *server))],
             lease: self.lease.id,
             ..Txn::default()

@@ -1,6 +1,6 @@
 //! The fencing token, and what a candidate's key tells.
 
-use crate::store::{Check, Kv};
+use crate::store::{Compare, Kv};
 use bytes::Bytes;
 use std::net::SocketAddr;
 
@@ -41,8 +41,8 @@ impl Fence {
     }
 
     /// The condition that a write adds to its transaction.
-    pub fn check(&self) -> Check {
-        Check::Standing { key: self.key.clone(), create_revision: self.create_revision }
+    pub fn check(&self) -> Compare {
+        Compare::Standing { key: self.key.clone(), create_revision: self.create_revision }
     }
 }
 

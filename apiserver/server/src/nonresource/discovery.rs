@@ -1,10 +1,10 @@
 //! Discovery: which groups, versions and resources there are, in the legacy and in the aggregated form (KEP-3352).
 
+use crate::api_resource::{ApiResource, Subresource};
 use crate::handlers::negotiation_status;
 use crate::http::{Reply, bytes_reply, json_reply};
 use crate::objects::Objects;
-use crate::offer::{Offer, Part};
-use crate::registry::Served;
+use crate::registry::ServedResource;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -14,16 +14,16 @@ use xebec_api::{GroupVersion, Status, codec, meta};
 use xebec_apiserver_core::request::{MediaType, negotiate_discovery};
 
 /// Everything that is served, built in or defined, when a client asked.
-pub struct Discovery(Vec<Arc<Served>>);
+pub struct Discovery(Vec<Arc<ServedResource>>);
 
 impl Discovery {
     /// What is served now.
     pub async fn now(objects: &Objects) -> Self {
-        let defined = objects.current_catalog().await;
+        let defined = objects.current_crd_registry().await;
         // Where both are there, the built-in one is served.
-        let own = |served: &&Arc<Served>| {
-            let offer = &served.offer;
-            objects.registry.find(&offer.group, &offer.version, &offer.plural).is_none()
+        let own = |served: &&Arc<ServedResource>| {
+            let api = &served.api;
+            objects.registry.find(&api.group, &api.version, &api.plural).is_none()
         };
         Self(objects.registry.all().chain(defined.all().filter(own)).cloned().collect())
     }
@@ -87,7 +87,7 @@ impl Discovery {
     /// Versions by group, the preferred one first.
     fn by_group(&self) -> BTreeMap<String, Vec<String>> {
         let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for Offer { group, version, .. } in self.0.iter().map(|served| &served.offer) {
+        for ApiResource { group, version, .. } in self.0.iter().map(|served| &served.api) {
             let versions = groups.entry(group.clone()).or_default();
             if !versions.contains(version) {
                 versions.push(version.clone());
@@ -97,19 +97,19 @@ impl Discovery {
         groups
     }
 
-    fn of_version<'a>(&'a self, version: &'a GroupVersion) -> impl Iterator<Item = &'a Offer> {
-        let offers = self.0.iter().map(|served| &served.offer);
-        offers.filter(|offer| offer.group == version.group && offer.version == version.version)
+    fn of_version<'a>(&'a self, version: &'a GroupVersion) -> impl Iterator<Item = &'a ApiResource> {
+        let offers = self.0.iter().map(|served| &served.api);
+        offers.filter(|api| api.group == version.group && api.version == version.version)
     }
 
     fn resource_list(&self, version: &GroupVersion) -> Option<Value> {
         let mut list = Vec::new();
-        for offer in self.of_version(version) {
-            let mut entry = json!({"name": offer.plural, "singularName": offer.singular, "namespaced": offer.namespaced,
-                "kind": offer.kind, "verbs": offer.promised()});
-            add_names(&mut entry, offer);
+        for api in self.of_version(version) {
+            let mut entry = json!({"name": api.plural, "singularName": api.singular, "namespaced": api.namespaced,
+                "kind": api.kind, "verbs": api.promised()});
+            add_names(&mut entry, api);
             list.push(entry);
-            list.extend(offer.parts.iter().map(|part| part_entry(offer, part)));
+            list.extend(api.subresources.iter().map(|part| part_entry(api, part)));
         }
         if list.is_empty() {
             return None;
@@ -143,16 +143,16 @@ impl Discovery {
         let kind = |group: &str, version: &str, kind: &str| json!({"group": group, "version": version, "kind": kind});
         let list: Vec<Value> = self
             .of_version(version)
-            .map(|offer| {
-                let mut entry = json!({"resource": offer.plural, "responseKind": kind(&offer.group, &offer.version, &offer.kind),
-                    "scope": if offer.namespaced { "Namespaced" } else { "Cluster" }, "singularResource": offer.singular,
-                    "verbs": offer.promised()});
-                add_names(&mut entry, offer);
-                let part = |part: &Part| {
+            .map(|api| {
+                let mut entry = json!({"resource": api.plural, "responseKind": kind(&api.group, &api.version, &api.kind),
+                    "scope": if api.namespaced { "Namespaced" } else { "Cluster" }, "singularResource": api.singular,
+                    "verbs": api.promised()});
+                add_names(&mut entry, api);
+                let part = |part: &Subresource| {
                     let (group, version, of) = &part.kind;
                     json!({"subresource": part.name, "responseKind": kind(group, version, of), "verbs": part.verbs})
                 };
-                let parts: Vec<Value> = offer.parts.iter().map(part).collect();
+                let parts: Vec<Value> = api.subresources.iter().map(part).collect();
                 if !parts.is_empty() {
                     entry["subresources"] = json!(parts);
                 }
@@ -179,20 +179,20 @@ fn api_group(group: &str, versions: &[String]) -> Value {
     json!({"name": group, "versions": all, "preferredVersion": all.first()})
 }
 
-fn add_names(entry: &mut Value, offer: &Offer) {
-    if !offer.short_names.is_empty() {
-        entry["shortNames"] = json!(offer.short_names);
+fn add_names(entry: &mut Value, api: &ApiResource) {
+    if !api.short_names.is_empty() {
+        entry["shortNames"] = json!(api.short_names);
     }
-    if !offer.categories.is_empty() {
-        entry["categories"] = json!(offer.categories);
+    if !api.categories.is_empty() {
+        entry["categories"] = json!(api.categories);
     }
 }
 
-fn part_entry(offer: &Offer, part: &Part) -> Value {
+fn part_entry(api: &ApiResource, part: &Subresource) -> Value {
     let (group, version, kind) = &part.kind;
-    let mut entry = json!({"name": format!("{}/{}", offer.plural, part.name), "singularName": "",
-        "namespaced": offer.namespaced, "kind": kind, "verbs": part.verbs});
-    if (group, version) != (&offer.group, &offer.version) {
+    let mut entry = json!({"name": format!("{}/{}", api.plural, part.name), "singularName": "",
+        "namespaced": api.namespaced, "kind": kind, "verbs": part.verbs});
+    if (group, version) != (&api.group, &api.version) {
         if !group.is_empty() {
             entry["group"] = json!(group);
         }

@@ -26,8 +26,8 @@ pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
 /// `/openapi/v3`.
 pub async fn v3_index(app: &App) -> Reply {
     let defined = Defined::now(app).await;
-    let catalog = app.objects.catalog();
-    let paths = openapi::v3_paths(catalog.all().map(|served| served.descriptor.gvk.group_version()));
+    let crd_registry = app.objects.crd_registry();
+    let paths = openapi::v3_paths(crd_registry.all().map(|served| served.descriptor.gvk.group_version()));
     let paths: Vec<(String, String)> = paths.into_iter().map(|path| (defined.hash(&path), path)).collect();
     let index = openapi::v3_index(paths.iter().map(|(hash, path)| (path.as_str(), hash.as_str())));
     json_reply(StatusCode::OK, &index)
@@ -47,7 +47,7 @@ struct Defined(Snapshot);
 impl Defined {
     async fn now(app: &App) -> Self {
         // Waits until the cache is as new as the store.
-        app.objects.current_catalog().await;
+        app.objects.current_crd_registry().await;
         Self(app.objects.cache(app.objects.definitions()).snapshot().0)
     }
 

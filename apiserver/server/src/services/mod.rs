@@ -5,7 +5,7 @@
 //! stock one among them, therefore cannot hand out the same number, and a number is free again exactly when its Service
 //! no longer holds it. What is decided about numbers is in `xebec_apiserver_core::service`.
 
-mod claims;
+mod allocations;
 mod node_ports;
 
-pub use claims::Claims;
+pub use allocations::Allocations;

@@ -3,7 +3,7 @@
 //! what it claims.
 
 use crate::app::App;
-use crate::store::{Check, Txn};
+use crate::store::{Compare, Txn};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use xebec_api::{GroupVersionKind, Status, codec};
@@ -26,7 +26,7 @@ pub(super) struct PortMap {
 impl PortMap {
     /// Reads the claims; where there are none yet, or of another range, Services say what they hold.
     pub(super) async fn read(app: &App) -> Result<Self, Status> {
-        let turn = app.node_ports_turn().await;
+        let turn = app.lock_node_ports().await;
         let (key, range) = (app.objects.path(KEY), &app.settings.node_ports);
         let (found, _) = app.objects.store.get(&key).await?;
         let revision = found.as_ref().map_or(0, |kv| kv.mod_revision);
@@ -45,7 +45,7 @@ impl PortMap {
         let object = self.claimed.to_range_allocation(self.stored.as_ref());
         let encoded = codec::encode_envelope(&gvk, &object)
             .map_err(|error| Status::internal_error(&format!("{}: {error}", self.key)))?;
-        txn.checks.push(Check::Unchanged { key: self.key.clone(), mod_revision: self.revision });
+        txn.checks.push(Compare::Unchanged { key: self.key.clone(), mod_revision: self.revision });
         txn.puts.push((self.key.clone(), encoded.into()));
         Ok(())
     }

@@ -3,8 +3,8 @@
 use super::StoreError;
 use super::client::{ATTEMPT_TIMEOUT, Kv, MESSAGE_BYTES_MAX, REQUEST_TIMEOUT, ROUND_PAUSE, Store, refusal};
 use super::epoch::Standing;
-use super::fate::Fate;
-use super::txn::{Check, Outcome, Repetition, Txn, Witness, encode, found};
+use super::txn::{Compare, Outcome, RetryStrategy, Txn, Witness, encode, found};
+use super::write_outcome::WriteOutcome;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -49,15 +49,15 @@ impl Tries {
 impl Store {
     /// Commits `txn`. An attempt whose fate is unknown is repeated where that is safe: because a check fails for ever once
     /// the first attempt has been committed, or under a later [epoch](super::epoch) of this server, which cuts the first
-    /// attempt off, if the [history](super::fate) says that it was not committed before.
+    /// attempt off, if the [history](super::write_outcome) says that it was not committed before.
     ///
     /// # Errors
     /// [`StoreError::Ambiguous`] if it may have been committed.
     pub async fn commit(&self, txn: &Txn) -> Result<Outcome, StoreError> {
-        match txn.repetition() {
-            Repetition::Never => self.commit_at_will(txn, false).await,
-            Repetition::Guarded => self.commit_at_will(txn, true).await,
-            Repetition::UnderEpoch(witness) => self.commit_under_epoch(txn, witness).await,
+        match txn.retry_strategy() {
+            RetryStrategy::Never => self.commit_at_will(txn, false).await,
+            RetryStrategy::Guarded => self.commit_at_will(txn, true).await,
+            RetryStrategy::UnderEpoch(witness) => self.commit_under_epoch(txn, witness).await,
         }
     }
 
@@ -109,7 +109,7 @@ impl Store {
                     let mut current = found(response)?;
                     let now = current.pop().flatten().map_or(0, |kv| kv.mod_revision);
                     let standing = self.epoch.compare(epoch, now);
-                    let holds = |(check, kv): (&Check, &Option<Kv>)| check.holds(kv.as_ref());
+                    let holds = |(check, kv): (&Compare, &Option<Kv>)| check.holds(kv.as_ref());
                     if standing == Standing::Same || !txn.checks.iter().zip(&current).all(holds) {
                         return Ok(Outcome::Failed(current));
                     }
@@ -135,12 +135,15 @@ impl Store {
             }
             if lost {
                 let until = self.epoch.move_on(self, epoch, tries.deadline).await.map_err(|error| unsettled(&error))?;
-                let fate = self.fate(witness, since, until, tries.deadline).await.map_err(|error| unsettled(&error))?;
-                tracing::debug!(key = witness.key, since, until, ?fate, "an attempt was cut off");
-                match fate {
-                    Fate::Committed(revision) => return Ok(Outcome::Committed(revision)),
-                    Fate::Never => {}
-                    Fate::Unknown(gap) => return Err(StoreError::Ambiguous(gap.to_string())),
+                let write_outcome = self
+                    .write_outcome(witness, since, until, tries.deadline)
+                    .await
+                    .map_err(|error| unsettled(&error))?;
+                tracing::debug!(key = witness.key, since, until, ?write_outcome, "an attempt was cut off");
+                match write_outcome {
+                    WriteOutcome::Committed(revision) => return Ok(Outcome::Committed(revision)),
+                    WriteOutcome::Never => {}
+                    WriteOutcome::Unknown(gap) => return Err(StoreError::Ambiguous(gap.to_string())),
                 }
             }
             tries.next(self).await;

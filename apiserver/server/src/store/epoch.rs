@@ -4,13 +4,13 @@
 //! was created. An attempt that hangs in a stopped member or a cut connection could so be applied after its repetition
 //! was acknowledged and the object deleted, and bring it back. Such transactions therefore also compare the revision of a
 //! key that belongs to this API server. Before one is repeated, that key is written: the lost attempt was applied before
-//! that, or never will be; which of the two, the history of what it creates [tells](super::fate). Stock API servers do
+//! that, or never will be; which of the two, the history of what it creates [tells](super::write_outcome). Stock API servers do
 //! not repeat at all (etcd's client, `client/v3/retry_interceptor.go`, repeats only what surely was not sent) and answer
 //! with an error instead.
 
 use super::StoreError;
 use super::client::{ATTEMPT_TIMEOUT, MESSAGE_BYTES_MAX, ROUND_PAUSE, Store, refusal};
-use super::txn::Check;
+use super::txn::Compare;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::Mutex;
@@ -56,8 +56,8 @@ impl Epoch {
     }
 
     /// What a transaction under this epoch has to compare.
-    pub(super) fn check(&self, epoch: i64) -> Check {
-        Check::Unchanged { key: self.key.clone(), mod_revision: epoch }
+    pub(super) fn check(&self, epoch: i64) -> Compare {
+        Compare::Unchanged { key: self.key.clone(), mod_revision: epoch }
     }
 
     /// The epoch that transactions are to be made under.

@@ -3,14 +3,14 @@
 mod client;
 mod commit;
 mod epoch;
-mod fate;
 mod lease;
 mod txn;
 mod watch;
+mod write_outcome;
 
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use lease::LeaseHold;
-pub use txn::{Check, Outcome, Txn};
+pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};
 
 /// Failure of a store request, by what the caller may do next.

@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 fn put(key: &str, value: &'static str, mod_revision: i64) -> Txn {
     Txn {
-        checks: vec![Check::Unchanged { key: key.into(), mod_revision }],
+        checks: vec![Compare::Unchanged { key: key.into(), mod_revision }],
         puts: vec![(key.into(), Bytes::from_static(value.as_bytes()))],
         ..Txn::default()
     }
@@ -36,7 +36,7 @@ async fn a_write_behind_a_fallen_fence_is_refused() {
     let Outcome::Committed(create_revision) = store.commit(&enter).await.expect("answer") else { panic!("refused") };
     let fenced = |value| {
         let mut txn = put("/r/b", value, 0);
-        txn.checks.push(Check::Standing { key: key.clone(), create_revision });
+        txn.checks.push(Compare::Standing { key: key.clone(), create_revision });
         txn
     };
     assert!(matches!(store.commit(&fenced("1")).await, Ok(Outcome::Committed(_))));
@@ -85,7 +85,7 @@ async fn applied_without_an_answer(etcd: &Etcd) -> (Held, JoinHandle<Result<Outc
 async fn delete_on_sight(store: &Store, key: &str) -> i64 {
     let seen = store.get(key).await.expect("answer").0.expect("created").mod_revision;
     let deletion = Txn {
-        checks: vec![Check::Unchanged { key: key.into(), mod_revision: seen }],
+        checks: vec![Compare::Unchanged { key: key.into(), mod_revision: seen }],
         deletes: vec![key.into()],
         ..Txn::default()
     };
@@ -167,7 +167,7 @@ async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
 async fn a_deletion_behind_a_fence_alone_is_not_repeated_when_its_fate_is_unknown() {
     let (held, url) = Held::before("127.0.0.1:1").await;
     let store = client(vec![url]);
-    let checks = vec![Check::Standing { key: "/xebec.io/leadership/x/1".into(), create_revision: 7 }];
+    let checks = vec![Compare::Standing { key: "/xebec.io/leadership/x/1".into(), create_revision: 7 }];
     let txn = Txn { checks, deletes: vec![held.marker()], ..Txn::default() };
     assert!(matches!(store.commit(&txn).await, Err(StoreError::Ambiguous(_))));
 }

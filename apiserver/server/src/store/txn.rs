@@ -8,12 +8,13 @@ use xebec_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use xebec_proto::etcdserverpb::request_op::Request as Op;
 use xebec_proto::etcdserverpb::response_op::Response as Answer;
 use xebec_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+    Compare as WireCompare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+    TxnResponse,
 };
 
 /// A condition of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Check {
+pub enum Compare {
     /// The key was last changed at this revision; 0: it does not exist.
     Unchanged {
         /// Full key.
@@ -42,7 +43,7 @@ pub enum Check {
     },
 }
 
-impl Check {
+impl Compare {
     /// The key the condition is about.
     pub fn key(&self) -> &str {
         match self {
@@ -66,7 +67,7 @@ impl Check {
 #[derive(Clone, Debug, Default)]
 pub struct Txn {
     /// Conditions.
-    pub checks: Vec<Check>,
+    pub checks: Vec<Compare>,
     /// Keys and values to write.
     pub puts: Vec<(String, Bytes)>,
     /// Keys to delete.
@@ -86,12 +87,12 @@ pub enum Outcome {
 
 /// How a transaction may be made again when nobody knows what became of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repetition<'a> {
+pub(super) enum RetryStrategy<'a> {
     /// Not at all: nothing would tell whether the attempt had been applied.
     Never,
     /// At once: whichever attempt is applied first refuses all others for ever.
     Guarded,
-    /// Under a later [epoch](super::epoch), if the [history](super::fate) of a key says that the attempt was not applied.
+    /// Under a later [epoch](super::epoch), if the [history](super::write_outcome) of a key says that the attempt was not applied.
     UnderEpoch(Witness<'a>),
 }
 
@@ -103,7 +104,7 @@ pub(super) struct Witness<'a> {
     pub(super) value: &'a Bytes,
 }
 
-impl Check {
+impl Compare {
     /// Whether it fails for ever once it has failed: no key ever has the same revision twice. "It does not exist" is none
     /// of those: a deletion makes it true again.
     fn is_lasting(&self) -> bool {
@@ -132,23 +133,23 @@ impl Check {
 }
 
 impl Txn {
-    pub(super) fn repetition(&self) -> Repetition<'_> {
+    pub(super) fn retry_strategy(&self) -> RetryStrategy<'_> {
         let guards = self.checks.iter().any(|check| self.is_guard(check) && check.is_lasting());
-        if guards && self.checks.iter().all(Check::is_lasting) {
-            return Repetition::Guarded;
+        if guards && self.checks.iter().all(Compare::is_lasting) {
+            return RetryStrategy::Guarded;
         }
         // The object itself is put first, and its uid is in its value. A put that is not checked against what was there
         // tells nothing (others may put the same), and neither does a deletion.
         let checked = |key: &str| self.checks.iter().any(|check| check.key() == key && self.is_guard(check));
         match self.puts.iter().find(|(key, _)| checked(key)) {
-            Some((key, value)) => Repetition::UnderEpoch(Witness { key, value }),
-            None => Repetition::Never,
+            Some((key, value)) => RetryStrategy::UnderEpoch(Witness { key, value }),
+            None => RetryStrategy::Never,
         }
     }
 
     /// Whether a check is about the revision of a key that is written.
-    fn is_guard(&self, check: &Check) -> bool {
-        let Check::Unchanged { key, .. } = check else { return false };
+    fn is_guard(&self, check: &Compare) -> bool {
+        let Compare::Unchanged { key, .. } = check else { return false };
         self.value_of(key).is_some() || self.deletes.contains(key)
     }
 
@@ -156,7 +157,7 @@ impl Txn {
         self.puts.iter().find(|(put, _)| put == key).map(|(_, value)| value)
     }
 
-    /// What became of the attempts before one that was refused, if the transaction is [guarded](Repetition::Guarded): what
+    /// What became of the attempts before one that was refused, if the transaction is [guarded](RetryStrategy::Guarded): what
     /// refuses it does so for ever, so each of them was applied before that, or never will be.
     pub(super) fn settle(&self, current: Vec<Option<Kv>>, revision: i64) -> Result<Outcome, StoreError> {
         let guards = || self.checks.iter().zip(&current).filter(|(check, _)| self.is_guard(check));
@@ -164,7 +165,7 @@ impl Txn {
             // It would not if one of them had been committed.
             return Ok(Outcome::Failed(current));
         }
-        let is_ours = |(check, kv): (&Check, &Option<Kv>)| match (self.value_of(check.key()), kv) {
+        let is_ours = |(check, kv): (&Compare, &Option<Kv>)| match (self.value_of(check.key()), kv) {
             (Some(put), Some(kv)) => kv.value == *put,
             // Gone, as was asked. If somebody else deleted the same version, nothing tells whose deletion it was: both may be
             // told that the object is gone, which is true.
@@ -181,7 +182,7 @@ impl Txn {
 }
 
 /// The request, with one more check behind the transaction's own.
-pub(super) fn encode(txn: &Txn, more: Option<&Check>) -> TxnRequest {
+pub(super) fn encode(txn: &Txn, more: Option<&Compare>) -> TxnRequest {
     let puts = txn.puts.iter().map(|(key, value)| {
         op(Op::RequestPut(PutRequest {
             key: bytes_of(key),
@@ -215,25 +216,25 @@ fn op(request: Op) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
-fn compare(check: &Check) -> Compare {
+fn compare(check: &Compare) -> WireCompare {
     let (target, result, target_union) = match check {
-        Check::Unchanged { mod_revision, .. } => {
+        Compare::Unchanged { mod_revision, .. } => {
             (CompareTarget::Mod, CompareResult::Equal, TargetUnion::ModRevision(*mod_revision))
         }
-        Check::Standing { create_revision, .. } => {
+        Compare::Standing { create_revision, .. } => {
             (CompareTarget::Create, CompareResult::Equal, TargetUnion::CreateRevision(*create_revision))
         }
-        Check::Present { .. } => (CompareTarget::Create, CompareResult::Greater, TargetUnion::CreateRevision(0)),
+        Compare::Present { .. } => (CompareTarget::Create, CompareResult::Greater, TargetUnion::CreateRevision(0)),
         // Over several keys it has to hold for each; if there is none, a missing key of revision 0 stands in.
-        Check::Quiet { revision, .. } => {
+        Compare::Quiet { revision, .. } => {
             (CompareTarget::Mod, CompareResult::Less, TargetUnion::ModRevision(revision + 1))
         }
     };
     let range_end = match check {
-        Check::Quiet { prefix, .. } => prefix_end(prefix.as_bytes()).into(),
+        Compare::Quiet { prefix, .. } => prefix_end(prefix.as_bytes()).into(),
         _ => Bytes::new(),
     };
-    Compare {
+    WireCompare {
         result: result.into(),
         target: target.into(),
         key: bytes_of(check.key()),
@@ -259,15 +260,15 @@ fn bytes_of(key: &str) -> Bytes {
 mod tests {
     use super::*;
 
-    fn unchanged(key: &str, mod_revision: i64) -> Check {
-        Check::Unchanged { key: key.into(), mod_revision }
+    fn unchanged(key: &str, mod_revision: i64) -> Compare {
+        Compare::Unchanged { key: key.into(), mod_revision }
     }
 
-    fn fence() -> Check {
-        Check::Standing { key: "/leader".into(), create_revision: 3 }
+    fn fence() -> Compare {
+        Compare::Standing { key: "/leader".into(), create_revision: 3 }
     }
 
-    fn txn(checks: Vec<Check>, puts: &[&str], deletes: &[&str]) -> Txn {
+    fn txn(checks: Vec<Compare>, puts: &[&str], deletes: &[&str]) -> Txn {
         let puts = puts.iter().map(|key| ((*key).to_owned(), Bytes::from(format!("ours {key}")))).collect();
         Txn { checks, puts, deletes: deletes.iter().map(|key| (*key).to_owned()).collect(), lease: 0 }
     }
@@ -279,9 +280,9 @@ mod tests {
 
     /// The key of the witness, if the transaction is to be repeated under a later epoch.
     fn witness(txn: &Txn) -> Option<&str> {
-        match txn.repetition() {
-            Repetition::UnderEpoch(witness) => Some(witness.key),
-            Repetition::Guarded | Repetition::Never => None,
+        match txn.retry_strategy() {
+            RetryStrategy::UnderEpoch(witness) => Some(witness.key),
+            RetryStrategy::Guarded | RetryStrategy::Never => None,
         }
     }
 
@@ -292,7 +293,7 @@ mod tests {
             txn(vec![unchanged("/a", 5), fence()], &[], &["/a"]),
             txn(vec![unchanged("/a", 5), unchanged("/b", 7)], &["/a"], &["/b"]),
         ] {
-            assert_eq!(txn.repetition(), Repetition::Guarded, "{txn:?}");
+            assert_eq!(txn.retry_strategy(), RetryStrategy::Guarded, "{txn:?}");
         }
     }
 
@@ -315,7 +316,7 @@ mod tests {
             txn(vec![unchanged("/b", 5)], &[], &["/a"]),
             txn(vec![unchanged("/a", 0)], &[], &["/a"]),
         ] {
-            assert_eq!(txn.repetition(), Repetition::Never, "{txn:?}");
+            assert_eq!(txn.retry_strategy(), RetryStrategy::Never, "{txn:?}");
         }
     }
 

@@ -3,9 +3,10 @@
 
 use crate::app::App;
 use crate::cache::Snapshot;
-use crate::handlers::{Call, commit, delete_object};
-use crate::registry::Served;
-use crate::store::{Check, Txn};
+use crate::handlers::ResourceRequest;
+use crate::registry::ServedResource;
+use crate::storage::{commit, delete_object};
+use crate::store::{Compare, Txn};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const SETTLED_MAX: usize = 50;
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Looks after all definitions, for ever.
-pub async fn define(app: Arc<App>) {
+pub async fn run_crd_controller(app: Arc<App>) {
     let cache = app.objects.cache(app.objects.definitions());
     while !cache.wait(1, FILL_WAIT).await {}
     let (mut ending, mut claims) = (Ending::default(), Claims::default());
@@ -40,7 +41,7 @@ pub async fn define(app: Arc<App>) {
             }
         }
         // Ends the watches of what is defined anew.
-        app.objects.catalog();
+        app.objects.crd_registry();
         ending.follow(&app, &claims);
         match settle(&app, &snapshot, &claims, revision).await {
             // The next change, perhaps the one just made, says when to look again.
@@ -97,7 +98,7 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: 
         return Ok(());
     }
     let mut txn =
-        Txn { checks: vec![Check::Quiet { prefix: app.objects.prefix_of(definitions), revision }], ..Txn::default() };
+        Txn { checks: vec![Compare::Quiet { prefix: app.objects.prefix_of(definitions), revision }], ..Txn::default() };
     for settled in changed.into_iter().take(SETTLED_MAX) {
         let name = meta::name(&settled);
         let Some(entry) = snapshot.get(name) else { continue };
@@ -107,7 +108,7 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: 
         let writer = Writer { manager: &ctx.field_manager, subresource: "status" };
         track_update(&definitions.descriptor, &mut new, Some(&old), writer, &ctx);
         let key = app.objects.key(definitions, "", name);
-        txn.checks.push(Check::Unchanged { key: key.clone(), mod_revision: entry.revision });
+        txn.checks.push(Compare::Unchanged { key: key.clone(), mod_revision: entry.revision });
         txn.puts.push((key, definitions.encode(&new)?));
         tracing::debug!(name, established = is_true(&new, "Established"), "definition");
     }
@@ -115,8 +116,8 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: 
     commit::commit(app, txn, None).await.map(drop)
 }
 
-fn context(app: &Arc<App>, served: &Arc<Served>) -> RequestContext {
-    Call::internal(app, served, Verb::Update, "", "").ctx
+fn context(app: &Arc<App>, served: &Arc<ServedResource>) -> RequestContext {
+    ResourceRequest::internal(app, served, Verb::Update, "", "").ctx
 }
 
 /// Definitions whose objects are being deleted, by uid.
@@ -149,7 +150,7 @@ async fn end(app: Arc<App>, name: String, uid: String) {
             Ok(true) => return,
             // Objects with finalizers of their own are still there: their cache tells when they change.
             Ok(false) => {
-                if let Some(stored) = app.objects.catalog().stored(&name) {
+                if let Some(stored) = app.objects.crd_registry().stored(&name) {
                     let (_, _, mut cursor) = app.objects.cache(stored).snapshot_and_cursor();
                     let change = tokio::time::timeout(LOOK_AGAIN, cursor.next()).await;
                     tracing::trace!(name, changed = change.is_ok(), "a definition waits for its objects");
@@ -174,10 +175,11 @@ async fn try_end(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Status> 
         return Ok(true);
     }
     let prefix = prefix_of_objects(app, name);
-    if let Some(served) = app.objects.catalog().stored(name).filter(|_| prefix.is_some()) {
+    if let Some(served) = app.objects.crd_registry().stored(name).filter(|_| prefix.is_some()) {
         for object in app.objects.all_of(served).await? {
-            let call = Call::internal(app, served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-            match delete_object(&call, meta::name(&object), &DeleteOptions::default()).await {
+            let request =
+                ResourceRequest::internal(app, served, Verb::Delete, meta::namespace(&object), meta::name(&object));
+            match delete_object(&request, meta::name(&object), &DeleteOptions::default()).await {
                 Ok(_) => {}
                 // Another master was faster.
                 Err(status) if matches!(status.code, 404 | 409) => {}
@@ -190,10 +192,10 @@ async fn try_end(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Status> 
     finalizers.retain(|finalizer| finalizer != CLEANUP);
     meta::set_finalizers(&mut new, &finalizers);
     let mut txn = Txn {
-        checks: vec![Check::Unchanged { key: stored.key.clone(), mod_revision: stored.revision }],
+        checks: vec![Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision }],
         ..Txn::default()
     };
-    txn.checks.extend(prefix.map(|prefix| Check::Quiet { prefix, revision: 0 }));
+    txn.checks.extend(prefix.map(|prefix| Compare::Quiet { prefix, revision: 0 }));
     if finalizers.is_empty() {
         txn.deletes.push(stored.key);
     } else {

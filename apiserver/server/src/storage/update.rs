@@ -2,10 +2,10 @@
 
 use super::commit::{Commit, commit};
 use super::quota::Charges;
-use super::{Call, admit};
+use crate::handlers::{ResourceRequest, admit};
 use crate::objects::Stored;
-use crate::services::Claims;
-use crate::store::{Check, Txn};
+use crate::services::Allocations;
+use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::limits;
@@ -32,7 +32,7 @@ pub struct Written {
 }
 
 /// How an update makes the new object from the stored one; called again when somebody else wrote meanwhile.
-pub trait Change: Send {
+pub trait ObjectUpdater: Send {
     /// The new object. It may carry a resourceVersion, which then has to be the stored one.
     fn apply(&mut self, stored: &Value) -> Result<Value, Status>;
 
@@ -42,42 +42,46 @@ pub trait Change: Send {
     }
 
     /// Whether the change may be made again after a conflict although it carries no condition (patches are).
-    fn repeats(&self) -> bool;
+    fn retries_on_conflict(&self) -> bool;
 }
 
 /// Stores a new object.
-pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -> Result<Written, Status> {
-    let served = &call.served;
+pub async fn create_object(
+    request: &ResourceRequest,
+    object: Value,
+    options: &WriteOptions,
+) -> Result<Written, Status> {
+    let served = &request.served;
     let descriptor = &served.descriptor;
     let generated = meta::name(&object).is_empty();
     if generated && meta::generate_name(&object).is_empty() {
         return Err(nameless(descriptor));
     }
-    let defined = definition_of(call, meta::name(&object))?;
+    let defined = definition_of(request, meta::name(&object))?;
     let (mut names, mut numbers) = (0, 0);
     while names < NAME_ATTEMPTS_MAX && numbers < NUMBER_ATTEMPTS_MAX {
         let mut new = object.clone();
-        prepare(call, &mut new, None).await?;
-        descriptor.before_create(&mut new, &call.info.namespace, &call.ctx, names)?;
-        admit::validate(call, &new, None).await?;
+        prepare(request, &mut new, None).await?;
+        descriptor.before_create(&mut new, &request.info.namespace, &request.ctx, names)?;
+        admit::validate(request, &new, None).await?;
         let warnings = (descriptor.strategy.warnings)(&new, None);
-        let charges = Charges::of(call, &new, None).await?;
-        let claims = Claims::for_create(call, &mut new).await?;
+        let charges = Charges::of(request, &new, None).await?;
+        let allocations = Allocations::for_create(request, &mut new).await?;
         if options.dry_run {
-            refuse_existing(call, &new).await?;
+            refuse_existing(request, &new).await?;
             return Ok(Written { object: new, created: true, warnings });
         }
-        let key = call.app.objects.key(served, meta::namespace(&new), meta::name(&new));
+        let key = request.app.objects.key(served, meta::namespace(&new), meta::name(&new));
         let mut txn = Txn {
-            checks: vec![Check::Unchanged { key: key.clone(), mod_revision: 0 }],
+            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
             puts: vec![(key, served.encode(&new)?)],
             ..Txn::default()
         };
-        claims.join(&mut txn)?;
+        allocations.join(&mut txn)?;
         charges.join(&mut txn);
         txn.checks.extend(defined.clone());
         let last = txn.checks.len() - 1;
-        match commit(&call.app, txn, call.fence.as_ref()).await? {
+        match commit(&request.app, txn, request.fence.as_ref()).await? {
             Commit::Done(revision) => {
                 meta::set_resource_version(&mut new, revision.unsigned_abs());
                 return Ok(Written { object: new, created: true, warnings });
@@ -89,7 +93,7 @@ pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -
             Commit::Refused(0) => names += 1,
             // Other numbers, or other charges to a quota: the next attempt finds them.
             Commit::Refused(index) => {
-                claims.refused(call, meta::name(&new), index)?;
+                allocations.refused(request, meta::name(&new), index)?;
                 numbers += 1;
             }
         }
@@ -105,39 +109,39 @@ pub async fn create_object(call: &Call, object: Value, options: &WriteOptions) -
 ///
 /// # Errors
 /// 403 while it is being deleted.
-fn definition_of(call: &Call, name: &str) -> Result<Option<Check>, Status> {
-    let descriptor = &call.served.descriptor;
+fn definition_of(request: &ResourceRequest, name: &str) -> Result<Option<Compare>, Status> {
+    let descriptor = &request.served.descriptor;
     let Some(kind) = &descriptor.custom else { return Ok(None) };
     if kind.is_terminating {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(Status::forbidden(&descriptor.resource, name, why));
     }
-    let objects = &call.app.objects;
-    Ok(Some(Check::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
+    let objects = &request.app.objects;
+    Ok(Some(Compare::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
 }
 
 /// Stores a new version of an object, or deletes it if the change removed the last thing that kept it.
 pub async fn update_object(
-    call: &Call,
+    request: &ResourceRequest,
     name: &str,
     options: &WriteOptions,
-    change: &mut dyn Change,
+    change: &mut dyn ObjectUpdater,
 ) -> Result<Written, Status> {
-    let descriptor = &call.served.descriptor;
+    let descriptor = &request.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
-        let Some(stored) = call.app.objects.get(&call.served, &call.info.namespace, name).await? else {
+        let Some(stored) = request.app.objects.get(&request.served, &request.info.namespace, name).await? else {
             return match change.absent()? {
                 Some(object) => {
-                    call.authorize_create()?;
-                    create_object(call, object, options).await
+                    request.authorize_create()?;
+                    create_object(request, object, options).await
                 }
                 None => Err(Status::not_found(&descriptor.resource, name)),
             };
         };
         let new = change.apply(&stored.object)?;
-        let conditional = !meta::resource_version(&new).is_empty() && !change.repeats();
+        let conditional = !meta::resource_version(&new).is_empty() && !change.retries_on_conflict();
         check_update_preconditions(descriptor, &new, &stored.object)?;
-        match try_update(call, &stored, new, options).await? {
+        match try_update(request, &stored, new, options).await? {
             Ok(written) => return Ok(written),
             Err(0) if conditional => return Err(Status::modified(&descriptor.resource, name)),
             Err(_) => {}
@@ -148,32 +152,35 @@ pub async fn update_object(
 
 /// One attempt; an inner error: somebody else wrote first, to the key of the check with this number (0: the object's own).
 async fn try_update(
-    call: &Call,
+    request: &ResourceRequest,
     stored: &Stored,
     mut new: Value,
     options: &WriteOptions,
 ) -> Result<Result<Written, usize>, Status> {
-    let descriptor = &call.served.descriptor;
+    let descriptor = &request.served.descriptor;
     let old = &stored.object;
-    prepare(call, &mut new, Some(old)).await?;
-    descriptor.before_update(&mut new, old, &call.info.subresource)?;
-    admit::validate(call, &new, Some(old)).await?;
-    let is_part = !call.info.subresource.is_empty();
+    prepare(request, &mut new, Some(old)).await?;
+    descriptor.before_update(&mut new, old, &request.info.subresource)?;
+    admit::validate(request, &new, Some(old)).await?;
+    let is_part = !request.info.subresource.is_empty();
     let warnings = if is_part { Vec::new() } else { (descriptor.strategy.warnings)(&new, Some(old)) };
     let removes = deletion::completes_deletion(descriptor, &new);
-    let charges = if removes { Charges::default() } else { Charges::of(call, &new, Some(old)).await? };
-    let claims =
-        if removes { Claims::of_deleted(call, old).await? } else { Claims::for_update(call, &mut new, old).await? };
+    let charges = if removes { Charges::default() } else { Charges::of(request, &new, Some(old)).await? };
+    let allocations = if removes {
+        Allocations::of_deleted(request, old).await?
+    } else {
+        Allocations::for_update(request, &mut new, old).await?
+    };
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
-    let encoded = call.served.encode(&new)?;
-    if ResourceDescriptor::is_unchanged(&new, old) || options.dry_run || encoded == call.served.encode(old)? {
+    let encoded = request.served.encode(&new)?;
+    if ResourceDescriptor::is_unchanged(&new, old) || options.dry_run || encoded == request.served.encode(old)? {
         return Ok(Ok(Written { object: new, created: false, warnings }));
     }
     let key = stored.key.clone();
     let mut txn =
-        Txn { checks: vec![Check::Unchanged { key: key.clone(), mod_revision: stored.revision }], ..Txn::default() };
-    if is_planted(PlantedBug::ForgetBindingPrecondition) && call.info.subresource == "binding" {
+        Txn { checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.revision }], ..Txn::default() };
+    if is_planted(PlantedBug::ForgetBindingPrecondition) && request.info.subresource == "binding" {
         txn.checks.clear();
     }
     if removes {
@@ -183,32 +190,32 @@ async fn try_update(
         // to its first attempt was lost.
         txn.puts.push((key, codec::append_write_nonce(&encoded, rand::random()).into()));
     }
-    claims.join(&mut txn)?;
+    allocations.join(&mut txn)?;
     charges.join(&mut txn);
-    match commit(&call.app, txn, call.fence.as_ref()).await? {
+    match commit(&request.app, txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => {
             meta::set_resource_version(&mut new, revision.unsigned_abs());
             Ok(Ok(Written { object: new, created: false, warnings }))
         }
         Commit::Refused(index) => {
-            claims.refused(call, meta::name(&new), index)?;
+            allocations.refused(request, meta::name(&new), index)?;
             Ok(Err(index))
         }
     }
 }
 
 /// Defaults, mutating admission, defaults again.
-async fn prepare(call: &Call, new: &mut Value, old: Option<&Value>) -> Result<(), Status> {
-    if call.info.subresource.is_empty() {
-        call.served.descriptor.default(new);
+async fn prepare(request: &ResourceRequest, new: &mut Value, old: Option<&Value>) -> Result<(), Status> {
+    if request.info.subresource.is_empty() {
+        request.served.descriptor.default(new);
     }
     limits::check_object(new, old)?;
-    admit::mutate(call, new, old).await
+    admit::mutate(request, new, old).await
 }
 
-async fn refuse_existing(call: &Call, new: &Value) -> Result<(), Status> {
-    match call.app.objects.get(&call.served, meta::namespace(new), meta::name(new)).await? {
-        Some(_) => Err(Status::already_exists(&call.served.descriptor.resource, meta::name(new))),
+async fn refuse_existing(request: &ResourceRequest, new: &Value) -> Result<(), Status> {
+    match request.app.objects.get(&request.served, meta::namespace(new), meta::name(new)).await? {
+        Some(_) => Err(Status::already_exists(&request.served.descriptor.resource, meta::name(new))),
         None => Ok(()),
     }
 }

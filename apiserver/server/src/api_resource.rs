@@ -1,15 +1,15 @@
 //! A resource as discovery lists it, be it built in or defined.
 
-use xebec_api::resource::{Resource, Subresource, Verb};
+use xebec_api::resource::{self, Resource, Verb};
 use xebec_apiserver_core::custom::Kind;
 
 /// What can be done with defined resources, in upstream's order.
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 /// What can be done with a part of them.
-const PART_VERBS: [&str; 3] = ["get", "patch", "update"];
+const SUBRESOURCE_VERBS: [&str; 3] = ["get", "patch", "update"];
 
 /// One resource in one version.
-pub struct Offer {
+pub struct ApiResource {
     /// API group, `""` for core.
     pub group: String,
     /// API version.
@@ -29,13 +29,13 @@ pub struct Offer {
     /// What can be done.
     pub verbs: Vec<&'static str>,
     /// Whether its definition is being deleted: then nothing is to be written any more.
-    pub is_ending: bool,
+    pub is_terminating: bool,
     /// Parts of its objects with URLs of their own.
-    pub parts: Vec<Part>,
+    pub subresources: Vec<Subresource>,
 }
 
 /// A subresource.
-pub struct Part {
+pub struct Subresource {
     /// `status`, `scale`.
     pub name: String,
     /// Group, version and kind of what is exchanged.
@@ -52,25 +52,25 @@ fn owned(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-impl Offer {
+impl ApiResource {
     /// The subresource of this name.
-    pub fn part(&self, name: &str) -> Option<&Part> {
-        self.parts.iter().find(|part| part.name == name)
+    pub fn subresource(&self, name: &str) -> Option<&Subresource> {
+        self.subresources.iter().find(|subresource| subresource.name == name)
     }
 
     /// What discovery promises.
     pub fn promised(&self) -> Vec<&'static str> {
         let writes = |verb: &&&str| matches!(**verb, "create" | "patch" | "update");
-        self.verbs.iter().filter(|verb| !(self.is_ending && writes(verb))).copied().collect()
+        self.verbs.iter().filter(|verb| !(self.is_terminating && writes(verb))).copied().collect()
     }
 }
 
-impl From<&Resource> for Offer {
+impl From<&Resource> for ApiResource {
     fn from(resource: &Resource) -> Self {
-        let part = |part: &Subresource| Part {
-            name: part.name.to_owned(),
-            kind: (part.group.to_owned(), part.version.to_owned(), part.kind.to_owned()),
-            verbs: verbs(&part.verbs),
+        let subresource = |subresource: &resource::Subresource| Subresource {
+            name: subresource.name.to_owned(),
+            kind: (subresource.group.to_owned(), subresource.version.to_owned(), subresource.kind.to_owned()),
+            verbs: verbs(&subresource.verbs),
         };
         Self {
             group: resource.group.to_owned(),
@@ -82,22 +82,22 @@ impl From<&Resource> for Offer {
             categories: owned(&resource.categories),
             namespaced: resource.namespaced,
             verbs: verbs(&resource.verbs),
-            is_ending: false,
-            parts: resource.subresources.iter().map(part).collect(),
+            is_terminating: false,
+            subresources: resource.subresources.iter().map(subresource).collect(),
         }
     }
 }
 
-impl From<&Kind> for Offer {
+impl From<&Kind> for ApiResource {
     fn from(kind: &Kind) -> Self {
-        let part = |name: &str, group: &str, version: &str, of: &str| Part {
+        let subresource = |name: &str, group: &str, version: &str, of: &str| Subresource {
             name: name.to_owned(),
             kind: (group.to_owned(), version.to_owned(), of.to_owned()),
-            verbs: PART_VERBS.to_vec(),
+            verbs: SUBRESOURCE_VERBS.to_vec(),
         };
         let gvk = &kind.gvk;
-        let status = kind.has_status.then(|| part("status", &gvk.group, &gvk.version, &gvk.kind));
-        let scale = kind.scale.is_some().then(|| part("scale", "autoscaling", "v1", "Scale"));
+        let status = kind.has_status.then(|| subresource("status", &gvk.group, &gvk.version, &gvk.kind));
+        let scale = kind.scale.is_some().then(|| subresource("scale", "autoscaling", "v1", "Scale"));
         Self {
             group: gvk.group.clone(),
             version: gvk.version.clone(),
@@ -108,8 +108,8 @@ impl From<&Kind> for Offer {
             categories: kind.categories.clone(),
             namespaced: kind.namespaced,
             verbs: VERBS.to_vec(),
-            is_ending: kind.is_terminating,
-            parts: status.into_iter().chain(scale).collect(),
+            is_terminating: kind.is_terminating,
+            subresources: status.into_iter().chain(scale).collect(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Watch.
 
 use super::read::{revision_of, too_large};
-use super::{Call, respond};
+use super::{ResourceRequest, respond};
 use crate::cache::{Cache, Entry, Snapshot};
 use crate::http::{Reply, bytes_reply, stream_body};
 use crate::watch::{Framing, WatchPlan, stream};
@@ -26,19 +26,19 @@ impl Drop for Counted {
 }
 
 /// GET of a collection's changes.
-pub async fn watch(call: &Call) -> Result<Reply, Status> {
-    let options = ListOptions::parse(&call.query, true).map_err(super::options_status)?;
-    let filter = call.filter(&options)?;
+pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
+    let options = ListOptions::parse(&request.query, true).map_err(super::options_status)?;
+    let filter = request.filter(&options)?;
     let since = revision_of(&options.resource_version)?;
     // A server out of touch has no news.
-    let stop = call.app.touch.watches().ok_or_else(unavailable)?;
-    let cache = call.app.objects.cache(&call.served);
+    let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
+    let cache = request.app.objects.cache(&request.served);
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
-    wait_for(call, &cache, since, synthetic).await?;
-    let (content_type, framing, encoder) = respond::watch_encoder(call)?;
+    wait_for(request, &cache, since, synthetic).await?;
+    let (content_type, framing, encoder) = respond::watch_encoder(request)?;
     debug_assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
-    let prefix = call.served.local_prefix(&call.info.namespace);
+    let prefix = request.served.local_prefix(&request.info.namespace);
     let (cursor, initial, revision) = if synthetic {
         let (snapshot, revision, cursor) = cache.snapshot_and_cursor();
         (cursor, initial(&snapshot, &prefix, &filter), revision)
@@ -50,11 +50,11 @@ pub async fn watch(call: &Call) -> Result<Reply, Status> {
         let cursor = if since == 0 { Ok(cursor_now) } else { cache.cursor(since) };
         match cursor {
             Ok(cursor) => (cursor, Vec::new(), now),
-            Err(lost) => return Ok(respond::gone_watch(call, since, lost.oldest)),
+            Err(lost) => return Ok(respond::gone_watch(request, since, lost.oldest)),
         }
     };
-    call.app.metrics.watches.inc();
-    let guard = Counted(call.app.metrics.watches.clone());
+    request.app.metrics.watches.inc();
+    let guard = Counted(request.app.metrics.watches.clone());
     let scoped = {
         let filter = Arc::clone(&filter);
         Arc::new(move |key: &str, entry: &Entry| key.starts_with(prefix.as_str()) && filter(key, entry))
@@ -64,11 +64,11 @@ pub async fn watch(call: &Call) -> Result<Reply, Status> {
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
-        lifetime: lifetime(call, &options),
+        lifetime: lifetime(request, &options),
         filter: scoped,
         encoder,
         stop,
-        retired: call.served.retired.clone(),
+        retired: request.served.retired.clone(),
         _guard: Box::new(guard),
     };
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
@@ -82,13 +82,13 @@ fn unavailable() -> Status {
 }
 
 /// Waits until the cache is as new as the watch needs it.
-async fn wait_for(call: &Call, cache: &Cache, since: Option<i64>, synthetic: bool) -> Result<(), Status> {
+async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, synthetic: bool) -> Result<(), Status> {
     if !cache.wait(1, CACHE_WAIT).await {
         return Err(unavailable());
     }
     let wanted = match since {
         // "Most recent" means consistent when the state comes along (KEP-3157).
-        None if synthetic && cache.is_exact() => call.app.objects.store.current_revision().await?,
+        None if synthetic && cache.is_exact() => request.app.objects.store.current_revision().await?,
         Some(revision) if synthetic || cache.is_exact() => revision,
         _ => return Ok(()),
     };
@@ -96,7 +96,7 @@ async fn wait_for(call: &Call, cache: &Cache, since: Option<i64>, synthetic: boo
     if wanted <= known || cache.wait(wanted, CACHE_WAIT).await {
         return Ok(());
     }
-    let now = call.app.objects.store.current_revision().await?;
+    let now = request.app.objects.store.current_revision().await?;
     if wanted > now { Err(too_large(wanted, now)) } else { Err(unavailable()) }
 }
 
@@ -110,8 +110,8 @@ fn initial(snapshot: &Snapshot, prefix: &str, filter: &super::Filter) -> Vec<Arc
 }
 
 /// As long as the client wishes, or between once and twice the server's minimum, so that watches do not end together.
-fn lifetime(call: &Call, options: &ListOptions) -> Duration {
-    let least = call.app.settings.min_watch_seconds.max(1);
+fn lifetime(request: &ResourceRequest, options: &ListOptions) -> Duration {
+    let least = request.app.settings.min_watch_seconds.max(1);
     let seconds = options.timeout_seconds.unwrap_or_else(|| rand::rng().random_range(least..=least * 2));
     Duration::from_secs(seconds)
 }

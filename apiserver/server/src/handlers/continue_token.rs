@@ -9,7 +9,7 @@ const VERSION: &str = "meta.k8s.io/v1";
 
 /// A decoded token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Continuation {
+pub struct ContinueToken {
     v: String,
     /// Revision of the whole list; -1: any recent one.
     rv: i64,
@@ -17,7 +17,7 @@ pub struct Continuation {
     start: String,
 }
 
-impl Continuation {
+impl ContinueToken {
     /// A token for the page that begins behind `last`.
     pub fn after(revision: i64, last: &str) -> Self {
         // A key's successor: upstream appends a zero byte.
@@ -63,11 +63,11 @@ mod tests {
 
     #[test]
     fn a_token_comes_back_as_it_went() {
-        let token = Continuation::after(42, "ns/a");
-        assert_eq!(Continuation::decode(&token.encode()), Ok(token.clone()));
+        let token = ContinueToken::after(42, "ns/a");
+        assert_eq!(ContinueToken::decode(&token.encode()), Ok(token.clone()));
         assert_eq!(token.start(), "ns/a\0");
         for bad in ["", "!!", "e30", &URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":5,"start":"../x"}"#)] {
-            assert_eq!(Continuation::decode(bad).expect_err("refused").code, 400, "{bad}");
+            assert_eq!(ContinueToken::decode(bad).expect_err("refused").code, 400, "{bad}");
         }
     }
 }

@@ -3,16 +3,16 @@
 
 mod bootstrap;
 mod compaction;
-mod definitions;
+mod crd;
 mod endpoints;
 
 pub use bootstrap::bootstrap;
 pub use compaction::compact;
-pub use definitions::define;
+pub use crd::run_crd_controller;
 pub use endpoints::present;
 
 use crate::app::App;
-use crate::handlers::Call;
+use crate::handlers::ResourceRequest;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::{Status, meta};
@@ -25,9 +25,9 @@ async fn ensure(app: &Arc<App>, group: &str, resource: &str, object: &Value) -> 
     if app.objects.get(served, namespace, name).await?.is_some() {
         return Ok(());
     }
-    let call = Call::internal(app, served, Verb::Create, namespace, "");
+    let request = ResourceRequest::internal(app, served, Verb::Create, namespace, "");
     let object = served.typed(object.clone());
-    match crate::handlers::create_object(&call, object, &WriteOptions::default()).await {
+    match crate::storage::create_object(&request, object, &WriteOptions::default()).await {
         Ok(_) => Ok(()),
         // Another master was faster.
         Err(status) if status.code == 409 => Ok(()),
@@ -45,17 +45,17 @@ async fn reconcile(
     wanted: impl Fn(&Value) -> Option<Value> + Send + Sync,
 ) -> Result<(), Status> {
     struct Reconcile<'a, F>(&'a F);
-    impl<F: Fn(&Value) -> Option<Value> + Send + Sync> crate::handlers::Change for Reconcile<'_, F> {
+    impl<F: Fn(&Value) -> Option<Value> + Send + Sync> crate::storage::ObjectUpdater for Reconcile<'_, F> {
         fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
             Ok((self.0)(stored).unwrap_or_else(|| stored.clone()))
         }
-        fn repeats(&self) -> bool {
+        fn retries_on_conflict(&self) -> bool {
             true
         }
     }
     ensure(app, group, resource, object).await?;
     let served = app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
-    let call = Call::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));
+    let request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));
     let mut change = Reconcile(&wanted);
-    crate::handlers::update_object(&call, meta::name(object), &WriteOptions::default(), &mut change).await.map(drop)
+    crate::storage::update_object(&request, meta::name(object), &WriteOptions::default(), &mut change).await.map(drop)
 }

@@ -1,6 +1,6 @@
 //! Compaction of the store's history, every five minutes, by one of the masters (apiserver `storage/etcd3/compact.go`).
 
-use crate::store::{Check, Outcome, Store, Txn};
+use crate::store::{Compare, Outcome, Store, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub async fn compact(store: Arc<Store>) {
 /// One round; `turn` is the key's revision as last seen, `revision` what was current an interval ago.
 async fn step(store: &Store, turn: i64, revision: i64) -> Result<(i64, i64), crate::store::StoreError> {
     let txn = Txn {
-        checks: vec![Check::Unchanged { key: KEY.into(), mod_revision: turn }],
+        checks: vec![Compare::Unchanged { key: KEY.into(), mod_revision: turn }],
         puts: vec![(KEY.into(), Bytes::from(revision.to_string()))],
         ..Txn::default()
     };

@@ -1,7 +1,7 @@
 //! The ResourceQuotas that a write is charged to, in the write's own transaction.
 
-use super::{Call, admit};
-use crate::store::{Check, Txn};
+use crate::handlers::{ResourceRequest, admit};
+use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
@@ -26,19 +26,19 @@ pub struct Charges {
 
 impl Charges {
     /// Charges what `object` uses beyond `old`.
-    pub async fn of(call: &Call, object: &Value, old: Option<&Value>) -> Result<Self, Status> {
-        let request = admit::request(call, admit::operation(old), meta::name(object), old);
-        if !quota::is_charged(&request) {
+    pub async fn of(request: &ResourceRequest, object: &Value, old: Option<&Value>) -> Result<Self, Status> {
+        let admitted = admit::plugin_request(request, admit::operation(old), meta::name(object), old);
+        if !quota::is_charged(&admitted) {
             return Ok(Self::default());
         }
-        let (objects, namespace) = (&call.app.objects, call.info.namespace.as_str());
+        let (objects, namespace) = (&request.app.objects, request.info.namespace.as_str());
         let mut known = objects.all_cached("", "resourcequotas", namespace).await?;
         // The others need not be read, nor waited for.
-        known.retain(|quota| quota::may_limit(quota, &call.served.descriptor.resource));
+        known.retain(|quota| quota::may_limit(quota, &request.served.descriptor.resource));
         let Some(served) = objects.registry.preferred("", "resourcequotas").filter(|_| !known.is_empty()) else {
             return Ok(Self::default());
         };
-        let turn = call.app.quota_turn(namespace).await;
+        let turn = request.app.lock_quotas(namespace).await;
         let (mut found, mut revisions) = (Vec::new(), Vec::new());
         for name in known.iter().map(meta::name) {
             if let Some(stored) = objects.get(served, namespace, name).await? {
@@ -47,7 +47,7 @@ impl Charges {
             }
         }
         let mut quotas = Vec::new();
-        for charged in quota::charge(&request, object, &found)? {
+        for charged in quota::charge(&admitted, object, &found)? {
             let of_it = |(name, ..): &&(String, String, i64)| name == meta::name(&charged);
             let Some((_, key, revision)) = revisions.iter().find(of_it) else { continue };
             quotas.push(Charged { key: key.clone(), revision: *revision, value: served.encode(&charged)? });
@@ -60,7 +60,7 @@ impl Charges {
     pub fn join(&self, txn: &mut Txn) {
         for quota in &self.quotas {
             if !is_planted(PlantedBug::ShareQuota) {
-                txn.checks.push(Check::Unchanged { key: quota.key.clone(), mod_revision: quota.revision });
+                txn.checks.push(Compare::Unchanged { key: quota.key.clone(), mod_revision: quota.revision });
             }
             txn.puts.push((quota.key.clone(), quota.value.clone()));
         }

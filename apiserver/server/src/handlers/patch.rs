@@ -2,9 +2,10 @@
 
 use super::body::{Payload, strict_warnings};
 use super::patch_body::PatchBody;
-use super::writing::{of_subresource, writer};
-use super::{Call, Change, respond, update_object};
+use super::update::{of_subresource, writer};
+use super::{ResourceRequest, respond};
 use crate::http::Reply;
+use crate::storage::{ObjectUpdater, update_object};
 use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::patch::apply::{apply, track_update};
@@ -12,17 +13,17 @@ use xebec_apiserver_core::patch::{PatchError, PatchType, json_patch, merge_patch
 use xebec_apiserver_core::request::WriteOptions;
 
 /// PATCH of an object or of a subresource that has the object's shape.
-pub async fn patch(call: &Call, payload: &Payload) -> Result<Reply, Status> {
-    let options = call.write_options("PatchOptions")?;
-    let mut body = PatchBody::read(call, &call.served.descriptor.gvk, payload, &options)?;
+pub async fn patch(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = request.write_options("PatchOptions")?;
+    let mut body = PatchBody::read(request, &request.served.descriptor.gvk, payload, &options)?;
     let warnings = std::mem::take(&mut body.warnings);
-    let mut patch = Patch { call, body, options: options.clone(), warnings };
-    let written = update_object(call, &call.info.name, &options, &mut patch).await?;
-    respond::written(call, &written, &patch.warnings)
+    let mut patch = Patch { request, body, options: options.clone(), warnings };
+    let written = update_object(request, &request.info.name, &options, &mut patch).await?;
+    respond::written(request, &written, &patch.warnings)
 }
 
 struct Patch<'a> {
-    call: &'a Call,
+    request: &'a ResourceRequest,
     body: PatchBody,
     options: WriteOptions,
     warnings: Vec<String>,
@@ -31,7 +32,7 @@ struct Patch<'a> {
 impl Patch<'_> {
     /// The patched object, decoded like a body.
     fn patched(&mut self, stored: &Value) -> Result<Value, Status> {
-        let descriptor = &self.call.served.descriptor;
+        let descriptor = &self.request.served.descriptor;
         let gvk = &descriptor.gvk;
         let document = &self.body.value;
         let patched = match self.body.kind {
@@ -39,10 +40,16 @@ impl Patch<'_> {
             PatchType::Merge => merge_patch(stored, document),
             PatchType::Strategic => strategic_merge_patch(gvk, stored, document),
             PatchType::Apply => {
-                let stated = descriptor.confine_configuration(&self.call.info.subresource, document);
-                let applied =
-                    apply(descriptor, Some(stored), &stated, writer(self.call), self.options.force, &self.call.ctx)?;
-                return of_subresource(self.call, stored, applied);
+                let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
+                let applied = apply(
+                    descriptor,
+                    Some(stored),
+                    &stated,
+                    writer(self.request),
+                    self.options.force,
+                    &self.request.ctx,
+                )?;
+                return of_subresource(self.request, stored, applied);
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
@@ -53,35 +60,35 @@ impl Patch<'_> {
         self.warnings = strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?;
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
-        let mut new = of_subresource(self.call, stored, new)?;
-        track_update(descriptor, &mut new, Some(stored), writer(self.call), &self.call.ctx);
+        let mut new = of_subresource(self.request, stored, new)?;
+        track_update(descriptor, &mut new, Some(stored), writer(self.request), &self.request.ctx);
         Ok(new)
     }
 }
 
-impl Change for Patch<'_> {
+impl ObjectUpdater for Patch<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         self.patched(stored)
     }
 
     fn absent(&mut self) -> Result<Option<Value>, Status> {
-        if self.body.kind != PatchType::Apply || !self.call.info.subresource.is_empty() {
+        if self.body.kind != PatchType::Apply || !self.request.info.subresource.is_empty() {
             return Ok(None);
         }
         let uid = meta::uid(&self.body.value);
         if !uid.is_empty() {
             let why =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
-            return Err(Status::conflict(&self.call.served.descriptor.resource, &self.call.info.name, &why));
+            return Err(Status::conflict(&self.request.served.descriptor.resource, &self.request.info.name, &why));
         }
-        let descriptor = &self.call.served.descriptor;
+        let descriptor = &self.request.served.descriptor;
         let stated = descriptor.confine_configuration("", &self.body.value);
-        let mut new = apply(descriptor, None, &stated, writer(self.call), self.options.force, &self.call.ctx)?;
-        meta::set_name(&mut new, &self.call.info.name);
+        let mut new = apply(descriptor, None, &stated, writer(self.request), self.options.force, &self.request.ctx)?;
+        meta::set_name(&mut new, &self.request.info.name);
         Ok(Some(new))
     }
 
-    fn repeats(&self) -> bool {
+    fn retries_on_conflict(&self) -> bool {
         // A patch that names a version is bound to it.
         meta::resource_version(&self.body.value).is_empty()
     }

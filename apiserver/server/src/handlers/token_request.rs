@@ -1,7 +1,7 @@
 //! `serviceaccounts/token`: TokenRequest (kubernetes `pkg/registry/core/serviceaccount/storage/token.go`).
 
 use super::body::Payload;
-use super::{Call, admit, respond};
+use super::{ResourceRequest, admit, respond};
 use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
 use crate::http::Reply;
 use http::StatusCode;
@@ -16,24 +16,24 @@ const LIFETIME_SECONDS_MAX: i64 = 1 << 32;
 const LIFETIME_SECONDS_DEFAULT: i64 = 3600;
 
 /// POST of a TokenRequest.
-pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
-    let options = call.write_options("CreateOptions")?;
+pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
-    let (mut request, warnings) = payload.object_of(&gvk, options.field_validation)?;
-    let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
-    meta::set_name(&mut request, name);
-    admit::mutate(call, &mut request, None).await?;
-    admit::validate(call, &request, None).await?;
-    let objects = &call.app.objects;
+    let (mut token_request, warnings) = payload.object_of(&gvk, options.field_validation)?;
+    let (namespace, name) = (request.info.namespace.as_str(), request.info.name.as_str());
+    meta::set_name(&mut token_request, name);
+    admit::mutate(request, &mut token_request, None).await?;
+    admit::validate(request, &token_request, None).await?;
+    let objects = &request.app.objects;
     let account = objects.live("", "serviceaccounts", namespace, name).await?;
     let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
-    let lifetime = lifetime(call, &request)?;
-    let mut audiences: Vec<String> = meta::list_at(&request, &["spec", "audiences"])
+    let lifetime = lifetime(request, &token_request)?;
+    let mut audiences: Vec<String> = meta::list_at(&token_request, &["spec", "audiences"])
         .iter()
         .filter_map(|audience| audience.as_str().map(str::to_owned))
         .collect();
     if audiences.is_empty() {
-        audiences.clone_from(&call.app.authenticator.audiences);
+        audiences.clone_from(&request.app.authenticator.audiences);
     }
     let mut binding = Binding {
         namespace: namespace.to_owned(),
@@ -42,32 +42,32 @@ pub async fn create(call: &Call, payload: &Payload) -> Result<Reply, Status> {
         secret: None,
         serviceaccount: ObjectName { name: name.to_owned(), uid: meta::uid(&account).to_owned() },
     };
-    bind(call, &request, name, &mut binding).await?;
-    let now = call.ctx.now.as_second();
+    bind(request, &token_request, name, &mut binding).await?;
+    let now = request.ctx.now.as_second();
     let claims = Claims {
         aud: Audiences(audiences.clone()),
         exp: now + lifetime,
         iat: now,
         nbf: now,
-        iss: call.app.authenticator.issuers.first().cloned().unwrap_or_default(),
-        jti: call.ctx.uid.clone(),
+        iss: request.app.authenticator.issuers.first().cloned().unwrap_or_default(),
+        jti: request.ctx.uid.clone(),
         sub: format!("system:serviceaccount:{namespace}:{name}"),
         kubernetes: binding,
     };
-    let token = sign(&call.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
+    let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
     let end = jiff::Timestamp::from_second(claims.exp).map_err(|error| Status::internal_error(&error.to_string()))?;
-    meta::set_namespace(&mut request, namespace);
-    meta::metadata_mut(&mut request).insert("creationTimestamp".into(), Value::from(call.ctx.now_text()));
-    meta::set(&mut request, &["spec", "audiences"], json!(audiences));
-    meta::set(&mut request, &["spec", "expirationSeconds"], json!(lifetime));
-    request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
-    let mut reply = respond::value(call, StatusCode::CREATED, &request)?;
+    meta::set_namespace(&mut token_request, namespace);
+    meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
+    meta::set(&mut token_request, &["spec", "audiences"], json!(audiences));
+    meta::set(&mut token_request, &["spec", "expirationSeconds"], json!(lifetime));
+    token_request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
+    let mut reply = respond::value(request, StatusCode::CREATED, &token_request)?;
     respond::warn(&mut reply, &warnings);
     Ok(reply)
 }
 
-fn lifetime(call: &Call, request: &Value) -> Result<i64, Status> {
-    let wanted = meta::i64_at(request, &["spec", "expirationSeconds"]).unwrap_or(LIFETIME_SECONDS_DEFAULT);
+fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Status> {
+    let wanted = meta::i64_at(token_request, &["spec", "expirationSeconds"]).unwrap_or(LIFETIME_SECONDS_DEFAULT);
     let invalid = |why: &str| {
         let message = format!(
             "TokenRequest.authentication.k8s.io \"\" is invalid: spec.expirationSeconds: Invalid value: {wanted}: {why}"
@@ -80,17 +80,22 @@ fn lifetime(call: &Call, request: &Value) -> Result<i64, Status> {
     if wanted > LIFETIME_SECONDS_MAX {
         return invalid("may not specify a duration larger than 2^32 seconds");
     }
-    let bound = i64::try_from(call.app.settings.max_token_seconds).unwrap_or(i64::MAX);
+    let bound = i64::try_from(request.app.settings.max_token_seconds).unwrap_or(i64::MAX);
     Ok(if bound > 0 { wanted.min(bound) } else { wanted })
 }
 
 /// Binds the token to the object it is asked for, which has to be there and be the account's.
-async fn bind(call: &Call, request: &Value, account: &str, binding: &mut Binding) -> Result<(), Status> {
-    let Some(wanted) = request.pointer("/spec/boundObjectRef").filter(|wanted| wanted.is_object()) else {
+async fn bind(
+    request: &ResourceRequest,
+    token_request: &Value,
+    account: &str,
+    binding: &mut Binding,
+) -> Result<(), Status> {
+    let Some(wanted) = token_request.pointer("/spec/boundObjectRef").filter(|wanted| wanted.is_object()) else {
         return Ok(());
     };
     let (kind, name, uid) = (meta::kind(wanted), meta::str_at(wanted, &["name"]), meta::str_at(wanted, &["uid"]));
-    let namespace = call.info.namespace.as_str();
+    let namespace = request.info.namespace.as_str();
     let (resource, namespace) = match kind {
         "Pod" => ("pods", namespace),
         "Secret" => ("secrets", namespace),
@@ -102,7 +107,7 @@ async fn bind(call: &Call, request: &Value, account: &str, binding: &mut Binding
         }
     };
     let group_resource = GroupResource::new("", resource);
-    let found = call.app.objects.live("", resource, namespace, name).await?;
+    let found = request.app.objects.live("", resource, namespace, name).await?;
     let (found, _) = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
     if !uid.is_empty() && uid != meta::uid(&found) {
         let why = format!(
@@ -119,7 +124,7 @@ async fn bind(call: &Call, request: &Value, account: &str, binding: &mut Binding
                     "cannot bind token for serviceaccount {account:?} to pod running with different serviceaccount name."
                 )));
             }
-            binding.node = node_of(call, &found).await?;
+            binding.node = node_of(request, &found).await?;
             binding.pod = Some(object);
         }
         "Secret" => binding.secret = Some(object),
@@ -128,12 +133,12 @@ async fn bind(call: &Call, request: &Value, account: &str, binding: &mut Binding
     Ok(())
 }
 
-async fn node_of(call: &Call, pod: &Value) -> Result<Option<ObjectName>, Status> {
+async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<ObjectName>, Status> {
     let name = meta::str_at(pod, &["spec", "nodeName"]);
     if name.is_empty() {
         return Ok(None);
     }
-    let node = call.app.objects.cached("", "nodes", "", name).await?;
+    let node = request.app.objects.cached("", "nodes", "", name).await?;
     Ok(Some(ObjectName {
         name: name.to_owned(),
         uid: node.map(|node| meta::uid(&node).to_owned()).unwrap_or_default(),

@@ -18,18 +18,18 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// What is known of the way to the store.
-pub struct Touch {
+pub struct StoreHealth {
     stop: CancellationToken,
     /// Cancelled when the server gets out of touch; another one takes its place when it is back.
     watches: Mutex<CancellationToken>,
     /// Tells that clients should connect anew; again at every look at which the store is silent.
-    turned_away: Notify,
+    goaway_wanted: Notify,
 }
 
-impl Touch {
+impl StoreHealth {
     /// In touch until shown otherwise, for a server that ends with `stop`.
     pub fn new(stop: CancellationToken) -> Self {
-        Self { watches: Mutex::new(stop.child_token()), stop, turned_away: Notify::new() }
+        Self { watches: Mutex::new(stop.child_token()), stop, goaway_wanted: Notify::new() }
     }
 
     /// Cancelled as soon as a watch that begins now must end; `None`: it must not begin.
@@ -38,8 +38,8 @@ impl Touch {
     }
 
     /// Waits until clients should be asked to connect anew.
-    pub async fn turned_away(&self) {
-        self.turned_away.notified().await;
+    pub async fn goaway_wanted(&self) {
+        self.goaway_wanted.notified().await;
     }
 
     /// Asks the store for ever. `answers` is a question that only a store with a leader and a majority answers.
@@ -73,7 +73,7 @@ impl Touch {
             tracing::warn!("the store does not answer: watches end, clients are asked to turn to other API servers");
             watches.cancel();
         }
-        self.turned_away.notify_one();
+        self.goaway_wanted.notify_one();
     }
 }
 
@@ -85,9 +85,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn watches_end_when_the_store_is_silent_and_begin_when_it_answers() {
-        let touch = Arc::new(Touch::new(CancellationToken::new()));
+        let store_health = Arc::new(StoreHealth::new(CancellationToken::new()));
         let answers = Arc::new(AtomicBool::new(true));
-        let (followed, store) = (Arc::clone(&touch), Arc::clone(&answers));
+        let (followed, store) = (Arc::clone(&store_health), Arc::clone(&answers));
         let answer = move || {
             let answers = Arc::clone(&store);
             async move {
@@ -98,22 +98,22 @@ mod tests {
             }
         };
         let following = tokio::spawn(async move { followed.follow(answer).await });
-        let watch = touch.watches().expect("in touch");
+        let watch = store_health.watches().expect("in touch");
         assert!(timeout(SILENCE_MAX * 10, watch.cancelled()).await.is_err(), "the store answers");
         answers.store(false, Ordering::Relaxed);
         let silent = Instant::now();
         timeout(SILENCE_MAX * 10, watch.cancelled()).await.expect("the watch ends");
         assert!(silent.elapsed() >= SILENCE_MAX - LOOK_INTERVAL);
         assert!(silent.elapsed() <= SILENCE_MAX + LOOK_INTERVAL + ANSWER_MAX);
-        assert!(touch.watches().is_none());
+        assert!(store_health.watches().is_none());
         // Who comes while it lasts is turned away, too.
         for _ in 0..3 {
-            timeout(LOOK_INTERVAL + ANSWER_MAX, touch.turned_away()).await.expect("clients are turned away");
+            timeout(LOOK_INTERVAL + ANSWER_MAX, store_health.goaway_wanted()).await.expect("clients are turned away");
         }
         answers.store(true, Ordering::Relaxed);
         let mut looks = tokio::time::interval(LOOK_INTERVAL);
         let back = async {
-            while touch.watches().is_none() {
+            while store_health.watches().is_none() {
                 looks.tick().await;
             }
         };

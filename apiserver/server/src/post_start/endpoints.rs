@@ -6,7 +6,7 @@
 
 use super::{ensure, reconcile};
 use crate::app::App;
-use crate::store::{Check, Outcome, StoreError, Txn, prefix_end};
+use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -44,7 +44,7 @@ pub async fn present(app: Arc<App>) {
             published = None;
         }
         match step(&app, &mut lease, published.as_ref()).await {
-            Ok(masters) => published = Some(masters),
+            Ok(post_start) => published = Some(post_start),
             Err(status) => {
                 published = None;
                 tracing::warn!(code = status.code, message = status.message, "kubernetes endpoints");
@@ -70,12 +70,12 @@ async fn step(
     if !renewed {
         *lease = Some(enter(app).await?);
     }
-    let masters = living(app).await?;
-    if published != Some(&masters) {
-        publish(app, &masters).await?;
-        tracing::debug!(?masters, "kubernetes endpoints");
+    let post_start = living(app).await?;
+    if published != Some(&post_start) {
+        publish(app, &post_start).await?;
+        tracing::debug!(?post_start, "kubernetes endpoints");
     }
-    Ok(masters)
+    Ok(post_start)
 }
 
 /// Writes this master's key on a new lease.
@@ -88,7 +88,7 @@ async fn enter(app: &App) -> Result<i64, StoreError> {
     let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
     let (found, _) = app.objects.store.get(&key).await?;
     let txn = Txn {
-        checks: vec![Check::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
+        checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
         puts: vec![(key, value.into())],
         lease: lease.id,
         ..Txn::default()
@@ -106,10 +106,10 @@ async fn living(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
     Ok(page.kvs.iter().filter_map(|kv| address(&kv.key)).collect())
 }
 
-async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
+async fn publish(app: &Arc<App>, post_start: &BTreeSet<IpAddr>) -> Result<(), Status> {
     ensure(app, "", "services", &service(app)?).await?;
     let port = app.settings.port;
-    let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
+    let addresses: Vec<Value> = post_start.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
     let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
     let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
     let endpoints =
@@ -122,7 +122,7 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
     })
     .await?;
     let ready = |ip: &IpAddr| json!({"addresses": [ip.to_string()], "conditions": {"ready": true}});
-    let slices: Vec<Value> = masters.iter().map(ready).collect();
+    let slices: Vec<Value> = post_start.iter().map(ready).collect();
     let family = if app.settings.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" };
     let slice = json!({
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"kubernetes.io/service-name": "kubernetes"}},

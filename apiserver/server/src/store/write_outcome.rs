@@ -22,7 +22,7 @@ const REVISIONS_READ_MAX: i64 = 8192;
 
 /// What became of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     /// Committed at this revision.
     Committed(i64),
     /// Not committed; it never will be.
@@ -56,12 +56,12 @@ struct Past {
 }
 
 /// Whether what the attempt would have put was ever there.
-fn decide(witness: Witness<'_>, past: &Past) -> Fate {
+fn decide(witness: Witness<'_>, past: &Past) -> WriteOutcome {
     let ours = past.versions.iter().filter(|kv| kv.mod_revision > past.since && kv.value == *witness.value);
     match (ours.map(|kv| kv.mod_revision).min(), past.gap) {
-        (Some(revision), _) => Fate::Committed(revision),
-        (None, None) => Fate::Never,
-        (None, Some(gap)) => Fate::Unknown(gap),
+        (Some(revision), _) => WriteOutcome::Committed(revision),
+        (None, None) => WriteOutcome::Never,
+        (None, Some(gap)) => WriteOutcome::Unknown(gap),
     }
 }
 
@@ -76,13 +76,13 @@ fn window(since: i64, until: i64) -> Result<RangeInclusive<i64>, Gap> {
 
 impl Store {
     /// What became of an attempt that was made after revision `since` and cut off at `until`.
-    pub(super) async fn fate(
+    pub(super) async fn write_outcome(
         &self,
         witness: Witness<'_>,
         since: i64,
         until: i64,
         deadline: Instant,
-    ) -> Result<Fate, StoreError> {
+    ) -> Result<WriteOutcome, StoreError> {
         let read = match window(since, until) {
             Ok(window) => match self.versions(witness.key, window, deadline).await {
                 Err(StoreError::Compacted) => Err(Gap::Compacted),
@@ -143,33 +143,36 @@ mod tests {
         Kv { key, value, mod_revision, create_revision: mod_revision }
     }
 
-    fn fate(versions: &[Kv], gap: Option<Gap>) -> Fate {
+    fn write_outcome(versions: &[Kv], gap: Option<Gap>) -> WriteOutcome {
         decide(Witness { key: "/r/a", value: &OURS }, &Past { since: 5, versions: versions.to_vec(), gap })
     }
 
     #[test]
     fn what_was_there_once_was_committed_whatever_came_later() {
-        assert_eq!(fate(&[version("ours", 7)], None), Fate::Committed(7));
-        assert_eq!(fate(&[version("theirs", 6), version("ours", 8), version("theirs", 9)], None), Fate::Committed(8));
+        assert_eq!(write_outcome(&[version("ours", 7)], None), WriteOutcome::Committed(7));
+        assert_eq!(
+            write_outcome(&[version("theirs", 6), version("ours", 8), version("theirs", 9)], None),
+            WriteOutcome::Committed(8)
+        );
         // Somebody wrote the same once more.
-        assert_eq!(fate(&[version("ours", 7), version("ours", 9)], None), Fate::Committed(7));
+        assert_eq!(write_outcome(&[version("ours", 7), version("ours", 9)], None), WriteOutcome::Committed(7));
         // What is there now tells even where the history does not.
-        assert_eq!(fate(&[version("ours", 7)], Some(Gap::Compacted)), Fate::Committed(7));
+        assert_eq!(write_outcome(&[version("ours", 7)], Some(Gap::Compacted)), WriteOutcome::Committed(7));
     }
 
     #[test]
     fn what_was_never_there_was_not_committed() {
-        assert_eq!(fate(&[], None), Fate::Never);
-        assert_eq!(fate(&[version("theirs", 6)], None), Fate::Never);
+        assert_eq!(write_outcome(&[], None), WriteOutcome::Never);
+        assert_eq!(write_outcome(&[version("theirs", 6)], None), WriteOutcome::Never);
         // It was there before the attempt was made.
-        assert_eq!(fate(&[version("ours", 5)], None), Fate::Never);
+        assert_eq!(write_outcome(&[version("ours", 5)], None), WriteOutcome::Never);
     }
 
     #[test]
     fn without_the_history_nobody_knows() {
         for gap in [Gap::Compacted, Gap::Long, Gap::Rewound] {
-            assert_eq!(fate(&[], Some(gap)), Fate::Unknown(gap));
-            assert_eq!(fate(&[version("theirs", 9)], Some(gap)), Fate::Unknown(gap));
+            assert_eq!(write_outcome(&[], Some(gap)), WriteOutcome::Unknown(gap));
+            assert_eq!(write_outcome(&[version("theirs", 9)], Some(gap)), WriteOutcome::Unknown(gap));
         }
     }
 

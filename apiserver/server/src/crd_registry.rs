@@ -1,7 +1,7 @@
 //! The defined resources that are served, as this server's cache of definitions has them.
 
 use crate::cache::Snapshot;
-use crate::registry::Served;
+use crate::registry::ServedResource;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -17,8 +17,8 @@ struct Known {
     revision: i64,
     /// What it said that matters here.
     content: u64,
-    versions: Vec<Arc<Served>>,
-    stored: Option<Arc<Served>>,
+    versions: Vec<Arc<ServedResource>>,
+    stored: Option<Arc<ServedResource>>,
     /// Ends watches that show objects as this definition had them (apiextensions-apiserver `customresource_handler.go`, `removeStorage_locked`).
     _watches: Arc<DropGuard>,
 }
@@ -27,7 +27,7 @@ impl Known {
     fn read(definition: &Value, revision: i64, content: u64) -> Self {
         let read = Definition::parse(definition);
         let watches = CancellationToken::new();
-        let served = |kind: &Arc<Kind>| Arc::new(Served::defined(kind, watches.clone()));
+        let served = |kind: &Arc<Kind>| Arc::new(ServedResource::defined(kind, watches.clone()));
         Self {
             revision,
             content,
@@ -49,14 +49,14 @@ fn content(definition: &Value) -> u64 {
 
 /// All definitions at one time.
 #[derive(Default)]
-pub struct Catalog {
+pub struct CrdRegistry {
     /// The state of the cache that it is made of.
     number: Option<u64>,
     definitions: BTreeMap<Arc<str>, Known>,
-    by_url: HashMap<String, Arc<Served>>,
+    by_url: HashMap<String, Arc<ServedResource>>,
 }
 
-impl Catalog {
+impl CrdRegistry {
     /// Which state of the cache it is made of; `None`: of none yet.
     pub fn number(&self) -> Option<u64> {
         self.number
@@ -78,8 +78,8 @@ impl Catalog {
                 }
             };
             for served in &known.versions {
-                let offer = &served.offer;
-                next.by_url.insert(url(&offer.group, &offer.version, &offer.plural), Arc::clone(served));
+                let api = &served.api;
+                next.by_url.insert(url(&api.group, &api.version, &api.plural), Arc::clone(served));
             }
             next.definitions.insert(Arc::clone(name), known);
         }
@@ -87,17 +87,17 @@ impl Catalog {
     }
 
     /// The resource of a URL.
-    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Served>> {
+    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<ServedResource>> {
         self.by_url.get(&url(group, version, plural))
     }
 
     /// The resource of a definition, in the version in which it is stored.
-    pub fn stored(&self, definition: &str) -> Option<&Arc<Served>> {
+    pub fn stored(&self, definition: &str) -> Option<&Arc<ServedResource>> {
         self.definitions.get(definition)?.stored.as_ref()
     }
 
     /// Every resource in every version, by definition.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Served>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
         self.definitions.values().flat_map(|known| &known.versions)
     }
 }

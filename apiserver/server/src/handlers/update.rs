@@ -1,0 +1,86 @@
+//! POST and PUT.
+
+use super::body::Payload;
+use super::{ResourceRequest, respond};
+use crate::http::Reply;
+use crate::storage::{ObjectUpdater, create_object, update_object};
+use serde_json::Value;
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::patch::apply::{Writer, track_update};
+use xebec_apiserver_core::subresource;
+
+/// POST of an object.
+pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    if !request.info.name.is_empty() {
+        return Err(Status::method_not_allowed());
+    }
+    let options = request.write_options("CreateOptions")?;
+    let (mut object, warnings) = payload.object(request, options.field_validation)?;
+    track_update(&request.served.descriptor, &mut object, None, writer(request), &request.ctx);
+    let written = create_object(request, object, &options).await?;
+    respond::written(request, &written, &warnings)
+}
+
+/// PUT of an object or of a subresource that has the object's shape.
+pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
+    let options = request.write_options("UpdateOptions")?;
+    let (mut object, warnings) = payload.object(request, options.field_validation)?;
+    let name = request.info.name.as_str();
+    match meta::name(&object) {
+        "" => meta::set_name(&mut object, name),
+        given if given != name => {
+            let message = format!("the name of the object ({given}) does not match the name on the URL ({name})");
+            return Err(Status::bad_request(message));
+        }
+        _ => {}
+    }
+    let mut change = Replace { request, object };
+    let written = update_object(request, name, &options, &mut change).await?;
+    respond::written(request, &written, &warnings)
+}
+
+/// Under whose name fields are owned.
+pub fn writer(request: &ResourceRequest) -> Writer<'_> {
+    Writer { manager: &request.ctx.field_manager, subresource: &request.info.subresource }
+}
+
+struct Replace<'a> {
+    request: &'a ResourceRequest,
+    object: Value,
+}
+
+impl ObjectUpdater for Replace<'_> {
+    fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
+        let mut new = of_subresource(self.request, stored, self.object.clone())?;
+        track_update(&self.request.served.descriptor, &mut new, Some(stored), writer(self.request), &self.request.ctx);
+        Ok(new)
+    }
+
+    fn absent(&mut self) -> Result<Option<Value>, Status> {
+        let creates =
+            self.request.served.descriptor.strategy.create_on_update && self.request.info.subresource.is_empty();
+        // A version or identity was expected: that object is gone.
+        let expected = !meta::resource_version(&self.object).is_empty() || !meta::uid(&self.object).is_empty();
+        if !creates || expected {
+            return Ok(None);
+        }
+        let mut new = self.object.clone();
+        track_update(&self.request.served.descriptor, &mut new, None, writer(self.request), &self.request.ctx);
+        Ok(Some(new))
+    }
+
+    fn retries_on_conflict(&self) -> bool {
+        false
+    }
+}
+
+/// The stored object with what the request's subresource takes over from `sent`.
+pub fn of_subresource(request: &ResourceRequest, stored: &Value, sent: Value) -> Result<Value, Status> {
+    let (descriptor, name) = (&request.served.descriptor, request.info.subresource.as_str());
+    let mut new = descriptor.confine(name, sent, stored);
+    if descriptor.gvk.kind == "CertificateSigningRequest" && descriptor.custom.is_none() && !name.is_empty() {
+        let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };
+        new["status"] = status_of(stored, &new, &request.ctx)?["status"].take();
+    }
+    Ok(new)
+}

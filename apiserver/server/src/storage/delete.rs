@@ -1,0 +1,74 @@
+//! Delete and deletecollection.
+
+use super::commit::{Commit, commit};
+use crate::handlers::{ResourceRequest, admit};
+use crate::objects::Stored;
+use crate::services::Allocations;
+use crate::store::{Compare, Txn};
+use serde_json::Value;
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::registry::deletion::{self, Deletion};
+use xebec_apiserver_core::request::DeleteOptions;
+
+/// Tries of a delete without a resourceVersion, while others write the same object.
+const CONFLICT_ATTEMPTS_MAX: usize = 16;
+
+/// The outcome of a delete.
+pub enum Deleted {
+    /// It is gone; as it was.
+    Gone(Value),
+    /// It is marked and goes later; as it is.
+    Marked(Value),
+}
+
+/// Deletes one object.
+pub async fn delete_object(request: &ResourceRequest, name: &str, options: &DeleteOptions) -> Result<Deleted, Status> {
+    let descriptor = &request.served.descriptor;
+    for _ in 0..CONFLICT_ATTEMPTS_MAX {
+        let stored = request.app.objects.get(&request.served, &request.info.namespace, name).await?;
+        let Some(stored) = stored else { return Err(Status::not_found(&descriptor.resource, name)) };
+        admit::validate_delete(request, &stored.object).await?;
+        if let Some(deleted) = try_delete(request, stored, options).await? {
+            return Ok(deleted);
+        }
+        if options.resource_version.is_some() {
+            return Err(Status::modified(&descriptor.resource, name));
+        }
+    }
+    Err(Status::modified(&descriptor.resource, name))
+}
+
+/// One attempt; `None`: somebody else wrote first.
+async fn try_delete(
+    request: &ResourceRequest,
+    stored: Stored,
+    options: &DeleteOptions,
+) -> Result<Option<Deleted>, Status> {
+    let decision = deletion::decide(&request.served.descriptor, &stored.object, options, &request.ctx)?;
+    let check = Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
+    let mut txn = Txn { checks: vec![check], ..Txn::default() };
+    // Held until the transaction is committed: writes that change the claimed node ports take turns.
+    let allocations = match decision {
+        Deletion::DeleteNow => Allocations::of_deleted(request, &stored.object).await?,
+        _ => Allocations::default(),
+    };
+    let (mut object, gone) = match decision {
+        Deletion::Pending => return Ok(Some(Deleted::Marked(stored.object))),
+        Deletion::DeleteNow => {
+            txn.deletes.push(stored.key.clone());
+            allocations.join(&mut txn)?;
+            (stored.object, true)
+        }
+        Deletion::MarkAndUpdate(marked) => {
+            txn.puts.push((stored.key.clone(), request.served.encode(&marked)?));
+            (marked, false)
+        }
+    };
+    if !options.dry_run {
+        match commit(&request.app, txn, request.fence.as_ref()).await? {
+            Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
+            Commit::Refused(_) => return Ok(None),
+        }
+    }
+    Ok(Some(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
+}
