@@ -1,20 +1,18 @@
-//! The reference cluster: hosts as network namespaces on one bridge, real processes, real containers; and, on top of it,
-//! the faults and checks that show what the control plane survives.
+//! Chaos testing: injects faults into a store or a control plane while clients use it, and checks the recorded history.
 
 pub mod api;
-pub mod cluster;
 mod delay;
+mod deprecated;
 pub mod etcd;
 pub mod faults;
-pub mod images;
-pub mod kubectl;
 pub mod measure;
+mod packet_filter;
 pub mod plane;
-pub mod process;
-pub mod progress;
 pub mod run;
 pub mod stores;
 pub mod workload;
 pub mod workloads;
 
+#[allow(deprecated, reason = "keeps the released paths")]
+pub use deprecated::{cluster, images, kubectl, process, progress};
 pub use xebec_machine::{preflight, shell};

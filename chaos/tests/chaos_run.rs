@@ -14,10 +14,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use nix::fcntl::{Flock, FlockArg};
 use tokio_util::sync::CancellationToken;
-use xebec_chaos::{
-    process::wait_for,
-    run::{Flags, run},
-};
+use xebec_chaos::run::{Flags, run};
+use xebec_cluster::process::wait_for;
 
 /// Time for each of these. Power loss of everybody stands for a regression, too: it once brought back three empty members, whose
 /// directories' own names had not been synced.

@@ -24,7 +24,7 @@ enum Command {
     Task(Task),
     /// The reference cluster on this machine: three masters and their nodes, each a host of its own
     #[command(subcommand)]
-    Cluster(xebec_chaos::cluster::Command),
+    Cluster(xebec_cluster::Command),
 }
 
 /// What runs until it is done or told to stop.

@@ -10,12 +10,11 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use xebec_chaos::{
     api::ApiClient,
-    cluster::{self, Cluster, ClusterSpec, Host, Placement},
     measure::{cpu_time, resident_mib},
     preflight,
-    process::wait_for,
     workload::Writers,
 };
+use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, process::wait_for};
 
 /// Measures a reference cluster of its own: start-up, idle cost, a Deployment's pods, failover.
 #[derive(Parser)]
@@ -50,9 +49,9 @@ fn main() -> Result<()> {
         workers: 2,
         hollow: None,
     });
-    cluster::down(&cluster)?;
+    xebec_cluster::down(&cluster)?;
     let result = measure(&cluster, &arguments.guestbook.display().to_string());
-    cluster::down(&cluster)?;
+    xebec_cluster::down(&cluster)?;
     let rows = result?;
     println!("\nmachine: {}\n\n| figure | measured | target |\n|---|---|---|", xebec_machine::describe());
     for (figure, measured, target) in rows {
@@ -70,7 +69,7 @@ fn row(figure: &str, measured: String, target: &str) -> Row {
 fn measure(cluster: &Cluster, guestbook: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let started = Instant::now();
-    cluster::up(cluster)?;
+    xebec_cluster::up(cluster)?;
     rows.push(row("start to ready", format!("{:.1} s", started.elapsed().as_secs_f64()), "under 60 s"));
     rows.extend(deployment(cluster, guestbook)?);
     rows.extend(idle(cluster)?);
@@ -144,7 +143,7 @@ fn failover(cluster: &Cluster) -> Result<Vec<Row>> {
             let record = runtime.block_on(writers.check())?;
             acknowledged += record.acknowledged.len();
             gaps.push(record.longest_gap().as_secs_f64());
-            cluster::start_host(cluster, &leader)?;
+            xebec_cluster::start_host(cluster, &leader)?;
             await_ready(cluster, &leader)?;
         }
         rows.push(row(

@@ -8,9 +8,10 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use xebec_cluster::process::last_lines;
 
 use super::{Deed, Scene};
-use crate::{process::last_lines, stores::Hosts};
+use crate::stores::Hosts;
 
 /// Where data lie: log, keyspace, snapshots; by parts of the names that `xebec store` and etcd give them.
 const KINDS: [&[&str]; 3] =

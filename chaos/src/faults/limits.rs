@@ -138,7 +138,9 @@ impl Group {
             fs::write(dir.join(self.limit_file), "-1").or_else(|_| fs::write(dir.join(self.limit_file), "max"))?;
             fs::write(self.parent.join("cgroup.procs"), pid.to_string())?;
         }
-        crate::process::wait_for(std::time::Duration::from_secs(5), "an empty cgroup", || Ok(fs::remove_dir(&dir).ok()))
+        xebec_cluster::process::wait_for(std::time::Duration::from_secs(5), "an empty cgroup", || {
+            Ok(fs::remove_dir(&dir).ok())
+        })
     }
 }
 

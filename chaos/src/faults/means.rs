@@ -1,9 +1,10 @@
 //! What a fault takes, and whether it is there.
 
 use nix::unistd::geteuid;
+use xebec_cluster::ClusterSpec;
 
 use super::{clock, limits};
-use crate::{cluster::ClusterSpec, delay, shell, stores::Program};
+use crate::{delay, shell, stores::Program};
 
 /// What a fault needs to be possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,12 +5,10 @@ use std::fmt;
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, rngs::StdRng};
 use xebec_chaos_clock::Time;
+use xebec_cluster::Cluster;
 
 use super::{Deed, Scene};
-use crate::{
-    cluster::{self, Cluster, network},
-    stores::Hosts,
-};
+use crate::{packet_filter, stores::Hosts};
 
 /// The fault that takes a whole host; it lasts until it is missed.
 pub const LOST_NODE: &str = "node-lost";
@@ -76,8 +74,8 @@ impl NodeTrouble {
             match part {
                 Part::Agent => cluster.component(&host).kill(),
                 Part::Runtime => cluster.runtime(&host).kill(),
-                Part::Host => cluster::kill_worker_host(&cluster, &host),
-                Part::Network => network::cut_off(&host, &cluster.spec.masters()),
+                Part::Host => xebec_cluster::kill_worker_host(&cluster, &host),
+                Part::Network => packet_filter::cut_off(&host, &cluster.spec.masters()),
                 Part::Clock(time) => host.clock().set(time).context("cannot set a node's clock"),
             }
         };
@@ -89,8 +87,8 @@ impl NodeTrouble {
         let work = move || {
             let host = cluster.spec.worker(number);
             match part {
-                Part::Agent | Part::Runtime | Part::Host => cluster::start_host(&cluster, &host),
-                Part::Network => network::let_through(&host),
+                Part::Agent | Part::Runtime | Part::Host => xebec_cluster::start_host(&cluster, &host),
+                Part::Network => packet_filter::let_through(&host),
                 Part::Clock(_) => host.clock().set(Time::default()).context("cannot set a node's clock right"),
             }
         };

@@ -9,12 +9,11 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, images};
 
 use crate::{
     api::{ApiClient, Outcome},
-    cluster::{self, Cluster, ClusterSpec, Host, Placement},
     etcd::Etcd,
-    images,
     stores::{Claim, Hosts, Member, OF_PLANES},
 };
 
@@ -115,11 +114,11 @@ impl Target {
         };
         let up = tokio::task::spawn_blocking(move || {
             // What an interrupted run left behind.
-            cluster::down(&cluster)?;
+            xebec_cluster::down(&cluster)?;
             if has_clocks {
                 make_clocks(&cluster)?;
             }
-            cluster::up(&cluster).map(|()| cluster)
+            xebec_cluster::up(&cluster).map(|()| cluster)
         });
         let connected = match up.await.context("starting the cluster panicked")? {
             Ok(cluster) => target.connect(&cluster).await,
@@ -270,7 +269,7 @@ fn remove(cluster: &Cluster, folder: &Path) -> Result<()> {
     for host in hosts(cluster) {
         keep_log(cluster, &host, folder)?;
     }
-    cluster::down(cluster)
+    xebec_cluster::down(cluster)
 }
 
 fn keep_log(cluster: &Cluster, host: &Host, folder: &Path) -> Result<()> {

@@ -7,8 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
-
-use crate::cluster::Placement;
+use xebec_cluster::Placement;
 
 /// Runs of a kind at the same time on one machine.
 const RUNS_MAX: u8 = 8;

@@ -8,12 +8,12 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use xebec_chaos_disk::{Disk, Names};
-
-use super::{Claim, Hosts, Identities, Member, OF_STORES};
-use crate::{
-    cluster::{ClusterSpec, Host, network},
+use xebec_cluster::{
+    ClusterSpec, Host, network,
     process::{Launch, Slot},
 };
+
+use super::{Claim, Hosts, Identities, Member, OF_STORES};
 
 /// Which program the members run; both take etcd's flags.
 #[derive(Clone, Debug)]

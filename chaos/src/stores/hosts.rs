@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
+use xebec_cluster::{Cluster, ClusterSpec};
 
 use super::{Identities, Member};
-use crate::cluster::{Cluster, ClusterSpec};
 
 /// Hosts whose processes the run started. A fault knows them by index, and nothing of what they run.
 #[derive(Debug)]

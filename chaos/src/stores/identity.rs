@@ -9,9 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use xebec_cluster::{ClusterSpec, Host};
 use xebec_pki::{Authority, CertificateRequest, ClientTls, Usage};
-
-use crate::cluster::{ClusterSpec, Host};
 
 /// No run takes as long.
 const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);

@@ -9,15 +9,14 @@ use std::{
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use xebec_chaos_disk::{Disk, Loss};
+use xebec_cluster::{
+    Host,
+    process::{Launch, Slot},
+};
 use xebec_pki::ClientTls;
 
 use super::Hosts;
-use crate::{
-    cluster::{Host, network},
-    delay::Delay,
-    etcd::Etcd,
-    process::{Launch, Slot},
-};
+use crate::{delay::Delay, etcd::Etcd, packet_filter};
 
 /// A member that the run started.
 #[derive(Debug)]
@@ -195,7 +194,7 @@ impl Member {
             members.iter().map(|member| hosts.member(*member).host.address.to_string()).collect();
         let chance = if percent < 100 { format!(" numgen random mod 100 < {percent}") } else { String::new() };
         let packets = format!("ip saddr {{ {} }}{chance}", addresses.join(", "));
-        network::drop_packets(&self.host, &[("input", &packets)])
+        packet_filter::drop_packets(&self.host, &[("input", &packets)])
     }
 
     /// Hears some of the others late.
@@ -220,6 +219,6 @@ impl Member {
     /// # Errors
     /// The packet filter refuses.
     pub fn hear_all(&self) -> Result<()> {
-        network::let_through(&self.host)
+        packet_filter::let_through(&self.host)
     }
 }

@@ -3,10 +3,8 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_chaos::{
-    cluster::{self, Host},
-    workload::Writers,
-};
+use xebec_chaos::workload::Writers;
+use xebec_cluster::Host;
 
 use crate::setting::{Setting, name};
 
@@ -56,7 +54,7 @@ pub fn whole_cluster_restarts(setting: &Setting) -> Result<()> {
     for host in setting.cluster.spec.masters() {
         setting.cluster.component(&host).kill()?;
     }
-    cluster::up(&setting.cluster)?;
+    xebec_cluster::up(&setting.cluster)?;
     let after = setting.kubectl.run(&["get", "configmap", "guestbook", "-o", "jsonpath={.metadata.uid}"])?;
     ensure!(before == after, "the same objects are there: {before} {after}");
     control_loops_work(setting, "after-restart")
@@ -81,7 +79,7 @@ fn control_loops_work(setting: &Setting, deployment: &str) -> Result<()> {
 
 /// The master starts again, and its store catches up with the others.
 fn comes_back(setting: &Setting, host: &Host) -> Result<()> {
-    cluster::start_host(&setting.cluster, host)?;
+    xebec_cluster::start_host(&setting.cluster, host)?;
     setting.eventually(&format!("{} to catch up", host.name), || {
         let revision = |host: &Host| -> Result<i64> {
             setting.cluster.store_status(host)?.header.map(|header| header.revision).context("no revision")

@@ -3,10 +3,7 @@
 use std::env;
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_chaos::{
-    cluster::{self, Cluster, ClusterSpec, Placement},
-    process::wait_for,
-};
+use xebec_cluster::{Cluster, ClusterSpec, Placement, process::wait_for};
 
 use crate::setting::LIMIT;
 
@@ -26,12 +23,12 @@ pub fn a_deployment_becomes_available() -> Result<()> {
         hollow: Some(NODES),
     });
     let outcome = run(&cluster);
-    cluster::down(&cluster)?;
+    xebec_cluster::down(&cluster)?;
     outcome
 }
 
 fn run(cluster: &Cluster) -> Result<()> {
-    cluster::up(cluster)?;
+    xebec_cluster::up(cluster)?;
     let kubectl = cluster.kubectl();
     kubectl.run(&["create", "deployment", "pretend", "--image=nowhere/nothing:1", "--replicas=9"])?;
     wait_for(LIMIT, "nine pods on hollow nodes", || {

@@ -4,12 +4,11 @@ use std::{env, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
-use xebec_chaos::{
-    api::ApiClient,
-    cluster::{self, Cluster, ClusterSpec, Placement},
+use xebec_chaos::{api::ApiClient, shell};
+use xebec_cluster::{
+    Cluster, ClusterSpec, Placement,
     kubectl::Kubectl,
     process::{last_lines, wait_for},
-    shell,
 };
 
 /// Generous, because the machine may be busy; a step that needs it all is broken, not slow.
@@ -33,9 +32,9 @@ impl Setting {
             hollow: None,
         });
         // What an interrupted run left behind.
-        cluster::down(&cluster)?;
+        xebec_cluster::down(&cluster)?;
         let setting = Self { kubectl: cluster.kubectl(), cluster };
-        if let Err(error) = cluster::up(&setting.cluster) {
+        if let Err(error) = xebec_cluster::up(&setting.cluster) {
             setting.show_logs();
             return Err(error);
         }
@@ -48,7 +47,7 @@ impl Setting {
             return Ok(());
         }
         let spec = &self.cluster.spec;
-        cluster::down(&self.cluster)?;
+        xebec_cluster::down(&self.cluster)?;
         let namespaces = shell::run("ip", &["netns", "list"])?;
         ensure!(!namespaces.contains(&spec.name), "namespaces are left: {namespaces}");
         let links = shell::run("ip", &["-brief", "link"])?;
@@ -120,7 +119,7 @@ impl Drop for Setting {
     fn drop(&mut self) {
         if env::var_os("XEBEC_KEEP").is_some() {
             eprintln!("XEBEC_KEEP is set: the cluster under {} stays", self.cluster.spec.dir.display());
-        } else if let Err(error) = cluster::down(&self.cluster) {
+        } else if let Err(error) = xebec_cluster::down(&self.cluster) {
             eprintln!("cannot clean up: {error:#}");
         }
     }

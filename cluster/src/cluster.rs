@@ -1,31 +1,8 @@
-//! The reference cluster: which hosts there are, what runs on each, and how they come and go.
-//!
-//! Everything a cluster owns lies under its directory: `pki/`, `images/`, `kubeconfig`, `cluster.json` and a folder for
-//! each host with its data and logs. Bringing a cluster up is a series of steps of which each looks first whether its
-//! work is done, so that the same path serves the first start, a start after a crash, and a start after a reboot.
-
-mod clocks;
-mod command;
-mod down;
-mod kubeconfig;
-mod leaders;
-mod master;
-pub(crate) mod network;
-mod spec;
-mod state;
-mod up;
-mod worker;
-
-pub use command::Command;
-pub use down::{down, kill_worker_host};
-pub use spec::{ClusterSpec, Host, Placement, Role};
-pub use state::State;
-pub use up::{create_token, join, start_host, up};
-pub use worker::Worker;
+//! The handle of a cluster: its kubeconfig and the processes of its hosts.
 
 use std::path::PathBuf;
 
-use crate::{kubectl::Kubectl, process::Slot};
+use crate::{ClusterSpec, Host, kubectl::Kubectl, process::Slot};
 
 /// A cluster under its directory, running or not.
 #[derive(Clone, Debug)]
@@ -60,7 +37,7 @@ impl Cluster {
         Slot::new(&host.dir, "containerd")
     }
 
-    fn balancer(&self) -> Slot {
+    pub(crate) fn balancer(&self) -> Slot {
         Slot::new(&self.spec.dir, "balancer")
     }
 }

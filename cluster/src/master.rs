@@ -3,14 +3,13 @@
 use anyhow::Result;
 use xebec_pki::{ClusterAuthorities, MasterNames};
 
-use super::{Cluster, Host};
-use crate::process::Launch;
+use crate::{Cluster, Host, process::Launch};
 
 /// The reference cluster declares a silent node dead after this long; upstream's default is 40 s.
 const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
 
 impl Cluster {
-    pub(super) fn prepare_master(&self, authorities: &ClusterAuthorities, host: &Host) -> Result<()> {
+    pub(crate) fn prepare_master(&self, authorities: &ClusterAuthorities, host: &Host) -> Result<()> {
         let names = MasterNames {
             host: host.name.clone(),
             addresses: vec![host.address.into(), std::net::Ipv4Addr::LOCALHOST.into()],
@@ -21,12 +20,12 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn start_master(&self, host: &Host) -> Result<bool> {
+    pub(crate) fn start_master(&self, host: &Host) -> Result<bool> {
         self.component(host).start(&self.master_launch(host))
     }
 
     /// How a master is started: with a wall clock of its own, if its host has a file for one.
-    pub(crate) fn master_launch(&self, host: &Host) -> Launch {
+    pub fn master_launch(&self, host: &Host) -> Launch {
         let members: Vec<_> =
             self.spec.masters().iter().map(|m| format!("{}={}", m.name, m.store_peer_url())).collect();
         let text = |s: &str| s.to_owned();

@@ -11,7 +11,7 @@ use clap::Subcommand;
 use nix::fcntl::{Flock, FlockArg};
 use xebec_machine::{entrance, preflight};
 
-use super::{Cluster, ClusterSpec, Host, Placement, Role, State, create_token, kill_worker_host, start_host};
+use crate::{Cluster, ClusterSpec, Host, Placement, Role, State, create_token, kill_worker_host, start_host};
 
 /// What can be done with the cluster on this machine.
 #[derive(Debug, Subcommand)]
@@ -129,7 +129,7 @@ fn up(hollow_nodes: Option<u8>) -> Result<()> {
     let _lock = lock(&spec)?;
     let cluster = Cluster::new(spec);
     let started = Instant::now();
-    super::up(&cluster)?;
+    crate::up(&cluster)?;
     eprintln!("ready after {:.1} s\n", started.elapsed().as_secs_f64());
     print_usage(&cluster)
 }
@@ -159,7 +159,7 @@ fn down() -> Result<()> {
             }
             let lock_held = lock(&spec)?;
             let lock_file = lock_path(&spec);
-            super::down(&Cluster::new(spec))?;
+            crate::down(&Cluster::new(spec))?;
             fs::remove_file(&lock_file).with_context(|| format!("cannot remove {}", lock_file.display()))?;
             drop(lock_held);
         }
@@ -171,7 +171,7 @@ fn down() -> Result<()> {
 fn join(token: &str) -> Result<()> {
     let cluster = running()?;
     let _lock = lock(&cluster.spec)?;
-    let host = super::join(&cluster, token)?;
+    let host = crate::join(&cluster, token)?;
     println!("{} has joined", host.name);
     Ok(())
 }

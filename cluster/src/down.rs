@@ -8,11 +8,11 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
+use xebec_machine::shell;
 
-use super::{Cluster, Host, State, network};
 use crate::{
+    Cluster, Host, State, network,
     process::{send, wait_for},
-    shell,
 };
 
 /// Containers and their shims get this long to disappear after SIGKILL.
@@ -45,7 +45,7 @@ pub fn kill_worker_host(cluster: &Cluster, host: &Host) -> Result<()> {
 }
 
 /// Stops every process, container, mount and namespace of the cluster; its data stays.
-pub(super) fn stop(cluster: &Cluster) -> Result<()> {
+pub(crate) fn stop(cluster: &Cluster) -> Result<()> {
     let spec = &cluster.spec;
     let mut numbers = State::load(&spec.dir).ok().flatten().map(|state| state.workers).unwrap_or_default();
     numbers.extend(1..=spec.workers.max(1));
@@ -71,7 +71,7 @@ pub(super) fn stop(cluster: &Cluster) -> Result<()> {
 }
 
 /// Stops a worker and removes its host and data.
-pub(super) fn remove_worker(cluster: &Cluster, host: &Host) -> Result<()> {
+pub(crate) fn remove_worker(cluster: &Cluster, host: &Host) -> Result<()> {
     stop_worker(cluster, host)?;
     network::remove_host(&cluster.spec, host)?;
     if host.dir.exists() {

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use xebec_chaos::{images, shell};
+use xebec_cluster::images;
+use xebec_machine::shell;
 
 #[test]
 fn the_same_busybox_gives_the_same_images_and_they_name_themselves() {

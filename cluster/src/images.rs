@@ -12,8 +12,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-
-use crate::{preflight::BUSYBOX, shell};
+use xebec_machine::{preflight::BUSYBOX, shell};
 
 /// The image every pod sandbox runs.
 pub const PAUSE_IMAGE: &str = "xebec.local/pause:1";

@@ -13,7 +13,7 @@ use serde_json::json;
 use xebec_pki::Issued;
 
 /// Writes a kubeconfig that holds its credentials, readable by its owner only. (JSON is YAML.)
-pub(super) fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
+pub(crate) fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": cluster,
         "clusters": [{"name": cluster, "cluster": {

@@ -6,13 +6,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use xebec_machine::{preflight::CNI_BIN_DIR, shell};
 
-use super::{Cluster, Host};
 use crate::{
+    Cluster, Host,
     images::PAUSE_IMAGE,
-    preflight::CNI_BIN_DIR,
     process::{Launch, wait_for},
-    shell,
 };
 
 /// A container runtime answers within this time, or something is wrong.
@@ -32,7 +31,7 @@ pub struct Worker {
 
 /// The token travels in the environment: command lines are for everybody to see.
 impl Cluster {
-    pub(super) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
+    pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
         fs::create_dir_all(&host.dir)?;
         self.start_runtime(host)?;
         let images = self.spec.dir.join("images");
@@ -54,16 +53,16 @@ impl Cluster {
     }
 
     /// The cgroup of a host's pods: no two hosts on the machine share one, whatever clusters they belong to.
-    pub(super) fn cgroup_root(&self, host: &Host) -> String {
+    pub(crate) fn cgroup_root(&self, host: &Host) -> String {
         format!("/xebec/{}-{}", self.spec.name, host.name)
     }
 
     /// Where a host's Secrets lie: in memory.
-    pub(super) fn memory_dir(&self, host: &Host) -> PathBuf {
+    pub(crate) fn memory_dir(&self, host: &Host) -> PathBuf {
         Path::new("/dev/shm").join(format!("{}-{}", self.spec.name, host.name))
     }
 
-    pub(super) fn start_hollow(&self, host: &Host, entry: &Worker) -> Result<()> {
+    pub(crate) fn start_hollow(&self, host: &Host, entry: &Worker) -> Result<()> {
         fs::create_dir_all(&host.dir)?;
         let mut argv = self.node_argv(host, entry);
         argv.push(format!("--hollow={}", self.spec.hollow.unwrap_or(1)));

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use xebec_proto::etcdserverpb::StatusResponse;
+use tonic::transport::Endpoint;
+use xebec_pki::{TlsConnector, client_config};
+use xebec_proto::etcdserverpb::{StatusRequest, StatusResponse, maintenance_client::MaintenanceClient};
 
-use super::{Cluster, Host};
-use crate::etcd::Etcd;
+use crate::{Cluster, Host};
 
 /// A store that does not answer within this time is away.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -36,10 +37,13 @@ impl Cluster {
     pub fn store_status(&self, host: &Host) -> Result<StatusResponse> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let etcd = Etcd::with_tls(&host.store_client_url(), &host.store_tls())?;
-            let answer = tokio::time::timeout(ANSWER_MAX, etcd.status()).await;
+            let connector = TlsConnector::new(client_config(&host.store_tls())?);
+            let channel = Endpoint::from_shared(host.store_client_url())?.connect_with_connector_lazy(connector);
+            let mut client = MaintenanceClient::new(channel);
+            let answer = tokio::time::timeout(ANSWER_MAX, client.status(StatusRequest {})).await;
             let answer = answer.with_context(|| format!("the store on {} does not answer", host.name))?;
-            answer.map_err(|failure| anyhow!("the store on {}: {failure:?}", host.name))
+            let answer = answer.map_err(|status| anyhow!("the store on {}: {}", host.name, status.message()))?;
+            Ok(answer.into_inner())
         })
     }
 

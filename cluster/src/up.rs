@@ -3,17 +3,16 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use xebec_machine::entrance;
+use xebec_machine::{entrance, preflight, shell};
 use xebec_pki::ClusterAuthorities;
 
-use super::{Cluster, Host, Role, State, Worker, kubeconfig, network, spec::WORKERS_MAX};
 use crate::{
-    images,
+    Cluster, Host, Role, State, Worker, images, kubeconfig,
     kubectl::Kubectl,
-    preflight,
+    network,
     process::{Launch, wait_for},
     progress::{Progress, Step},
-    shell,
+    spec::WORKERS_MAX,
 };
 
 /// Masters get this long from start to ready; a loaded machine is slow, not broken.
@@ -32,7 +31,7 @@ pub fn up(cluster: &Cluster) -> Result<()> {
     let result = start(cluster);
     if result.is_err() && first_start && std::env::var_os("XEBEC_KEEP").is_none() {
         // Nothing half-started: what a first start leaves behind nobody could use.
-        super::down::stop(cluster).context("and cleaning up failed as well")?;
+        crate::down::stop(cluster).context("and cleaning up failed as well")?;
     }
     result
 }
@@ -162,7 +161,7 @@ pub fn join(cluster: &Cluster, token: &str) -> Result<Host> {
     let joined = join_host(cluster, &host, &entry, &mut state);
     if let Err(error) = joined {
         // A host that never got in is no part of the cluster.
-        super::down::remove_worker(cluster, &host).context("and cleaning up failed as well")?;
+        crate::down::remove_worker(cluster, &host).context("and cleaning up failed as well")?;
         state.workers.retain(|joined| *joined != number);
         state.save(&spec.dir)?;
         return Err(error);

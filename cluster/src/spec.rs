@@ -92,7 +92,7 @@ impl ClusterSpec {
     }
 
     /// A master's host beyond the masters.
-    pub(crate) fn spare_master(&self) -> Host {
+    pub fn spare_master(&self) -> Host {
         self.host(Role::Master, MASTERS)
     }
 

@@ -7,8 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-
-use crate::shell;
+use xebec_machine::shell;
 
 /// kubectl with a kubeconfig.
 #[derive(Clone, Debug)]

@@ -1,0 +1,34 @@
+//! Network partitions: nftables rules that drop packets in a host's network namespace.
+
+use anyhow::{Context as _, Result};
+use xebec_cluster::Host;
+
+use crate::shell::run_with_input;
+
+/// The nftables table that holds the rules.
+const TABLE: &str = "xebec_chaos";
+
+/// Nothing passes between a host and some others, either way; nor between them and the host's containers.
+pub(crate) fn cut_off(host: &Host, others: &[Host]) -> Result<()> {
+    let addresses: Vec<_> = others.iter().map(|other| other.address.to_string()).collect();
+    let addresses = addresses.join(", ");
+    let (from, to) = (format!("ip saddr {{ {addresses} }}"), format!("ip daddr {{ {addresses} }}"));
+    drop_packets(host, &[("prerouting", &from), ("postrouting", &to)])
+}
+
+/// Drops these kinds of packets in a host's namespace, each at its hook, and no longer those that it dropped before.
+pub(crate) fn drop_packets(host: &Host, kinds: &[(&str, &str)]) -> Result<()> {
+    let namespace = host.network_namespace.as_deref().context("hosts share one network: nothing to cut")?;
+    // In one step, so that nobody is heard in between. Only a table that is there can be deleted: it is added first.
+    let mut rules = format!("add table inet {TABLE}\ndelete table inet {TABLE}\n");
+    for (hook, packets) in kinds {
+        let chain = format!("chain {hook} {{ type filter hook {hook} priority 0; {packets} drop; }}");
+        rules += &format!("table inet {TABLE} {{ {chain}; }}\n");
+    }
+    run_with_input("ip", &["netns", "exec", namespace, "nft", "-f", "-"], &rules).map(drop)
+}
+
+/// Lets everything through a host's namespace again.
+pub(crate) fn let_through(host: &Host) -> Result<()> {
+    drop_packets(host, &[])
+}
