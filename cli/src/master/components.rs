@@ -1,0 +1,168 @@
+//! The configuration of each component: its defaults, then what follows from the master's flags, then the operator's overrides.
+
+use std::{
+    ffi::OsString,
+    fs,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+};
+
+use anyhow::{Context as _, Result, bail};
+use serde_json::json;
+
+use super::{
+    Flags,
+    overrides::{Overrides, set_unless_overridden},
+};
+
+/// The store's flags that configure the log, which in a master belongs to the whole process.
+const STORE_LOG_FLAGS: [&str; 3] = ["log_level", "log_format", "log_outputs"];
+
+/// The flags that each component would get as a process of its own.
+#[derive(Debug)]
+pub(super) struct Components {
+    pub(super) store: xebec_store::Flags,
+    pub(super) apiserver: xebec_apiserver::Flags,
+    pub(super) scheduler: xebec_scheduler::Flags,
+    pub(super) controllers: xebec_controllers::Flags,
+}
+
+impl Components {
+    /// Configures all components, and writes the kubeconfig files of the scheduler and the controllers.
+    pub(super) fn configure(
+        master: &Flags,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self> {
+        let store = store(master, environment)?;
+        let apiserver = apiserver(master, &store)?;
+        let data_dir = &master.data_dir;
+        fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
+        let (scheduler, controllers) = (scheduler(master, &apiserver)?, controllers(master, &apiserver)?);
+        Ok(Self { store, apiserver, scheduler, controllers })
+    }
+}
+
+fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<xebec_store::Flags> {
+    let overrides = Overrides::new::<xebec_store::Flags>("store", &master.store_arg)?;
+    if let Some(field) = STORE_LOG_FLAGS.iter().find(|field| overrides.has(field)) {
+        bail!("--store-arg {}: a master has one log for all components; set XEBEC_LOG", field.replace('_', "-"));
+    }
+    // The store has its own reader, for etcd's syntax and ETCD_* variables, and no required flags.
+    let mut flags = xebec_store::Flags::read(overrides.words(), environment).context("invalid --store-arg")?;
+    let file = |name: &str| Some(master.cert_dir.join("etcd").join(name));
+    let client_url = url(master.advertise_address, master.store_client_port);
+    let peer_url = url(master.advertise_address, master.store_peer_port);
+    let mut listen_client_urls = vec![client_url.clone()];
+    if !master.advertise_address.is_loopback() {
+        listen_client_urls.push(url(Ipv4Addr::LOCALHOST.into(), master.store_client_port));
+    }
+    set_unless_overridden!(flags, overrides, {
+        name: master.name.clone(),
+        data_dir: Some(master.data_dir.join("store")),
+        listen_client_urls: listen_client_urls,
+        advertise_client_urls: vec![client_url],
+        listen_peer_urls: vec![peer_url.clone()],
+        initial_advertise_peer_urls: vec![peer_url],
+        initial_cluster: Some(master.initial_cluster.clone()).filter(|members| !members.is_empty()),
+        initial_cluster_state: master.initial_cluster_state.clone(),
+        initial_cluster_token: master.initial_cluster_token.clone(),
+        cert_file: file("server.crt"),
+        key_file: file("server.key"),
+        client_cert_auth: true,
+        trusted_ca_file: file("ca.crt"),
+        peer_cert_file: file("peer.crt"),
+        peer_key_file: file("peer.key"),
+        peer_client_cert_auth: true,
+        peer_trusted_ca_file: file("ca.crt"),
+    });
+    Ok(flags)
+}
+
+fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::Flags> {
+    let overrides = Overrides::new::<xebec_apiserver::Flags>("apiserver", &master.apiserver_arg)?;
+    let mut flags: xebec_apiserver::Flags = overrides.over_defaults()?;
+    let file = |name: &str| master.cert_dir.join(name);
+    set_unless_overridden!(flags, overrides, {
+        advertise_address: Some(master.advertise_address),
+        bind_address: bind_address(master.advertise_address),
+        secure_port: master.secure_port,
+        // Only the member in this process: the two fail together, so there is nothing to fail over from.
+        etcd_servers: store.advertise_client_urls.clone(),
+        etcd_cafile: Some(file("etcd/ca.crt")),
+        etcd_certfile: Some(file("apiserver-etcd-client.crt")),
+        etcd_keyfile: Some(file("apiserver-etcd-client.key")),
+        tls_cert_file: file("apiserver.crt"),
+        tls_private_key_file: file("apiserver.key"),
+        client_ca_file: file("ca.crt"),
+        service_account_key_file: vec![file("sa.pub")],
+        service_account_signing_key_file: file("sa.key"),
+        service_cluster_ip_range: master.service_cluster_ip_range.to_string(),
+        kubelet_client_certificate: Some(file("apiserver-kubelet-client.crt")),
+        kubelet_client_key: Some(file("apiserver-kubelet-client.key")),
+        kubelet_certificate_authority: Some(file("ca.crt")),
+    });
+    Ok(flags)
+}
+
+fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_scheduler::Flags> {
+    let overrides = Overrides::new::<xebec_scheduler::Flags>("scheduler", &master.scheduler_arg)?;
+    let mut flags: xebec_scheduler::Flags = overrides.over_defaults()?;
+    set_unless_overridden!(flags, overrides, {
+        kubeconfig: write_kubeconfig(master, apiserver, "scheduler")?,
+        leader_elect_identity: Some(master.name.clone()),
+        health_address: master.scheduler_health_address,
+    });
+    Ok(flags)
+}
+
+fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_controllers::Flags> {
+    let overrides = Overrides::new::<xebec_controllers::Flags>("controllers", &master.controllers_arg)?;
+    let mut flags: xebec_controllers::Flags = overrides.over_defaults()?;
+    let file = |name: &str| Some(master.cert_dir.join(name));
+    set_unless_overridden!(flags, overrides, {
+        kubeconfig: write_kubeconfig(master, apiserver, "controller-manager")?,
+        leader_elect_identity: Some(master.name.clone()),
+        allocate_node_cidrs: true,
+        cluster_cidr: Some(master.cluster_cidr),
+        service_cluster_ip_range: Some(master.service_cluster_ip_range),
+        root_ca_file: file("ca.crt"),
+        service_account_private_key_file: file("sa.key"),
+        cluster_signing_cert_file: file("ca.crt"),
+        cluster_signing_key_file: file("ca.key"),
+        node_monitor_grace_period: master.node_monitor_grace_period,
+        health_address: master.controllers_health_address,
+    });
+    Ok(flags)
+}
+
+fn url(address: IpAddr, port: u16) -> String {
+    format!("https://{}", SocketAddr::new(address, port))
+}
+
+/// Masters on the loopback address listen on it only; others listen on every address of their host.
+fn bind_address(advertised: IpAddr) -> IpAddr {
+    if advertised.is_loopback() { advertised } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+/// Writes the kubeconfig with which a component reaches the API server in this process, and returns its path.
+fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::Flags, component: &str) -> Result<PathBuf> {
+    let file = |name: &str| {
+        let path = master.cert_dir.join(name);
+        fs::canonicalize(&path).with_context(|| format!("failed to find {}", path.display()))
+    };
+    let address = Some(apiserver.bind_address).filter(|address| !address.is_unspecified());
+    let config = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "local",
+        "clusters": [{"name": "local", "cluster": {
+            "server": url(address.unwrap_or(Ipv4Addr::LOCALHOST.into()), apiserver.secure_port),
+            "certificate-authority": file("ca.crt")?}}],
+        "users": [{"name": component, "user": {
+            "client-certificate": file(&format!("{component}.crt"))?,
+            "client-key": file(&format!("{component}.key"))?}}],
+        "contexts": [{"name": "local", "context": {"cluster": "local", "user": component}}],
+    });
+    let path = master.data_dir.join(format!("{component}.kubeconfig"));
+    fs::write(&path, serde_json::to_vec_pretty(&config)?)
+        .with_context(|| format!("failed to write {}", path.display()))?;
+    Ok(path)
+}

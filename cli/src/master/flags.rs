@@ -1,0 +1,77 @@
+//! The command line of `xebec master`.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Args;
+use ipnet::IpNet;
+use jiff::SignedDuration;
+
+/// Flags of `xebec master`. The components' other settings follow from the certificate directory.
+#[derive(Args, Debug)]
+pub struct Flags {
+    /// Name of this master, as in --initial-cluster
+    #[arg(long)]
+    pub name: String,
+    /// Directory of certificates and keys, with kubeadm's file names (see docs/configuration.md)
+    #[arg(long)]
+    pub cert_dir: PathBuf,
+    /// Directory for the store's data and the generated kubeconfig files
+    #[arg(long)]
+    pub data_dir: PathBuf,
+    /// IP address at which the other masters and the nodes reach this master
+    #[arg(long)]
+    pub advertise_address: IpAddr,
+    /// HTTPS port of the API server
+    #[arg(long, default_value_t = 6443)]
+    pub secure_port: u16,
+    /// Port of the store for clients
+    #[arg(long, default_value_t = 2379)]
+    pub store_client_port: u16,
+    /// Port of the store for its peers
+    #[arg(long, default_value_t = 2380)]
+    pub store_peer_port: u16,
+    /// Initial members of the store: name=https://address:port,...
+    #[arg(long)]
+    pub initial_cluster: String,
+    /// `new` to bootstrap a cluster, `existing` to join one
+    #[arg(long, default_value = "new", value_parser = ["new", "existing"])]
+    pub initial_cluster_state: String,
+    /// Token that distinguishes this cluster from others with the same members
+    #[arg(long, default_value = "xebec")]
+    pub initial_cluster_token: String,
+    /// CIDR range of Service ClusterIPs
+    #[arg(long, default_value = "10.96.0.0/16")]
+    pub service_cluster_ip_range: IpNet,
+    /// CIDR range of pod addresses
+    #[arg(long, default_value = "10.244.0.0/16")]
+    pub cluster_cidr: IpNet,
+    /// Time without a heartbeat after which a node is marked not ready, such as 40s or 1m30s
+    #[arg(long, default_value = "40s", value_parser = duration)]
+    pub node_monitor_grace_period: Duration,
+    /// Address of the scheduler's health and metrics endpoints (plain HTTP)
+    #[arg(long, default_value = "127.0.0.1:10259")]
+    pub scheduler_health_address: SocketAddr,
+    /// Address of the controllers' health and metrics endpoints (plain HTTP)
+    #[arg(long, default_value = "127.0.0.1:10257")]
+    pub controllers_health_address: SocketAddr,
+    /// A flag of `xebec store` to pass to the store; overrides the master's own setting. Repeatable
+    #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    pub store_arg: Vec<String>,
+    /// A flag of `xebec apiserver` to pass to the API server; overrides the master's own setting. Repeatable
+    #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    pub apiserver_arg: Vec<String>,
+    /// A flag of `xebec scheduler` to pass to the scheduler; overrides the master's own setting. Repeatable
+    #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    pub scheduler_arg: Vec<String>,
+    /// A flag of `xebec controllers` to pass to the controllers; overrides the master's own setting. Repeatable
+    #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    pub controllers_arg: Vec<String>,
+}
+
+fn duration(text: &str) -> anyhow::Result<Duration> {
+    Ok(text.parse::<SignedDuration>()?.try_into()?)
+}
