@@ -1,4 +1,4 @@
-//! Wall clocks of hosts: a file on each host that has one, and one library for the processes of all.
+//! Per-host wall clocks for clock faults: an offset file on each host, and one preload library for all.
 
 use std::{fs, path::PathBuf};
 
@@ -8,27 +8,27 @@ use xebec_chaos_clock::{Clock, install};
 use crate::{ClusterSpec, Host};
 
 impl Host {
-    /// Its wall clock, if it has one of its own.
+    /// The host's wall clock; it exists only after [`ClusterSpec::make_clock`].
     pub fn clock(&self) -> Clock {
         Clock::at(self.dir.join("clock"))
     }
 }
 
 impl ClusterSpec {
-    /// Gives a host a wall clock of its own, which goes right. What is started on the host from now on goes by it.
+    /// Gives a host its own wall clock, initially correct. Processes started on the host afterwards use it.
     pub fn make_clock(&self, host: &Host) -> Result<()> {
         fs::create_dir_all(&host.dir).with_context(|| format!("cannot make {}", host.dir.display()))?;
-        install(&self.clock_library()).context("cannot write the library for clocks")?;
+        install(&self.clock_library()).context("cannot write the clock preload library")?;
         host.clock().make().with_context(|| format!("cannot make a clock for {}", host.name))
     }
 
-    /// What a host's process must have in its environment to go by the host's clock.
+    /// Environment variables that make a process use the host's clock; empty if the host has none.
     pub fn clock_environment(&self, host: &Host) -> Vec<(String, String)> {
         let clock = Some(host.clock()).filter(Clock::exists);
         clock.map(|clock| clock.environment(&self.clock_library())).unwrap_or_default()
     }
 
-    /// Takes a host's clock away, if it has one; its processes must have ended.
+    /// Removes a host's clock, if it has one. Its processes must have exited.
     pub fn remove_clock(&self, host: &Host) -> Result<()> {
         host.clock().remove().with_context(|| format!("cannot remove the clock of {}", host.name))?;
         let library = self.clock_library();

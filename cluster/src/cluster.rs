@@ -7,7 +7,7 @@ use crate::{ClusterSpec, Host, kubectl::Kubectl, process::Slot};
 /// A cluster under its directory, running or not.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// What it is made of.
+    /// The cluster's specification.
     pub spec: ClusterSpec,
 }
 

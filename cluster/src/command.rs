@@ -13,53 +13,53 @@ use xebec_machine::{entrance, preflight};
 
 use crate::{Cluster, ClusterSpec, Host, Placement, Role, State, create_token, kill_worker_host, start_host};
 
-/// What can be done with the cluster on this machine.
+/// Subcommands of `xebec cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start the reference cluster: three masters and two nodes, each a host of its own
+    /// Start the reference cluster: three masters and two nodes, each in its own network namespace
     Up {
         /// Start a cluster of three masters and N hollow nodes on the loopback address instead: no root, no containers
         #[arg(long, value_name = "N")]
         hollow: Option<u8>,
     },
-    /// Stop the cluster and remove everything it left on this machine, its data included
+    /// Stop the cluster and delete everything it created on this machine, including its data
     Down,
     /// Add a worker node to the running cluster
     Join {
-        /// A bootstrap token, as `up` and `xebec token create` print it
+        /// Bootstrap token, as printed by `up` and `xebec token create`
         #[arg(long)]
         token: String,
     },
-    /// Kill or start single hosts of the running cluster
+    /// List, kill or start hosts of the running cluster
     #[command(subcommand)]
     Host(HostCommand),
 }
 
-/// What can be done with a host.
+/// Subcommands of `xebec cluster host`.
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
-    /// Which hosts there are, and which of them run
+    /// List the hosts, their processes and the current leaders
     List,
     /// Kill a host's process with SIGKILL (m1..m3: a whole master; n1...: the node agent; --host: its containers too)
     Kill {
-        /// The host
+        /// Name of the host, such as m1 or n2
         name: String,
-        /// A node with everything on it: agent, runtime and containers
+        /// For a node: also kill its container runtime and containers, as a power failure would
         #[arg(long)]
         host: bool,
     },
     /// Start a killed host again
     Start {
-        /// The host
+        /// Name of the host, such as m1 or n2
         name: String,
     },
 }
 
 impl Command {
-    /// Does it. Blocks, and makes runtimes of its own: not to be called from one.
+    /// Runs the command. It blocks and creates tokio runtimes, so it must not be called from async code.
     ///
     /// # Errors
-    /// One sentence on what is missing or went wrong.
+    /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
         match self {
             Self::Up { hollow } => up(hollow),
@@ -72,11 +72,11 @@ impl Command {
     }
 }
 
-/// An application to begin with, for whoever has a checkout.
+/// The example application, suggested if the command runs in a checkout.
 const GUESTBOOK: &str = "examples/guestbook/";
 /// The first port of the loopback cluster.
 const LOOPBACK_BASE_PORT: u16 = 16440;
-/// Hollow nodes that one process plays at most.
+/// Maximum number of hollow nodes that one process simulates.
 const HOLLOW_NODES_MAX: u8 = 100;
 
 fn reference(binary: PathBuf) -> ClusterSpec {
@@ -102,12 +102,12 @@ fn hollow(nodes: u8, binary: PathBuf) -> ClusterSpec {
     }
 }
 
-/// Where clusters of this command lie.
-fn places() -> Result<[ClusterSpec; 2]> {
+/// The two clusters that this command can manage.
+fn known_clusters() -> Result<[ClusterSpec; 2]> {
     Ok([reference(this_program()?), hollow(1, this_program()?)])
 }
 
-/// Every component is in this program.
+/// The running binary, which contains every component.
 fn this_program() -> Result<PathBuf> {
     env::current_exe().context("cannot find this program")
 }
@@ -143,7 +143,7 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
             println!("kubectl apply -f {GUESTBOOK} && kubectl rollout status deployment/frontend");
         }
         println!("{entrance} join --token {}      # a third node", create_token(cluster)?);
-        println!("{entrance} host kill m1 && {entrance} host start m1      # lose a master, get it back");
+        println!("{entrance} host kill m1 && {entrance} host start m1      # kill a master, restart it");
     }
     println!("{entrance} down      # stop, and remove everything");
     Ok(())
@@ -151,7 +151,7 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
 
 fn down() -> Result<()> {
     let mut found = false;
-    for spec in places()? {
+    for spec in known_clusters()? {
         if spec.dir.exists() {
             found = true;
             if spec.has_hosts() && !preflight::is_root() {
@@ -164,7 +164,7 @@ fn down() -> Result<()> {
             drop(lock_held);
         }
     }
-    eprintln!("{}", if found { "the cluster is gone" } else { "no cluster is here" });
+    eprintln!("{}", if found { "cluster removed" } else { "no cluster found" });
     Ok(())
 }
 
@@ -178,7 +178,7 @@ fn join(token: &str) -> Result<()> {
 
 fn list() -> Result<()> {
     let cluster = running()?;
-    // Whoever wants to sink the leader has to know it. A cluster that cannot say is listed all the same.
+    // Hosts are listed even if a leader cannot be determined.
     let leaders = [
         ("store", cluster.store_leader()),
         ("scheduler", cluster.scheduler_leader()),
@@ -193,7 +193,7 @@ fn list() -> Result<()> {
     }
     for (what, leader) in leaders {
         if let Err(error) = leader {
-            eprintln!("who leads ({what}) is unknown: {error:#}");
+            eprintln!("failed to find the leader of the {what}: {error:#}");
         }
     }
     Ok(())
@@ -207,19 +207,19 @@ fn kill(name: &str, whole_host: bool) -> Result<()> {
     } else {
         cluster.component(&host).kill()?;
     }
-    println!("{name} is dead");
+    println!("{name} killed");
     Ok(())
 }
 
 fn start(name: &str) -> Result<()> {
     let cluster = running()?;
     start_host(&cluster, &find(&cluster, name)?)?;
-    println!("{name} is started");
+    println!("{name} started");
     Ok(())
 }
 
 fn running() -> Result<Cluster> {
-    for spec in places()? {
+    for spec in known_clusters()? {
         if State::load(&spec.dir)?.is_some() {
             return Ok(Cluster::new(spec));
         }
@@ -239,14 +239,14 @@ fn find(cluster: &Cluster, name: &str) -> Result<Host> {
     hosts
         .into_iter()
         .find(|host| host.name == name)
-        .with_context(|| format!("there is no host {name}; there are {}", names.join(", ")))
+        .with_context(|| format!("unknown host {name}; the hosts are {}", names.join(", ")))
 }
 
 fn lock_path(spec: &ClusterSpec) -> PathBuf {
     spec.dir.with_file_name(format!("{}.lock", spec.name))
 }
 
-/// One command at a time changes a cluster.
+/// Takes the lock that lets one command at a time change a cluster.
 fn lock(spec: &ClusterSpec) -> Result<Flock<fs::File>> {
     let path = lock_path(spec);
     if let Some(dir) = path.parent() {

@@ -1,4 +1,4 @@
-//! Taking a cluster down, so that nothing of it is left on the machine.
+//! Teardown of a cluster: processes, containers, mounts, cgroups, namespaces and data.
 
 use std::{
     fs,
@@ -21,7 +21,7 @@ const CONTAINERS_GONE_LIMIT: Duration = Duration::from_secs(30);
 /// Stops everything and removes it, data included.
 ///
 /// # Errors
-/// Something does not let itself be removed; what could be is gone.
+/// Something could not be removed.
 pub fn down(cluster: &Cluster) -> Result<()> {
     stop(cluster)?;
     let dir = &cluster.spec.dir;
@@ -31,10 +31,10 @@ pub fn down(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Kills a worker as a power cut would: agent, runtime and containers at once. Its data stays.
+/// Kills a worker as a power failure would: agent, runtime and containers at once. Its data stays.
 ///
 /// # Errors
-/// A process does not go.
+/// A process did not exit in time.
 pub fn kill_worker_host(cluster: &Cluster, host: &Host) -> Result<()> {
     cluster.component(host).kill()?;
     if !cluster.spec.has_containers() {
@@ -57,7 +57,7 @@ pub(crate) fn stop(cluster: &Cluster) -> Result<()> {
     }
     cluster.balancer().stop()?;
     let masters = spec.masters();
-    // Asked all at once: one at a time, the last ones would wait for a quorum that is no more.
+    // Signalled together: stopped one at a time, the last master would wait for a quorum that no longer exists.
     for host in &masters {
         cluster.component(host).signal(Signal::SIGTERM)?;
     }
@@ -108,7 +108,7 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
     }
     for cgroup in &cgroups {
         remove_cgroup(cgroup);
-        // What the clusters' groups lie in goes with the last of them; the kernel keeps it while another is there.
+        // The parent cgroup is shared by all clusters; removing it fails harmlessly while another one uses it.
         if let Some(shared) = cgroup.parent() {
             remove_empty(shared);
         }
@@ -149,7 +149,7 @@ fn remove_cgroup(cgroup: &Path) {
 
 fn remove_empty(cgroup: &Path) {
     if let Err(error) = fs::remove_dir(cgroup) {
-        tracing::debug!(cgroup = %cgroup.display(), %error, "cgroup stays");
+        tracing::debug!(cgroup = %cgroup.display(), %error, "failed to remove the cgroup");
     }
 }
 

@@ -35,7 +35,7 @@ const IMAGES: [Image; 2] = [
     Image { reference: BUSYBOX_IMAGE, entrypoint: &[], command: &["/bin/sh"] },
 ];
 
-/// Writes one archive an image into `dir`; archives already there are kept.
+/// Writes one archive per image into `dir`; existing archives are kept.
 ///
 /// # Errors
 /// busybox is missing, or a file cannot be written.

@@ -12,7 +12,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use xebec_pki::Issued;
 
-/// Writes a kubeconfig that holds its credentials, readable by its owner only. (JSON is YAML.)
+/// Writes a kubeconfig with embedded credentials, mode 0600. The file is JSON, which is valid YAML.
 pub(crate) fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": cluster,

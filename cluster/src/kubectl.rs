@@ -1,4 +1,4 @@
-//! The stock `kubectl`, as the cluster's first user.
+//! A wrapper around the `kubectl` program.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,7 +21,7 @@ impl Kubectl {
         Self { kubeconfig: kubeconfig.to_owned() }
     }
 
-    /// Runs kubectl and gives what it printed.
+    /// Runs kubectl and returns its standard output.
     ///
     /// # Errors
     /// kubectl fails; the error holds its message.
@@ -54,7 +54,7 @@ impl Kubectl {
         serde_json::from_str(&text).with_context(|| format!("kubectl printed no JSON: {text}"))
     }
 
-    /// A kubectl that goes on running, its output to be read.
+    /// Starts kubectl in the background, with its output piped.
     ///
     /// # Errors
     /// kubectl cannot be started.

@@ -1,8 +1,8 @@
-//! The reference cluster: which hosts there are, what runs on each, and how they come and go.
+//! The reference cluster: three masters and their nodes on one machine, with its certificates, network and processes.
 //!
-//! Everything a cluster owns lies under its directory: `pki/`, `images/`, `kubeconfig`, `cluster.json` and a folder for
-//! each host with its data and logs. Bringing a cluster up is a series of steps of which each looks first whether its
-//! work is done, so that the same path serves the first start, a start after a crash, and a start after a reboot.
+//! A cluster's files are under its directory: `pki/`, `images/`, `kubeconfig`, `cluster.json` and a directory per host with
+//! its data and logs. Every step of [`up()`] is idempotent, so one path serves the first start, a start after a crash, and a
+//! start after a reboot.
 
 #![forbid(unsafe_code)]
 

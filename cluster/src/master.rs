@@ -5,7 +5,7 @@ use xebec_pki::{ClusterAuthorities, MasterNames};
 
 use crate::{Cluster, Host, process::Launch};
 
-/// The reference cluster declares a silent node dead after this long; upstream's default is 40 s.
+/// Time without a heartbeat after which a node is marked not ready; upstream's default is 40 s.
 const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
 
 impl Cluster {
@@ -24,7 +24,7 @@ impl Cluster {
         self.component(host).start(&self.master_launch(host))
     }
 
-    /// How a master is started: with a wall clock of its own, if its host has a file for one.
+    /// The command that starts a master, with the host's own wall clock if it has one.
     pub fn master_launch(&self, host: &Host) -> Launch {
         let members: Vec<_> =
             self.spec.masters().iter().map(|m| format!("{}={}", m.name, m.store_peer_url())).collect();
@@ -44,7 +44,7 @@ impl Cluster {
             format!("--node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}"),
         ];
         if !self.spec.has_hosts() {
-            // Masters that share one address must not share the ports that are fixed elsewhere.
+            // Masters on one address need distinct health ports.
             argv.push(format!("--scheduler-health-address={}:{}", host.address, host.ports[0] + 3));
             argv.push(format!("--controllers-health-address={}:{}", host.address, host.ports[0] + 4));
         }

@@ -1,11 +1,11 @@
-//! Bridges and hosts: network namespaces that hang on a bridge by a virtual cable.
+//! The cluster's network: one network namespace per host, attached to a bridge by a veth pair.
 
 use anyhow::Result;
 use xebec_machine::shell::{run, succeeds};
 
 use crate::{ClusterSpec, Host, Placement};
 
-/// Makes the bridge, if it is not there.
+/// Creates the bridge, unless it exists.
 pub fn ensure_bridge(spec: &ClusterSpec) -> Result<()> {
     let Placement::Namespaces { subnet } = spec.placement else { return Ok(()) };
     let bridge = spec.bridge();
@@ -17,7 +17,7 @@ pub fn ensure_bridge(spec: &ClusterSpec) -> Result<()> {
     Ok(())
 }
 
-/// Makes a host's namespace and plugs it into the bridge, if it is not there.
+/// Creates a host's namespace and attaches it to the bridge, unless that is done.
 pub fn ensure_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
     let (Some(namespace), Placement::Namespaces { subnet }) = (&host.network_namespace, spec.placement) else {
         return Ok(());
@@ -29,11 +29,11 @@ pub fn ensure_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
         }
         run("ip", &["netns", "add", namespace])?;
     }
-    let cable = cable(spec, host);
-    if !succeeds("ip", &["link", "show", &cable]) {
-        run("ip", &["link", "add", &cable, "type", "veth", "peer", "name", "eth0", "netns", namespace])?;
+    let veth = veth(spec, host);
+    if !succeeds("ip", &["link", "show", &veth]) {
+        run("ip", &["link", "add", &veth, "type", "veth", "peer", "name", "eth0", "netns", namespace])?;
     }
-    run("ip", &["link", "set", &cable, "master", &spec.bridge(), "up"])?;
+    run("ip", &["link", "set", &veth, "master", &spec.bridge(), "up"])?;
     run("ip", &["-n", namespace, "link", "set", "lo", "up"])?;
     run("ip", &["-n", namespace, "addr", "replace", &format!("{}/24", host.address), "dev", "eth0"])?;
     run("ip", &["-n", namespace, "link", "set", "eth0", "up"])?;
@@ -41,13 +41,13 @@ pub fn ensure_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
     Ok(())
 }
 
-/// Removes a host's namespace and cable.
+/// Removes a host's namespace and veth pair.
 pub fn remove_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
     let Some(namespace) = &host.network_namespace else { return Ok(()) };
-    // The cable first: with a namespace its end vanishes too, at a moment of the kernel's choice.
-    let cable = cable(spec, host);
-    if succeeds("ip", &["link", "show", &cable]) {
-        run("ip", &["link", "del", &cable])?;
+    // The veth pair first: deleting the namespace removes it too, but asynchronously.
+    let veth = veth(spec, host);
+    if succeeds("ip", &["link", "show", &veth]) {
+        run("ip", &["link", "del", &veth])?;
     }
     if std::path::Path::new("/run/netns").join(namespace).exists() {
         run("ip", &["netns", "del", namespace])?;
@@ -64,6 +64,6 @@ pub fn remove_bridge(spec: &ClusterSpec) -> Result<()> {
     Ok(())
 }
 
-fn cable(spec: &ClusterSpec, host: &Host) -> String {
+fn veth(spec: &ClusterSpec, host: &Host) -> String {
     format!("{}-{}", spec.name, host.name)
 }

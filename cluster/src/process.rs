@@ -1,5 +1,5 @@
-//! Processes that outlive the command that started them, known by pid and start time, so that a pid used again by a
-//! stranger is never mistaken for one of ours.
+//! Daemon processes that outlive the command that started them. They are identified by PID and start time, so that a reused
+//! PID is never mistaken for one of them.
 
 use std::{
     fs::{self, OpenOptions},
@@ -16,12 +16,12 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-/// How often a wait looks again.
+/// Polling interval of [`wait_for`].
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A process gets this long to end by itself before it is killed.
+/// Time between SIGTERM and SIGKILL.
 const TERMINATION_GRACE: Duration = Duration::from_secs(10);
-/// A process that was killed is gone within this time. What its threads have asked of the kernel ends first: an fsync on a disk that
-/// others keep busy has taken longer than ten seconds.
+/// Time for a killed process to exit. System calls in flight finish first, and an fsync on a busy disk can take more than
+/// ten seconds.
 const KILLED_MAX: Duration = Duration::from_secs(60);
 
 /// A command to start on a host.
@@ -29,13 +29,13 @@ const KILLED_MAX: Duration = Duration::from_secs(60);
 pub struct Launch {
     /// The program and its arguments.
     pub argv: Vec<String>,
-    /// The network namespace it lives in; the machine's own without one.
+    /// The network namespace to enter, if any.
     pub network_namespace: Option<String>,
     /// Extra environment.
     pub env: Vec<(String, String)>,
 }
 
-/// A place for one long-running process: its record and its log are files beside each other.
+/// The PID file and log file of one daemon process.
 #[derive(Clone, Debug)]
 pub struct Slot {
     record: PathBuf,
@@ -54,7 +54,7 @@ impl Slot {
         Self { record: dir.join(format!("{name}.pid")), log: dir.join(format!("{name}.log")) }
     }
 
-    /// Where its output goes.
+    /// The log file.
     pub fn log(&self) -> &Path {
         &self.log
     }
@@ -65,10 +65,10 @@ impl Slot {
         (start_ticks(record.pid) == Some(record.start_ticks)).then_some(record.pid)
     }
 
-    /// Starts the process unless it runs already; whether it had to.
+    /// Starts the process unless it is running; returns whether it was started.
     ///
     /// # Errors
-    /// The command cannot be started, or its record not be written.
+    /// The command cannot be started, or its PID file cannot be written.
     pub fn start(&self, launch: &Launch) -> Result<bool> {
         if self.pid().is_some() {
             return Ok(false);
@@ -93,22 +93,22 @@ impl Slot {
             .spawn()
             .with_context(|| format!("cannot start {}", launch.argv.join(" ")))?;
         let pid = i32::try_from(child.id())?;
-        let start_ticks = start_ticks(pid).with_context(|| format!("{} ended at once", launch.argv[0]))?;
+        let start_ticks = start_ticks(pid).with_context(|| format!("{} exited immediately", launch.argv[0]))?;
         fs::write(&self.record, serde_json::to_vec(&Record { pid, start_ticks })?)?;
-        // Waited for by somebody, or every process that a long run kills would stay in the system's table until the run's end.
+        // Reaped, or every process that a long chaos run kills would stay a zombie until the run ends.
         std::thread::Builder::new().name("reaper".to_owned()).spawn(move || child.wait())?;
         Ok(true)
     }
 
-    /// Fails, with the end of its log, if the process has ended.
+    /// Checks that the process is running.
     ///
     /// # Errors
-    /// The process does not run.
+    /// It has exited; the error holds the end of its log.
     pub fn ensure_running(&self) -> Result<()> {
         if self.pid().is_some() {
             return Ok(());
         }
-        bail!("{} ended; its last words:\n{}", self.log.display(), last_lines(&self.log, 15))
+        bail!("the process exited; the end of {}:\n{}", self.log.display(), last_lines(&self.log, 15))
     }
 
     /// Sends a signal; nothing happens if the process does not run.
@@ -122,19 +122,19 @@ impl Slot {
         }
     }
 
-    /// Kills the process with SIGKILL and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// The process does not go.
+    /// It did not exit in time.
     pub fn kill(&self) -> Result<()> {
         self.signal(Signal::SIGKILL)?;
         self.wait_gone(KILLED_MAX)
     }
 
-    /// Asks the process to end, and kills it if it does not.
+    /// Sends SIGTERM, and SIGKILL after a grace period.
     ///
     /// # Errors
-    /// The process does not go.
+    /// The process did not exit in time.
     pub fn stop(&self) -> Result<()> {
         self.signal(Signal::SIGTERM)?;
         if self.wait_gone(TERMINATION_GRACE).is_err() {
@@ -162,10 +162,10 @@ pub fn send(pid: i32, signal: Signal) -> Result<()> {
     }
 }
 
-/// Looks again and again until `probe` has an answer.
+/// Polls `probe` until it returns a value.
 ///
 /// # Errors
-/// The time is up, or the probe fails.
+/// The limit is reached, or the probe fails.
 pub fn wait_for<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
@@ -173,7 +173,7 @@ pub fn wait_for<T>(limit: Duration, what: &str, mut probe: impl FnMut() -> Resul
             return Ok(answer);
         }
         if Instant::now() >= deadline {
-            bail!("waited {} s in vain for {what}", limit.as_secs());
+            bail!("timed out after {} s waiting for {what}", limit.as_secs());
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -1,4 +1,4 @@
-//! What a person sees while the cluster comes up: one line a step, with the time it took.
+//! Progress output while a cluster starts: one line per step, with its duration.
 
 use std::time::Instant;
 
@@ -17,10 +17,10 @@ impl Progress {
         Self { total, done: 0, terminal: std::io::IsTerminal::is_terminal(&std::io::stderr()) }
     }
 
-    /// Runs one step and says how long it took.
+    /// Runs one step and prints its duration.
     ///
     /// # Errors
-    /// Whatever the step fails with.
+    /// The step's error.
     pub fn step<T>(&mut self, title: &str, work: impl FnOnce(&Step) -> anyhow::Result<T>) -> anyhow::Result<T> {
         self.done += 1;
         let label = format!("[{}/{}] {title}", self.done, self.total);
@@ -43,7 +43,7 @@ pub struct Step {
 }
 
 impl Step {
-    /// Tells what the step is waiting for just now.
+    /// Shows what the step is waiting for.
     pub fn note(&self, text: &str) {
         if let Some(spinner) = &self.spinner {
             spinner.set_message(format!("{}: {text}", self.label));

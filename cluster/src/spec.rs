@@ -1,4 +1,4 @@
-//! What a cluster is made of, and where each part of it lives.
+//! The specification of a cluster: its hosts, addresses and directories.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -17,7 +17,7 @@ const FIRST_WORKER: u8 = 21;
 /// The first master's last address byte.
 const FIRST_MASTER: u8 = 11;
 
-/// How hosts are made.
+/// How hosts are isolated from each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
     /// Each host is a network namespace on a bridge `10.77.<subnet>.0/24`; needs root.
@@ -35,21 +35,21 @@ pub enum Placement {
 /// A cluster to bring up.
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
-    /// Prefix of everything the cluster makes on the machine: at most ten characters.
+    /// Prefix of the cluster's namespaces, links and cgroups: at most ten characters.
     pub name: String,
-    /// Where all of it lies.
+    /// Directory of the cluster's files.
     pub dir: PathBuf,
     /// The `xebec` program.
     pub binary: PathBuf,
-    /// How hosts are made.
+    /// How hosts are isolated from each other.
     pub placement: Placement,
     /// Worker hosts to start with.
     pub workers: u8,
-    /// Hollow nodes that each worker host plays; `None`: each is one node that runs containers.
+    /// Hollow nodes per worker host; `None`: each worker is one node that runs containers.
     pub hollow: Option<u8>,
 }
 
-/// What a host is for.
+/// The role of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Store, API server, scheduler, controllers.
@@ -71,15 +71,15 @@ impl Role {
 /// One host.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// `m1`, `n2`.
+    /// The name, such as `m1` or `n2`.
     pub name: String,
-    /// What it is for.
+    /// The role.
     pub role: Role,
-    /// Its address.
+    /// The IP address.
     pub address: Ipv4Addr,
     /// Its network namespace, if it has one of its own.
     pub network_namespace: Option<String>,
-    /// Its data and logs.
+    /// Directory of the host's data and logs.
     pub dir: PathBuf,
     /// Ports of a master: API server, store clients, store peers.
     pub ports: [u16; 3],
@@ -91,7 +91,7 @@ impl ClusterSpec {
         (0..MASTERS).map(|i| self.host(Role::Master, i)).collect()
     }
 
-    /// A master's host beyond the masters.
+    /// A fourth master host, for membership changes.
     pub fn spare_master(&self) -> Host {
         self.host(Role::Master, MASTERS)
     }
@@ -120,7 +120,7 @@ impl ClusterSpec {
         Host { dir: self.dir.join(&name), name, role, address, network_namespace, ports }
     }
 
-    /// Where stock clients reach the API servers, whichever master lives.
+    /// Address of the load balancer in front of the API servers.
     pub fn balancer(&self) -> SocketAddr {
         match self.placement {
             Placement::Namespaces { subnet } => (Ipv4Addr::new(10, 77, subnet, 1), 6443).into(),
@@ -128,18 +128,18 @@ impl ClusterSpec {
         }
     }
 
-    /// Addresses besides the masters' own under which the API servers are reached: the balancer before them, the one on
-    /// every node, and the `kubernetes` Service.
+    /// Further SANs of the API servers' certificates: the load balancer, each node's local balancer, and the `kubernetes`
+    /// Service.
     pub fn api_addresses(&self) -> Vec<IpAddr> {
         vec![self.balancer().ip(), Ipv4Addr::LOCALHOST.into(), Ipv4Addr::new(10, 96, 0, 1).into()]
     }
 
-    /// The bridge that the hosts hang on.
+    /// Name of the bridge.
     pub fn bridge(&self) -> String {
         format!("{}-br0", self.name)
     }
 
-    /// Nodes of so many worker hosts.
+    /// Number of nodes on this many worker hosts.
     pub fn nodes(&self, workers: usize) -> usize {
         workers * usize::from(self.hollow.unwrap_or(1))
     }
@@ -176,7 +176,7 @@ impl Host {
         format!("https://{}:{}", self.address, self.ports[1])
     }
 
-    /// How a master's API server speaks to its store.
+    /// TLS client configuration for the master's store member.
     pub fn store_tls(&self) -> ClientTls {
         let certificates = self.dir.join("certs");
         ClientTls {

@@ -1,4 +1,4 @@
-//! What a cluster remembers from one command to the next, in `cluster.json`.
+//! The state that persists between commands, in `cluster.json`.
 
 use std::{fs, io, path::Path};
 
@@ -23,13 +23,13 @@ impl State {
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map(Some)
-                .with_context(|| format!("{} is damaged; `{} down` removes the cluster", path.display(), entrance())),
+                .with_context(|| format!("{} is corrupt; `{} down` removes the cluster", path.display(), entrance())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
-    /// Writes the state under `dir`, whole or not at all.
+    /// Writes the state under `dir`, atomically.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -15,22 +15,22 @@ use crate::{
     spec::WORKERS_MAX,
 };
 
-/// Masters get this long from start to ready; a loaded machine is slow, not broken.
+/// Time for a master to become ready; generous, for loaded machines.
 const MASTERS_READY_LIMIT: Duration = Duration::from_secs(120);
-/// A node gets this long from start to ready.
+/// Time for a node to become ready.
 const NODE_READY_LIMIT: Duration = Duration::from_secs(180);
 
-/// Brings the cluster up, or back up, and returns when it is ready.
+/// Starts or resumes the cluster, and returns when it is ready.
 ///
 /// # Errors
-/// One sentence on what is missing; whatever was started for a cluster that never ran is stopped again.
+/// A prerequisite is missing, or a step failed. After a failed first start, all processes are stopped again.
 pub fn up(cluster: &Cluster) -> Result<()> {
     let spec = &cluster.spec;
     check(cluster)?;
     let first_start = State::load(&spec.dir)?.is_none();
     let result = start(cluster);
     if result.is_err() && first_start && std::env::var_os("XEBEC_KEEP").is_none() {
-        // Nothing half-started: what a first start leaves behind nobody could use.
+        // A partly started new cluster is of no use.
         crate::down::stop(cluster).context("and cleaning up failed as well")?;
     }
     result
@@ -160,7 +160,7 @@ pub fn join(cluster: &Cluster, token: &str) -> Result<Host> {
     let entry = Worker { token: token.to_owned(), ca_hash: authorities.ca_hash()? };
     let joined = join_host(cluster, &host, &entry, &mut state);
     if let Err(error) = joined {
-        // A host that never got in is no part of the cluster.
+        // A host that failed to join is removed again.
         crate::down::remove_worker(cluster, &host).context("and cleaning up failed as well")?;
         state.workers.retain(|joined| *joined != number);
         state.save(&spec.dir)?;

@@ -1,4 +1,4 @@
-//! A worker host: its container runtime and its node agent; or one process that plays many hollow nodes.
+//! A worker host: a container runtime and a node agent, or one process that simulates hollow nodes.
 
 use std::{
     fs,
@@ -14,22 +14,21 @@ use crate::{
     process::{Launch, wait_for},
 };
 
-/// A container runtime answers within this time, or something is wrong.
+/// Time for containerd to start.
 const RUNTIME_START_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// The hosts share one disk with everything else on the machine: a tenth of it free is too much to ask.
+/// The hosts share the machine's disk, so upstream's threshold of 10% free would evict too early.
 const EVICTION_HARD: &str = "nodefs.available<1Gi";
 
-/// How a worker gets into the cluster.
+/// The credentials with which a worker joins.
 #[derive(Clone, Debug)]
 pub struct Worker {
     /// The bootstrap token.
     pub token: String,
-    /// The pin of the cluster's authority.
+    /// Hash of the cluster CA's public key, for `--ca-cert-hash`.
     pub ca_hash: String,
 }
 
-/// The token travels in the environment: command lines are for everybody to see.
 impl Cluster {
     pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
         fs::create_dir_all(&host.dir)?;
@@ -57,7 +56,7 @@ impl Cluster {
         format!("/xebec/{}-{}", self.spec.name, host.name)
     }
 
-    /// Where a host's Secrets lie: in memory.
+    /// Directory on tmpfs for the host's Secret volumes.
     pub(crate) fn memory_dir(&self, host: &Host) -> PathBuf {
         Path::new("/dev/shm").join(format!("{}-{}", self.spec.name, host.name))
     }
@@ -72,6 +71,7 @@ impl Cluster {
         Ok(())
     }
 
+    /// The token is passed in the environment, because command lines are visible to all users.
     fn node_environment(&self, host: &Host, entry: &Worker) -> Vec<(String, String)> {
         let mut environment = self.spec.clock_environment(host);
         environment.push(("XEBEC_TOKEN".into(), entry.token.clone()));
@@ -107,8 +107,8 @@ impl Cluster {
         })
     }
 
-    /// One containerd a host, everything of it under the host's directory; network namespaces of pods too, so that
-    /// nothing is left in `/run/netns` when the host goes.
+    /// containerd's configuration. All its state, the pods' network namespaces included, is under the host's directory, so
+    /// that nothing stays in `/run/netns` after teardown.
     fn runtime_config(&self, host: &Host) -> String {
         let dir = host.dir.display();
         format!(
