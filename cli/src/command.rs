@@ -1,4 +1,4 @@
-//! The command line: which component a process is.
+//! The top-level command line, and dispatch to the components.
 
 use std::{env, process};
 
@@ -22,43 +22,43 @@ struct Arguments {
 enum Command {
     #[command(flatten)]
     Task(Task),
-    /// The reference cluster on this machine: three masters and their nodes, each a host of its own
+    /// Manage the reference cluster on this machine: three masters and their nodes
     #[command(subcommand)]
     Cluster(xebec_cluster::Command),
 }
 
-/// What runs until it is done or told to stop.
+/// Subcommands that run on tokio until they finish or receive a signal.
 #[derive(Subcommand)]
 enum Task {
-    /// A whole master: store, API server, scheduler and controllers in one process
+    /// Run a master: store, API server, scheduler and controllers in one process
     Master(Box<master::Flags>),
-    /// The replicated key-value store; takes etcd's flags and speaks etcd v3
+    /// Run a member of the key-value store; accepts etcd's flags and serves the etcd v3 API
     Store(Box<xebec_store::StoreCommand>),
-    /// The Kubernetes API server
+    /// Run the Kubernetes API server
     Apiserver(Box<xebec_apiserver::Flags>),
-    /// Assigns pods to nodes
+    /// Run the scheduler
     Scheduler(Box<xebec_scheduler::Flags>),
-    /// The control loops
+    /// Run the controller manager
     Controllers(Box<xebec_controllers::Flags>),
-    /// A worker node: kubelet, service proxy and DNS
+    /// Run a worker node: kubelet, service proxy and DNS
     Node(Box<xebec_node::Flags>),
-    /// A TCP balancer before the API servers
+    /// Run a TCP load balancer in front of the API servers
     Balancer(xebec_client::BalancerFlags),
-    /// Break a store while clients use it, and check that nothing was lost
+    /// Inject faults into a store or control plane under load, and check the clients' history
     Chaos(Box<xebec_chaos::run::Flags>),
-    /// Bootstrap tokens, with which nodes join
+    /// Manage the bootstrap tokens with which nodes join
     #[command(subcommand)]
     Token(token::Command),
 }
 
-/// Does what the process was called for; ends it with code 1 if that fails.
+/// Runs the subcommand; exits with code 1 if it fails.
 pub fn main() {
     let arguments = Arguments::parse_from(xebec_store::command_line(env::args_os(), env::vars_os()));
     let store = match &arguments.command {
         Command::Task(Task::Store(command)) => command.log(),
         _ => None,
     };
-    // What people wait for tells its progress itself; the rest is read later.
+    // Interactive commands print their own progress, and log only warnings.
     let level = match &arguments.command {
         Command::Cluster(_) | Command::Task(Task::Chaos(_) | Task::Token(_)) => LogLevel::Warn,
         Command::Task(_) => LogLevel::Info,
@@ -66,7 +66,7 @@ pub fn main() {
     if let Err(error) = log::install(store.as_ref(), level).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
         if error.chain().any(xebec_store::is_stuck) {
-            eprintln!("xebec: cannot start anew: {}", xebec_store::start_anew());
+            eprintln!("xebec: failed to re-execute: {}", xebec_store::start_anew());
         }
         process::exit(1);
     }
@@ -82,7 +82,7 @@ fn run(arguments: Arguments) -> Result<()> {
                 tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start tokio")?;
             runtime.block_on(perform(task))
         }
-        // Blocks, and ends at a signal like any other of the shell's commands.
+        // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),
     }
 }
@@ -102,7 +102,7 @@ async fn perform(task: Task) -> Result<()> {
     }
 }
 
-/// SIGTERM and SIGINT ask for an orderly end.
+/// Returns a token that SIGTERM and SIGINT cancel, for a graceful shutdown.
 fn stop_on_signals() -> Result<CancellationToken> {
     let stop = CancellationToken::new();
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {

@@ -1,6 +1,8 @@
 //! `xebec`: every component of the cluster in one program. A library, so that `examples/mutable.rs` is the same program with a
 //! bug in it.
 
+#![forbid(unsafe_code)]
+
 mod command;
 mod log;
 mod master;

@@ -1,4 +1,4 @@
-//! What the process logs, how, and where to.
+//! Log setup: level, format and outputs.
 
 use std::{
     fmt::{self, Write as _},
@@ -20,10 +20,10 @@ use tracing_subscriber::{
 };
 use xebec_store::{LogFlags, LogFormat, LogLevel};
 
-/// The environment's say in what is logged, for all components.
+/// Environment variable with a `tracing` filter for all components.
 const FILTER_VARIABLE: &str = "XEBEC_LOG";
 
-/// Sets the process's log up: words on stderr from this level on, or for a store member what its flags say.
+/// Installs the process's logger: text on stderr at `level`, or as a store member's flags say.
 pub fn install(store: Option<&LogFlags>, level: LogLevel) -> Result<()> {
     let level = store.map_or(level, |flags| flags.log_level);
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(directives(level)));
@@ -39,8 +39,7 @@ pub fn install(store: Option<&LogFlags>, level: LogLevel) -> Result<()> {
     Ok(())
 }
 
-/// What libraries have to say is for their authors, unless something is wrong with themselves: that a member or an API server does not
-/// answer is told once by ours, and by them with every try.
+/// Filter directives for a level. Libraries are kept quieter: they log every retry of a failure that we log once.
 fn directives(level: LogLevel) -> &'static str {
     match level {
         LogLevel::Debug => "info,xebec=debug,openraft=warn,kube_runtime=warn",
@@ -50,7 +49,7 @@ fn directives(level: LogLevel) -> &'static str {
     }
 }
 
-/// Lines as etcd's logger writes them (zap with `client/pkg/logutil/zap.go`), so that what reads etcd's log reads this one.
+/// etcd's JSON log format (zap with `client/pkg/logutil/zap.go`), for tools that parse etcd's log.
 struct ZapLines;
 
 impl<S, N> FormatEvent<S, N> for ZapLines
@@ -96,7 +95,7 @@ impl Fields {
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = String::new();
-        // Writing to a String fails only if the value itself says so.
+        // Writing to a String fails only if the value's `Debug` does.
         if write!(text, "{value:?}").is_err() {
             text.push_str("...");
         }
@@ -133,14 +132,14 @@ enum Output {
     File(File),
 }
 
-/// Where each line goes: to all of them.
+/// Log outputs; each line goes to all of them.
 #[derive(Clone)]
 struct Outputs(Arc<[Output]>);
 
 impl Outputs {
     fn open(names: &[String]) -> Result<Self> {
         let outputs = names.iter().filter(|name| !name.is_empty()).map(|name| match name.as_str() {
-            // What systemd starts has its stderr in the journal.
+            // systemd sends a unit's stderr to the journal.
             "default" | "stderr" | "systemd/journal" => Ok(Output::Stderr),
             "stdout" => Ok(Output::Stdout),
             path => {

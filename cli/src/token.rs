@@ -1,5 +1,5 @@
-//! Bootstrap tokens: Secrets in kube-system by which a node proves that it was invited
-//! (kubernetes `staging/src/k8s.io/cluster-bootstrap/token/api`).
+//! Bootstrap tokens: Secrets in kube-system with which a joining node authenticates (kubernetes
+//! `staging/src/k8s.io/cluster-bootstrap/token/api`).
 
 use std::path::PathBuf;
 
@@ -17,27 +17,27 @@ use kube::{
 };
 use rand::RngExt as _;
 
-/// The group that every bootstrap token of ours is in.
+/// The extra group of every token created here.
 const GROUP: &str = "system:bootstrappers:xebec:default-node-token";
 /// Characters of a token: see `BootstrapTokenPattern`.
 const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
 
-/// What to do with bootstrap tokens.
+/// Subcommands of `xebec token`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Make a token, store it, and print it
+    /// Create a bootstrap token and print it
     Create(Create),
 }
 
-/// How to make a token.
+/// Flags of `xebec token create`.
 #[derive(Args)]
 pub struct Create {
-    /// The administrator's kubeconfig
+    /// Path of an administrator's kubeconfig
     #[arg(long, env = "KUBECONFIG")]
     kubeconfig: PathBuf,
-    /// Hours until the token ends
+    /// Lifetime of the token, in hours
     #[arg(long, default_value_t = 24)]
     ttl_hours: u32,
 }
