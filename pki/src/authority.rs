@@ -49,7 +49,7 @@ pub struct CertificateRequest {
 
 /// A certificate with its private key, both PEM.
 pub struct Issued {
-    /// The certificate, followed by its authority's, so that a peer that only knows the authority's hash can check it.
+    /// The certificate, followed by the CA's, so that a peer that knows only the CA's hash can verify it.
     pub certificate_pem: String,
     /// The private key (PKCS #8).
     pub key_pem: String,
@@ -75,7 +75,7 @@ pub struct SignOptions {
     pub validity: Duration,
 }
 
-/// A certificate authority: it signs.
+/// A certificate authority (CA) with its private key.
 pub struct Authority {
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -83,7 +83,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes a self-signed authority.
+    /// Creates a self-signed CA.
     ///
     /// # Errors
     /// [`Error::Issue`] if the random source or the certificate library fails.
@@ -91,8 +91,7 @@ impl Authority {
         Self::create_for_clocks(common_name, CLOCK_SKEW_ALLOWED)
     }
 
-    /// As [`Self::create`]; it and what it issues count as valid so long before they were made, for hosts whose clocks
-    /// are set back on purpose.
+    /// As [`Self::create`], with the CA and its certificates backdated by `clock_skew`, for tests that set clocks back.
     ///
     /// # Errors
     /// As [`Self::create`].
@@ -108,10 +107,10 @@ impl Authority {
         Ok(Self { certificate_pem, issuer: Issuer::new(params, key), clock_skew })
     }
 
-    /// Reads an authority from its certificate and key.
+    /// Loads a CA from its certificate and key.
     ///
     /// # Errors
-    /// The file that is missing or does not hold what it should.
+    /// A file is missing or malformed.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, Error> {
         let certificate_pem = fs::read_to_string(certificate).map_err(|e| Error::file(certificate, e))?;
         let key_pem = fs::read_to_string(key).map_err(|e| Error::file(key, e))?;
@@ -129,7 +128,7 @@ impl Authority {
         write_file(&dir.join("ca.crt"), &self.certificate_pem, 0o644)
     }
 
-    /// The authority's own certificate.
+    /// The CA certificate.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }

@@ -23,7 +23,7 @@ use tokio::{
 };
 use tokio_util::either::Either;
 
-/// A host that does not answer within this time counts as down.
+/// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Dials `https://` with TLS and `http://` without; a `tower::Service<Uri>` as hyper and tonic want one.
@@ -40,27 +40,26 @@ impl TlsConnector {
         Self { config: Some(config), socket: None, lookups: None }
     }
 
-    /// A connector that knows no authorities, for `http://` addresses only.
+    /// A connector without CAs, for `http://` addresses only.
     pub fn plaintext() -> Self {
         Self { config: None, socket: None, lookups: None }
     }
 
-    /// Dials this socket of the file system, whatever host an address names.
+    /// Connects to this Unix socket, whatever host a URI names.
     #[must_use]
     pub fn through_socket(self, path: &Path) -> Self {
         Self { socket: Some(path.to_owned()), ..self }
     }
 
-    /// Looks up no more names at once than there are permits. The C library does that on a thread that may block, for as long as it
-    /// likes, and goes on when nobody waits for the answer any more: without a bound, a name server that is silent takes all such
-    /// threads of a runtime.
+    /// Limits concurrent DNS lookups. `getaddrinfo` blocks a thread and cannot be cancelled, so without a limit an
+    /// unresponsive name server exhausts the runtime's blocking threads.
     #[must_use]
     pub fn with_lookups(self, lookups: Arc<Semaphore>) -> Self {
         Self { lookups: Some(lookups), ..self }
     }
 }
 
-/// What carries a connection.
+/// The transport of a connection.
 type Wire = Either<TcpStream, UnixStream>;
 
 /// A connection, encrypted or not.
@@ -85,12 +84,12 @@ impl tower::Service<Uri> for TlsConnector {
         Box::pin(async move {
             timeout(CONNECT_TIMEOUT, dial(uri, config, socket, lookups))
                 .await
-                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection not made in time")))
+                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")))
         })
     }
 }
 
-/// The certificate that a server shows to a new connection, DER; it has been verified.
+/// The verified certificate (DER) that a server presents to a new connection.
 ///
 /// # Errors
 /// There is no connection, or the handshake fails.
@@ -100,10 +99,10 @@ pub async fn served_certificate(address: SocketAddr, config: Arc<ClientConfig>) 
         let name = ServerName::from(address.ip());
         tokio_rustls::TlsConnector::from(config).connect(name, stream).await
     };
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection not made in time");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
     let stream = timeout(CONNECT_TIMEOUT, handshake).await.map_err(late)??;
     let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    leaf.map(|leaf| leaf.to_vec()).ok_or_else(|| io::Error::other("the server showed no certificate"))
+    leaf.map(|leaf| leaf.to_vec()).ok_or_else(|| io::Error::other("the server presented no certificate"))
 }
 
 async fn resolve(host: &str, port: u16, lookups: Option<Arc<Semaphore>>) -> io::Result<Vec<SocketAddr>> {
@@ -114,7 +113,7 @@ async fn resolve(host: &str, port: u16, lookups: Option<Arc<Semaphore>>) -> io::
     let permit = lookups.acquire_owned().await.map_err(io::Error::other)?;
     let host = host.to_owned();
     let looking = spawn_blocking(move || {
-        // Until the thread is free, whoever has given up.
+        // Held until the lookup returns, even if the caller has timed out.
         let _permit = permit;
         Ok((host.as_str(), port).to_socket_addrs()?.collect())
     });
@@ -177,7 +176,7 @@ impl AsyncWrite for TlsIo {
         }
     }
 
-    /// Several parts at once. [`AsyncWrite::is_write_vectored`] stays as it is: who does not ask for it is served as before.
+    /// Vectored write. [`AsyncWrite::is_write_vectored`] keeps its default, so only callers that opt in use it.
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Who a certificate speaks for.
+//! The user identity in a client certificate.
 
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
@@ -13,7 +13,7 @@ pub struct Identity {
     pub common_name: String,
     /// The groups.
     pub organizations: Vec<String>,
-    /// Seconds since the epoch at which the certificate ends.
+    /// Expiry of the certificate, in seconds since the epoch.
     pub not_after_unix_seconds: i64,
 }
 

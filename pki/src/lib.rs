@@ -1,8 +1,8 @@
-//! Certificates: authorities and what they issue, rustls configurations that notice renewed files, and the identities
-//! that certificates carry.
+//! Certificates: CAs, rustls configurations that reload renewed files, and the identities in client certificates.
 //!
-//! Everything Xebec listens on or connects to is TLS. Keys are ECDSA P-256, certificates are PEM files, private keys are
-//! readable by their owner only, and nothing here ever logs a key.
+//! Keys are ECDSA P-256, certificates are PEM files, private keys have mode 0600, and no key is ever logged.
+
+#![forbid(unsafe_code)]
 
 mod authority;
 mod connect;
@@ -31,7 +31,7 @@ pub use unverified::{unverified_client_config, unverified_client_config_with, un
 
 use std::path::PathBuf;
 
-/// What can go wrong with keys and certificates, by what the caller can do about it.
+/// Errors of key and certificate handling.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file could not be read or written.
@@ -43,7 +43,7 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// A file was read, but does not hold what its place calls for.
+    /// A file's content is invalid.
     #[error("{path}: {reason}")]
     Malformed {
         /// The file in question.
@@ -57,10 +57,10 @@ pub enum Error {
     /// The certificate library refused to generate or sign.
     #[error("cannot issue a certificate: {0}")]
     Issue(#[from] rcgen::Error),
-    /// What is asked of TLS cannot be had.
+    /// The TLS policy cannot be satisfied.
     #[error("TLS: {0}")]
     Policy(String),
-    /// rustls refused the combination of certificate, key and authorities.
+    /// rustls rejected the combination of certificate, key and CAs.
     #[error("TLS configuration: {0}")]
     Tls(#[from] rustls::Error),
 }

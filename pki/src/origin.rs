@@ -1,4 +1,4 @@
-//! Where the owner of a certificate comes from, as far as the certificate says it.
+//! Verification of a peer's address against its certificate's SANs.
 
 use std::net::IpAddr;
 
@@ -6,15 +6,14 @@ use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use crate::Error;
 
-/// What a certificate says of the address from which it is shown (etcd `client/pkg/transport/listener_tls.go`, `checkCertSAN`).
+/// Whether a certificate's SANs match the peer's address (etcd `client/pkg/transport/listener_tls.go`, `checkCertSAN`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// It names this address, or no place at all.
+    /// An IP SAN matches, or there are no SANs.
     Confirmed,
-    /// It names other addresses only.
+    /// There are only IP SANs, and none matches.
     Denied,
-    /// It names these hosts, `*.` at the beginning of a name standing for anything: DNS knows whether the address is one of
-    /// theirs.
+    /// DNS SANs, possibly with a leading `*.`, which the caller must resolve and compare.
     Hosts(Vec<String>),
 }
 
@@ -35,7 +34,7 @@ impl Origin {
                 _ => {}
             }
         }
-        // A port for both families shows IPv4 addresses as IPv6 ones.
+        // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let is_named = addresses.contains(&address.to_canonical());
         Ok(match (is_named, hosts.is_empty()) {
             (true, _) => Self::Confirmed,
@@ -49,7 +48,9 @@ impl Origin {
 fn address_in(bytes: &[u8]) -> Result<IpAddr, Error> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-    address.map(|address| address.to_canonical()).map_err(|_| Error::Parse("an address has a wrong length".to_owned()))
+    address
+        .map(|address| address.to_canonical())
+        .map_err(|_| Error::Parse("an IP SAN has an invalid length".to_owned()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Certificates that are their own authority.
+//! Self-signed CA certificates used as leaf certificates.
 //!
-//! `openssl req -x509` makes the certificate of an authority, and many people give it to a server or a client as its own. For
-//! Go, a certificate that is itself among the trusted ones is a chain of one (`crypto/x509`, `Certificate.Verify`), and so it is
-//! for etcd and kubectl; webpki refuses an authority's certificate at the end of any chain.
+//! `openssl req -x509` creates a CA certificate, which is often used directly as a server or client certificate. Go accepts
+//! a certificate that is itself a trusted root as a chain of one (`crypto/x509`, `Certificate.Verify`), and so do etcd and
+//! kubectl; webpki rejects a CA certificate as a leaf.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::Usage;
 
-/// A verifier of chains, and the authorities that may also stand for themselves.
+/// A chain verifier, and the roots that are also accepted as leaf certificates.
 #[derive(Debug)]
 pub(crate) struct Trusted<V: ?Sized> {
     authorities: Vec<CertificateDer<'static>>,
@@ -22,15 +22,15 @@ pub(crate) struct Trusted<V: ?Sized> {
 }
 
 impl<V: ?Sized> Trusted<V> {
-    /// The authorities are those that `chains` end with.
+    /// `authorities` must be the roots of `chains`.
     pub fn new(authorities: Vec<CertificateDer<'static>>, chains: Arc<V>) -> Self {
         Self { authorities, chains }
     }
 
-    /// Whether a certificate is one of the authorities' own.
+    /// Whether a certificate is itself one of the roots.
     ///
     /// # Errors
-    /// It is, but it is not valid now, or not for this use.
+    /// It is, but it is outside its validity period or lacks this usage.
     pub fn includes(&self, certificate: &CertificateDer<'_>, usage: Usage, now: UnixTime) -> Result<bool, TlsError> {
         if !self.authorities.iter().any(|authority| authority == certificate) {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! What a TLS configuration allows beyond certificates.
+//! TLS policy: versions, cipher suites, allowed names and revocation.
 
 use std::{
     path::PathBuf,
@@ -17,7 +17,7 @@ use crate::Error;
 const TLS13_SUITES: [&str; 3] = ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 /// Suites that Go has and rustls has not: with CBC, RC4 or 3DES, or without forward secrecy (Go `crypto/tls/cipher_suites.go`,
 /// `CipherSuites` and `InsecureCipherSuites`). etcd takes their names (`client/pkg/tlsutil/cipher_suites.go`).
-const GOS_OWN_SUITES: [&str; 16] = [
+const GO_ONLY_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
@@ -35,8 +35,8 @@ const GOS_OWN_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
     "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256",
 ];
-/// Whether it was said that some are left out: each port and each dialer has a provider of its own, and all have the same suites.
-static LEFT_OUT_TOLD: Once = Once::new();
+/// Logs the warning about unsupported suites once, although every listener and dialer builds its own provider.
+static UNSUPPORTED_SUITES_WARNING: Once = Once::new();
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,17 +47,17 @@ pub enum TlsVersion {
     Tls13,
 }
 
-/// Limits on who may connect, and how. The default adds none.
+/// Restrictions on peers, versions and cipher suites. The default adds none.
 #[derive(Clone, Debug, Default)]
 pub struct TlsPolicy {
     /// Revoked certificates (PEM or DER), for servers only.
     pub crl: Option<PathBuf>,
-    /// The other side's certificate must have one of these common names, or of the host names; empty: any.
+    /// The peer's certificate must have one of these common names, or one of the host names; empty: any.
     pub allowed_common_names: Vec<String>,
     /// Host names that the other side's certificate may have.
     pub allowed_host_names: Vec<String>,
-    /// Cipher suites of TLS 1.2 by IANA's name; empty: all that are safe. Those of TLS 1.3 are not for choice, as in Go. What only Go
-    /// has is left out, if there is another.
+    /// TLS 1.2 cipher suites by IANA name; empty: all safe ones. As in Go, TLS 1.3 suites are not configurable. Suites that
+    /// only Go supports are skipped if another one remains.
     pub cipher_suites: Vec<String>,
     /// The lowest version.
     pub min: Option<TlsVersion>,
@@ -73,7 +73,7 @@ impl TlsPolicy {
         };
         let versions: Vec<_> = all.into_iter().filter(|(version, _)| allowed(*version)).map(|(_, tls)| tls).collect();
         match versions.is_empty() {
-            true => Err(Error::Policy("the lowest version of TLS is above the highest".to_owned())),
+            true => Err(Error::Policy("the minimum TLS version is above the maximum".to_owned())),
             false => Ok(versions),
         }
     }
@@ -95,16 +95,16 @@ impl TlsPolicy {
             |name: &str| provider.cipher_suites.iter().any(|suite| suite.tls13().is_none() && is_named(suite, name));
         let names = self.cipher_suites.iter().map(String::as_str).filter(|name| !TLS13_SUITES.contains(name));
         let (offered, others): (Vec<&str>, Vec<&str>) = names.partition(|name| is_offered(name));
-        // With nothing left but TLS 1.3, clients would be refused that etcd serves: better not to start.
-        let unknown = others.iter().find(|name| !GOS_OWN_SUITES.contains(name));
+        // With only TLS 1.3 left, clients that etcd serves would be rejected: fail at startup instead.
+        let unknown = others.iter().find(|name| !GO_ONLY_SUITES.contains(name));
         if let Some(name) = unknown.or(others.first().filter(|_| offered.is_empty())) {
             let known = provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none()).map(name_of);
             let known = known.collect::<Vec<_>>().join(", ");
-            return Err(Error::Policy(format!("cipher suite {name} is not offered; there are {known}")));
+            return Err(Error::Policy(format!("cipher suite {name} is not supported; supported suites: {known}")));
         }
         if !others.is_empty() {
-            LEFT_OUT_TOLD.call_once(|| {
-                tracing::warn!(suites = ?others, "cipher suites that are not offered here are left out");
+            UNSUPPORTED_SUITES_WARNING.call_once(|| {
+                tracing::warn!(suites = ?others, "ignoring unsupported cipher suites");
             });
         }
         provider
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(suites(&["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"]).unwrap(), 4);
         assert_eq!(suites(&["TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"]).unwrap(), 4);
         let error = suites(&["TLS_RSA_WITH_AES_128_CBC_SHA"]).unwrap_err().to_string();
-        assert!(error.contains("TLS_RSA_WITH_AES_128_CBC_SHA is not offered"), "{error}");
+        assert!(error.contains("TLS_RSA_WITH_AES_128_CBC_SHA is not supported"), "{error}");
     }
 
     #[test]
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(suites(&["TLS_AES_128_GCM_SHA256", usual]).unwrap(), 4);
         assert_eq!(suites(&TLS13_SUITES).unwrap(), 3, "which is TLS 1.3 alone, as in Go");
         let error = suites(&[usual, "TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_NONSENSE"]).unwrap_err().to_string();
-        assert!(error.contains("TLS_NONSENSE is not offered"), "{error}");
+        assert!(error.contains("TLS_NONSENSE is not supported"), "{error}");
     }
 
     #[test]

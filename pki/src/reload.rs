@@ -1,5 +1,5 @@
-//! What is read from files and follows them: a renewed certificate, key, authority or revocation list counts from the next
-//! handshake on. Connections that stand are left alone.
+//! Hot reload: a renewed certificate, key, CA bundle or revocation list applies from the next handshake. Established
+//! connections are not affected.
 
 use std::{
     fmt, fs,
@@ -19,13 +19,12 @@ use rustls::{
 
 use crate::{Error, tls::read_certificates};
 
-/// What tells one state of a file from another: its time of change, its length and its inode, so that a file that is
-/// replaced within the clock's resolution is noticed too.
+/// A file's modification time, length and inode; the inode detects a replacement within the clock's resolution.
 type Stamp = Option<(SystemTime, u64, u64)>;
 
 type Read<T> = Box<dyn Fn() -> Result<Arc<T>, Error> + Send + Sync>;
 
-/// A value that is read again when its files change. Looking costs a `stat` a file.
+/// A value that is reloaded when its files change. Each access costs one `stat` per file.
 pub(crate) struct Reloading<T: ?Sized> {
     files: Vec<PathBuf>,
     read: Read<T>,
@@ -51,14 +50,14 @@ impl<T: ?Sized> Reloading<T> {
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<Arc<T>, Error> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        // Before reading: a change in between is found at the next look.
+        // Before reading, so that a change in between is detected by the next access.
         let stamps = stamps(&files);
         let value = read()?;
         let current = ArcSwap::from_pointee(Loaded { stamps, value });
         Ok(Self { files, read: Box::new(read), current, refused: Mutex::new(None) })
     }
 
-    /// The value as the files have it now; the one before if they cannot be used, being half replaced for example.
+    /// The current value, or the previous one if the files are unusable, for example half replaced.
     pub fn get(&self) -> Arc<T> {
         let now = stamps(&self.files);
         if self.current.load().stamps != now {
@@ -76,9 +75,9 @@ impl<T: ?Sized> Reloading<T> {
                 tracing::info!(files = ?self.files, "renewed certificates loaded");
             }
             Err(error) => {
-                // Tried again each time: who may read a file changes without the file, and so does how many files may be open.
+                // Retried on every access: permissions and the open-file limit can change without the file changing.
                 if refused.as_ref() != Some(&now) {
-                    tracing::warn!(%error, "renewed certificates cannot be used yet");
+                    tracing::warn!(%error, "failed to reload certificates; keeping the previous ones");
                 }
                 *refused = Some(now);
             }
@@ -95,7 +94,7 @@ fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
     files.iter().map(stamp).collect()
 }
 
-/// A certificate and key that follow their files.
+/// A certificate and key that reload when their files change.
 #[derive(Debug)]
 pub(crate) struct ReloadingKey(Reloading<CertifiedKey>);
 

@@ -1,4 +1,4 @@
-//! Certificates that their authorities took back.
+//! Certificate revocation lists (CRLs).
 
 use std::{collections::HashSet, fs, path::Path};
 
@@ -13,10 +13,10 @@ use crate::Error;
 /// DER begins with the tag of a sequence, PEM with a letter or a dash.
 const SEQUENCE_TAG: u8 = 0x30;
 
-/// The serial numbers on a file's revocation lists.
+/// The serial numbers in a file's CRLs.
 ///
-/// As in etcd (`client/pkg/transport/listener_tls.go`, `checkCRL`) they count for each certificate that is shown, and for
-/// whatever authority issued it: who comes with a revoked authority's certificate is refused, though his own is on no list.
+/// As in etcd (`client/pkg/transport/listener_tls.go`, `checkCRL`), they apply to every certificate in the presented chain,
+/// whatever its issuer: a chain with a revoked intermediate is rejected.
 #[derive(Debug)]
 pub(crate) struct Revoked(HashSet<Vec<u8>>);
 
@@ -41,7 +41,7 @@ impl Revoked {
         Ok(Self(serials))
     }
 
-    /// Refuses a certificate that is on a list.
+    /// Rejects a revoked certificate.
     pub fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
         let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
         match self.0.contains(&significant(parsed.raw_serial())) {
@@ -51,7 +51,7 @@ impl Revoked {
     }
 }
 
-/// A number's bytes without leading zeros, of which some authorities write more than they need.
+/// A serial number without leading zero bytes, which some CAs add.
 fn significant(serial: &[u8]) -> Vec<u8> {
     serial.iter().copied().skip_while(|byte| *byte == 0).collect()
 }

@@ -20,25 +20,25 @@ use crate::{
     verifier::{ClientVerifier, ServerVerifier},
 };
 
-/// What a listener shows, and whom it believes.
+/// TLS files and options of a listener.
 #[derive(Clone, Debug)]
 pub struct ServerTls {
     /// The serving certificate (PEM, chain allowed).
     pub cert: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// Authorities of client certificates; without them no client certificate is asked for.
+    /// CA bundle for client certificates; without it no client certificate is requested.
     pub client_ca: Option<PathBuf>,
-    /// Refuse clients without a certificate (needs `client_ca`).
+    /// Reject clients without a certificate (needs `client_ca`).
     pub require_client_cert: bool,
     /// Application protocols offered, best first.
     pub alpn: Vec<Vec<u8>>,
 }
 
-/// What a connection shows, and whom it believes.
+/// TLS files and options of a client.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
-    /// The authorities that the server's certificate must come from.
+    /// CA bundle for the server's certificate.
     pub ca: PathBuf,
     /// The client certificate, if the server asks for one.
     pub cert: Option<PathBuf>,
@@ -48,18 +48,18 @@ pub struct ClientTls {
     pub alpn: Vec<Vec<u8>>,
 }
 
-/// A server configuration whose certificate and authorities follow their files.
+/// A server configuration whose certificate and CAs reload when their files change.
 ///
 /// # Errors
-/// The file that is missing or malformed, or rustls's refusal.
+/// A file is missing or malformed, or rustls rejects the configuration.
 pub fn server_config(tls: &ServerTls) -> Result<Arc<ServerConfig>, Error> {
     server_config_with(tls, &TlsPolicy::default())
 }
 
-/// As [`server_config`], within a policy.
+/// As [`server_config`], with a policy.
 ///
 /// # Errors
-/// As [`server_config`], and what the policy cannot be.
+/// As [`server_config`], or the policy cannot be satisfied.
 pub fn server_config_with(tls: &ServerTls, policy: &TlsPolicy) -> Result<Arc<ServerConfig>, Error> {
     let provider = policy.provider()?;
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -82,28 +82,28 @@ pub fn server_config_with(tls: &ServerTls, policy: &TlsPolicy) -> Result<Arc<Ser
     Ok(Arc::new(config))
 }
 
-/// A client configuration whose certificate, if any, and authorities follow their files.
+/// A client configuration whose certificate and CAs reload when their files change.
 ///
 /// # Errors
-/// The file that is missing or malformed, or rustls's refusal.
+/// A file is missing or malformed, or rustls rejects the configuration.
 pub fn client_config(tls: &ClientTls) -> Result<Arc<ClientConfig>, Error> {
     client_config_with(tls, &TlsPolicy::default())
 }
 
-/// As [`client_config`], within a policy.
+/// As [`client_config`], with a policy.
 ///
 /// # Errors
-/// As [`client_config`], and what the policy cannot be.
+/// As [`client_config`], or the policy cannot be satisfied.
 pub fn client_config_with(tls: &ClientTls, policy: &TlsPolicy) -> Result<Arc<ClientConfig>, Error> {
     let verifier = ServerVerifier::load(&tls.ca, policy, policy.provider()?)?;
     client_config_of(verifier, tls.cert.as_deref().zip(tls.key.as_deref()), &tls.alpn, policy)
 }
 
-/// A client configuration that trusts this machine's own authorities, as they are now, and shows `own`, a certificate and its key
-/// that follow their files. As with OpenSSL and Go, `SSL_CERT_FILE` and `SSL_CERT_DIR` may say where the authorities are.
+/// A client configuration that trusts the system's CAs, read once, and presents `own`, a certificate and key that reload. As
+/// with OpenSSL and Go, `SSL_CERT_FILE` and `SSL_CERT_DIR` override the location of the CAs.
 ///
 /// # Errors
-/// The machine has no authorities; the file that is missing or malformed; what the policy cannot be.
+/// The system has no CAs, a file is missing or malformed, or the policy cannot be satisfied.
 pub fn system_client_config(
     own: Option<(&Path, &Path)>,
     alpn: &[Vec<u8>],
@@ -121,7 +121,7 @@ fn client_config_of(
     let builder = ClientConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)
         .map_err(Error::Tls)?
-        // Not dangerous: it is rustls's own verifier, made anew when the authorities change.
+        // Not dangerous: it is rustls's own verifier, rebuilt when the CAs change.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match own {

@@ -1,4 +1,4 @@
-//! Connections to servers that nobody vouches for, and such servers.
+//! TLS without certificate verification, and servers with self-signed certificates.
 
 use std::{path::Path, sync::Arc};
 
@@ -11,9 +11,9 @@ use rustls::{
 
 use crate::{Authority, CertificateRequest, TlsPolicy, reload::ReloadingKey};
 
-/// Lets any certificate through whose key the server has. For three uses only: to be shown a chain that is judged by a hash
-/// before anything is sent, probes, which upstream does not verify either (kubernetes `pkg/probe/http/http.go`), and peers of a
-/// store whose operator asked for encryption without identities (`--peer-auto-tls`).
+/// A client configuration that accepts any certificate whose key the server holds. For three uses only: fetching a chain
+/// that is checked against a hash before anything is sent; probes, which upstream does not verify either (kubernetes
+/// `pkg/probe/http/http.go`); and store peers under `--peer-auto-tls`.
 pub fn unverified_client_config() -> Arc<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
@@ -22,10 +22,10 @@ pub fn unverified_client_config() -> Arc<ClientConfig> {
     Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified(provider))).with_no_client_auth())
 }
 
-/// As [`unverified_client_config`], and shows `own`, a certificate and its key that follow their files.
+/// As [`unverified_client_config`], presenting `own`, a certificate and key that reload.
 ///
 /// # Errors
-/// The file that is missing or malformed.
+/// A file is missing or malformed.
 pub fn unverified_client_config_with(
     own: Option<(&Path, &Path)>,
     alpn: &[Vec<u8>],
@@ -38,10 +38,11 @@ pub fn unverified_client_config_with(
     Ok(Arc::new(config))
 }
 
-/// A server that shows a certificate of its own making, kept in memory only. Listeners are kept out, impostors are not.
+/// A server configuration with a self-signed certificate kept in memory. It protects against eavesdropping, not
+/// impersonation.
 ///
 /// # Errors
-/// A name that cannot stand in a certificate, or a policy that cannot be.
+/// A name is not valid in a certificate, or the policy cannot be satisfied.
 pub fn unvouched_server_config(
     request: &CertificateRequest,
     alpn: Vec<Vec<u8>>,

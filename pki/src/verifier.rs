@@ -1,4 +1,4 @@
-//! Whom a handshake believes: authorities and revocation lists that follow their files, and names.
+//! Certificate verifiers with reloading CAs and revocation lists, and allowed names.
 
 use std::{path::Path, sync::Arc};
 
@@ -22,7 +22,7 @@ use crate::{
     revocation::Revoked,
 };
 
-/// Names of which a certificate must have one, if any are asked for. As in etcd they are asked of whoever is called, too
+/// Names of which a certificate must have one, if any are configured. As in etcd they apply to outgoing connections too
 /// (`--peer-cert-allowed-cn`, `--peer-cert-allowed-hostname`; `client/pkg/transport/listener.go`, `baseConfig`).
 #[derive(Debug)]
 struct AllowedNames {
@@ -52,14 +52,17 @@ impl AllowedNames {
         match named {
             true => Ok(()),
             false => {
-                tracing::warn!(common_name = identity.common_name, "a certificate has none of the allowed names");
+                tracing::warn!(
+                    common_name = identity.common_name,
+                    "rejected a certificate without an allowed common name or host name"
+                );
                 Err(CertificateError::ApplicationVerificationFailure.into())
             }
         }
     }
 }
 
-/// The authorities of a file: their certificates, and as rustls wants them.
+/// Reads a CA bundle, as certificates and as a rustls root store.
 fn read_authorities(path: &Path) -> Result<(Vec<CertificateDer<'static>>, Arc<RootCertStore>), Error> {
     let authorities = read_certificates(path)?;
     let mut roots = RootCertStore::empty();
@@ -111,7 +114,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Hints cannot follow the files; clients then show what they have.
+        // Hints are borrowed, so they cannot be reloaded; without them clients present the certificate they have.
         &[]
     }
 
@@ -176,18 +179,20 @@ impl ServerVerifier {
         Ok(Self { inner: Reloading::new(vec![ca.to_owned()], read)?, allowed: AllowedNames::of(policy)? })
     }
 
-    /// Believes this machine's own authorities, read once, as Go does (`crypto/x509`, `SystemCertPool`).
+    /// Trusts the system's CAs, read once, as Go does (`crypto/x509`, `SystemCertPool`).
     pub fn of_system(policy: &TlsPolicy, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
         let read = move || {
             let found = rustls_native_certs::load_native_certs();
             for error in &found.errors {
-                tracing::warn!(%error, "some of this machine's certificate authorities cannot be read");
+                tracing::warn!(%error, "failed to read some of the system's CA certificates");
             }
             let mut roots = RootCertStore::empty();
-            // Among so many there may be one that rustls cannot use.
+            // A system bundle may hold certificates that rustls cannot parse.
             roots.add_parsable_certificates(found.certs.iter().cloned());
             if roots.is_empty() {
-                return Err(Error::Policy("this machine knows no certificate authorities".to_owned()));
+                return Err(Error::Policy(
+                    "no system CA certificates found; set SSL_CERT_FILE or SSL_CERT_DIR".to_owned(),
+                ));
             }
             let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
             let chains = builder.build().map_err(|error| Error::Policy(error.to_string()))?;
