@@ -1,6 +1,8 @@
-//! The machine that clusters, tests and benchmarks run on: its commands, what must be installed, ports nobody uses.
+//! Access to the machine for clusters, tests and benchmarks: commands, prerequisites, free ports, skipped tests.
 //!
-//! Small on purpose: `cargo xtask` stands on it, and is compiled before anything else.
+//! Kept small, because `cargo xtask` depends on it and is compiled before anything else.
+
+#![forbid(unsafe_code)]
 
 mod ports;
 pub mod preflight;
@@ -13,15 +15,15 @@ use std::{env, fs, thread};
 pub use ports::free_ports;
 pub use processors::ProcessorTime;
 
-/// Names the command that people type for `xebec cluster`, if it is another one: what hints begin with.
+/// Environment variable: the command to show in hints in place of `xebec cluster`.
 pub const ENTRANCE_VARIABLE: &str = "XEBEC_CLUSTER_COMMAND";
 
-/// What people type before `up`, `down` and the like.
+/// The command that precedes `up`, `down` and the like in hints.
 pub fn entrance() -> String {
     env::var(ENTRANCE_VARIABLE).unwrap_or_else(|_| "xebec cluster".into())
 }
 
-/// Processors, memory and kernel: which machine a figure is from. What `/proc` does not tell is left out.
+/// CPUs, memory and kernel, to print beside measurements. What `/proc` does not report is left out.
 pub fn describe() -> String {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let cpus = thread::available_parallelism().map_or(0, usize::from);

@@ -1,5 +1,5 @@
-//! Loopback ports for processes that tests and benchmarks start: etcd and store members take a port by number and cannot say
-//! which one the system chose.
+//! Free loopback ports for processes that tests and benchmarks start: etcd and store members cannot report a port that the
+//! kernel chose.
 
 use std::{
     net::TcpListener,
@@ -8,14 +8,14 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// Below the ports that the system gives to outgoing connections (`net.ipv4.ip_local_port_range`), which would take them while
-/// nobody listens yet, or while a member is down.
+/// Below the ephemeral range (`net.ipv4.ip_local_port_range`), so that an outgoing connection cannot take the port of a
+/// member that is down.
 const PORTS: Range<u16> = 10_000..30_000;
 
-/// Ports nobody listens on right now, each given out once by this process.
+/// Returns unused ports; this process never returns the same one twice.
 pub fn free_ports(count: usize) -> Vec<u16> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Test binaries that run at the same time begin apart.
+    // Concurrent test binaries start at different offsets.
     let first = process::id().wrapping_mul(997);
     let candidates = PORTS.map(|_| {
         let offset = first.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed)) % u32::from(PORTS.end - PORTS.start);

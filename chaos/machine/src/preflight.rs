@@ -1,4 +1,4 @@
-//! What the machine must have before anything is started, and one clear sentence where it has not.
+//! Preflight checks: packages, kernel features and ports that the reference cluster needs.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 
 use crate::{entrance, shell};
 
-/// A loopback address on which nobody listens by itself.
+/// A loopback address that only a wildcard listener occupies.
 const ANY_OTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 255, 255, 254));
 
 /// Programs the reference cluster runs, and the Debian package each comes from.
@@ -52,10 +52,10 @@ pub fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }
 
-/// Checks that hosts and containers can be made here at all.
+/// Checks that the kernel supports the cluster's namespaces and containers.
 ///
 /// # Errors
-/// One sentence that names what is missing.
+/// Names the missing feature.
 pub fn check_kernel() -> Result<()> {
     if !is_root() {
         bail!(
@@ -96,7 +96,7 @@ pub fn check_port_free(address: SocketAddr) -> Result<()> {
                 address.port()
             )
         }
-        // An address that is not there yet is in use only by who listens on all of them, and so on this one, too.
+        // The address is not assigned yet, so only a wildcard listener can conflict: probe for one.
         Err(_) if address.ip() != ANY_OTHER => check_port_free(SocketAddr::new(ANY_OTHER, address.port())),
         Err(_) => Ok(()),
     }

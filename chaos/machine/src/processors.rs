@@ -1,4 +1,4 @@
-//! How much of its processors' time a virtual machine did not get.
+//! CPU steal time of a virtual machine.
 
 use std::{fs, time::Duration};
 
@@ -7,16 +7,16 @@ use anyhow::{Context as _, Result};
 /// Milliseconds of a clock tick in `/proc/stat`; fixed on Linux for user space.
 const TICK_MILLIS: u64 = 10;
 
-/// The time of all the machine's processors since it started, in clock ticks.
+/// CPU time of all CPUs since boot, in clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessorTime {
     all: u64,
-    /// What a virtual machine had work for while its host ran other guests: `steal` in proc_stat(5).
+    /// Time that the hypervisor gave to other guests: `steal` in proc_stat(5).
     stolen: u64,
 }
 
 impl ProcessorTime {
-    /// As it is now.
+    /// Reads the current counters.
     ///
     /// # Errors
     /// `/proc/stat` cannot be read.
@@ -31,7 +31,7 @@ impl ProcessorTime {
         Some(Self { all: ticks.iter().sum(), stolen: *ticks.get(7)? })
     }
 
-    /// What was stolen since `before`, of all processors together.
+    /// Steal time since `before`, summed over all CPUs.
     pub fn stolen_since(self, before: Self) -> Duration {
         Duration::from_millis(self.stolen.saturating_sub(before.stolen) * TICK_MILLIS)
     }

@@ -1,4 +1,4 @@
-//! Running the system's own commands.
+//! Execution of external commands.
 
 use std::{
     env,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// Runs a command to its end and gives its standard output.
+/// Runs a command to completion and returns its standard output.
 ///
 /// # Errors
 /// The command cannot be started, or fails; the error holds what it printed.
