@@ -1,5 +1,5 @@
-//! A plain client of the Kubernetes API: JSON in, JSON out, and every outcome kept apart, because "refused" and "perhaps
-//! done" are different things to a checker.
+//! A minimal JSON client of the Kubernetes API that distinguishes a definite failure from an unknown outcome, as the
+//! checkers require.
 
 use std::{io, path::Path, pin::Pin, time::Duration};
 
@@ -11,17 +11,17 @@ use kube::client::Body;
 use serde_json::Value;
 use xebec_client::{ConnectOptions, Connection, fence::FENCE_HEADER};
 
-/// A request without an answer for so long counts as unanswered.
+/// Timeout of a request; its outcome is then unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The server did it and answered with this object.
+    /// Success, with the response body.
     Done(Value),
-    /// The server refused it with this code and Status, or was never reached: nothing happened.
+    /// Definite failure: the server rejected it with this code and Status, or was never reached.
     Refused(u16, Value),
-    /// No answer, or an answer that leaves it open (a 5xx): it may have happened.
+    /// No response, or a 5xx: the request may have taken effect.
     Unknown(String),
 }
 
@@ -46,7 +46,7 @@ impl ApiClient {
             servers: server.map(str::to_owned).into_iter().collect(),
             component: "chaos".to_owned(),
             head_timeout: Some(REQUEST_TIMEOUT),
-            // A request that was given up takes its connection with it, so that none waits behind a master that is gone.
+            // A cancelled HTTP/1 request closes its connection, so no later request waits on a dead master.
             http1_only: true,
             ..ConnectOptions::default()
         };
@@ -84,10 +84,10 @@ impl ApiClient {
         self.send(Method::DELETE, path, None, None).await
     }
 
-    /// Opens an answer that goes on: a watch (GET) or a campaign (POST).
+    /// Opens a streaming response: a watch (GET) or a campaign (POST).
     ///
     /// # Errors
-    /// As the server answers, or there is no answer.
+    /// The server's error, or a transport error.
     pub async fn stream(&self, method: Method, path: &str) -> Result<Lines, kube::Error> {
         let request = Request::builder().method(method).uri(path).header(header::ACCEPT, "application/json");
         let request = request.body(Vec::new()).map_err(kube::Error::HttpError)?;
@@ -132,7 +132,7 @@ impl ApiClient {
     }
 }
 
-/// Whether nobody listened: then nothing was sent.
+/// Whether the connection was refused, so that nothing was sent.
 fn never_sent(error: &anyhow::Error) -> bool {
     let refused = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)

@@ -1,6 +1,7 @@
-//! Packets that arrive late: the kernel puts them into a queue of the host's namespace (NFQUEUE), and lets each go when it is told.
+//! Packet delay: the kernel queues packets in the host's namespace (NFQUEUE), and a thread releases each one later.
 //!
-//! The messages are those of Linux' `include/uapi/linux/netfilter/nfnetlink_queue.h`. `netem` would do the same, where the kernel has it.
+//! The netlink messages are those of Linux's `include/uapi/linux/netfilter/nfnetlink_queue.h`. `netem` would do the same,
+//! but not every kernel has it.
 
 use std::{
     collections::VecDeque,
@@ -37,8 +38,8 @@ const QUEUE: u16 = 78;
 const WAITING_MAX: u32 = 16_384;
 /// Bytes of a message of the kernel: no packet's content is asked for.
 const MESSAGE_BYTES_MAX: usize = 8_192;
-/// The thread looks at least so often whether it is to end.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// Interval at which the thread checks whether to exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// No packet waits longer than so many times the mean.
 const DELAY_MAX_FACTOR: f64 = 8.0;
 
@@ -49,7 +50,7 @@ const VERDICT: u16 = SUBSYSTEM | 1;
 const CONFIG: u16 = SUBSYSTEM | 2;
 const REQUEST: u16 = 1;
 
-/// Lateness of what some hosts send to one; ends when it is dropped.
+/// A delay on the packets from some hosts to one host, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Delay {
     namespace: String,
@@ -58,21 +59,20 @@ pub(crate) struct Delay {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Whether this machine can do it.
+/// Whether this machine supports packet delay.
 pub(crate) fn is_possible() -> bool {
     std::path::Path::new("/proc/net/netfilter/nfnetlink_queue").exists() && succeeds("iptables", &["--version"])
 }
 
 impl Delay {
-    /// Packets from these hosts arrive late in the namespace: half of the mean is fixed, the rest is by chance, with a long tail.
-    /// Their order is kept.
+    /// Delays packets from these hosts, in order: by half the mean, plus a random part with a long tail.
     pub(crate) fn start(namespace: &str, from: Vec<Ipv4Addr>, mean: Duration) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let (ready, started) = mpsc::channel();
         let (path, stopped) = (format!("/run/netns/{namespace}"), Arc::clone(&stop));
         let thread = std::thread::spawn(move || match open(&path) {
             Ok(socket) => {
-                // Whoever waits for the answer may have given up.
+                // The receiver may have given up.
                 drop(ready.send(Ok(())));
                 Queue { socket, waiting: VecDeque::new(), mean }.serve(&stopped);
             }
@@ -97,7 +97,7 @@ impl Delay {
 impl Drop for Delay {
     fn drop(&mut self) {
         if let Err(error) = self.rules("-D") {
-            tracing::warn!(%error, "packets are not let through at once");
+            tracing::warn!(%error, "failed to remove the packet delay rule");
         }
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -195,7 +195,7 @@ impl Queue {
             while self.waiting.front().is_some_and(|(due, _)| *due <= now) {
                 self.let_go();
             }
-            let pause = self.waiting.front().map_or(LOOK_PAUSE, |(due, _)| LOOK_PAUSE.min(*due - now));
+            let pause = self.waiting.front().map_or(POLL_INTERVAL, |(due, _)| POLL_INTERVAL.min(*due - now));
             let micros = i64::try_from(pause.as_micros()).unwrap_or(0).max(1);
             if setsockopt(&self.socket, ReceiveTimeout, &TimeVal::new(0, micros)).is_err() {
                 break;

@@ -27,3 +27,31 @@ pub mod process {
 pub mod progress {
     pub use xebec_cluster::progress::*;
 }
+
+#[deprecated(note = "renamed to `FaultAction`")]
+pub type Deed = crate::faults::FaultAction;
+
+#[deprecated(note = "renamed to `ClusterState`")]
+pub type Scene = crate::faults::ClusterState;
+
+#[deprecated(note = "renamed to `Requirement`")]
+pub type Needs = crate::faults::Requirement;
+
+#[deprecated(note = "renamed to `StoreOptions`")]
+pub type Making = crate::stores::StoreOptions;
+
+#[deprecated(note = "renamed to `InformerCaches`")]
+pub type World = crate::plane::InformerCaches;
+
+#[deprecated(note = "renamed to `WorkloadContext`")]
+pub type Stage = crate::plane::WorkloadContext;
+
+#[deprecated(note = "renamed to `store_capabilities`")]
+pub fn means_here(program: &crate::stores::Program, has_upgrade: bool) -> Vec<crate::faults::Requirement> {
+    crate::faults::store_capabilities(program, has_upgrade)
+}
+
+#[deprecated(note = "renamed to `plane_capabilities`")]
+pub fn means_of_plane(spec: &xebec_cluster::ClusterSpec) -> Vec<crate::faults::Requirement> {
+    crate::faults::plane_capabilities(spec)
+}

@@ -1,4 +1,4 @@
-//! A small etcd v3 client that tells apart "it did not happen" and "nobody knows".
+//! A minimal etcd v3 client that distinguishes a definite failure from an unknown outcome.
 
 use std::{error::Error as _, io, time::Duration};
 
@@ -26,7 +26,7 @@ use xebec_proto::{
 /// A connection attempt takes at most this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why there is no answer.
+/// How a request failed.
 #[derive(Debug, Clone)]
 pub enum Failure {
     /// It certainly did not happen.
@@ -35,7 +35,7 @@ pub enum Failure {
     Unknown(String),
 }
 
-/// One member, as a client sees it. Cheap to clone.
+/// A client of one member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Etcd {
     channel: Channel,
@@ -149,7 +149,7 @@ impl Etcd {
         Ok(ClusterClient::new(self.channel()).member_list(request).await.map_err(failure)?.into_inner().members)
     }
 
-    /// Announces a member, a voter or a learner; its id.
+    /// Adds a voter or a learner, and returns its ID.
     pub async fn member_add(&self, peer_url: &str, is_learner: bool) -> Result<u64, Failure> {
         let request = MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner };
         let response = ClusterClient::new(self.channel()).member_add(request).await.map_err(failure)?.into_inner();
@@ -163,21 +163,21 @@ impl Etcd {
         Ok(())
     }
 
-    /// Lets a learner vote.
+    /// Promotes a learner to voter.
     pub async fn member_promote(&self, id: u64) -> Result<(), Failure> {
         let request = MemberPromoteRequest { id };
         ClusterClient::new(self.channel()).member_promote(request).await.map_err(failure)?;
         Ok(())
     }
 
-    /// Hands over leadership; to be asked of the leader.
+    /// Transfers leadership; must be sent to the leader.
     pub async fn move_leader(&self, target_id: u64) -> Result<(), Failure> {
         let request = MoveLeaderRequest { target_id };
         MaintenanceClient::new(self.channel()).move_leader(request).await.map_err(failure)?;
         Ok(())
     }
 
-    /// What the member says of itself and its leader.
+    /// The member's Status response.
     pub async fn status(&self) -> Result<StatusResponse, Failure> {
         Ok(MaintenanceClient::new(self.channel()).status(StatusRequest {}).await.map_err(failure)?.into_inner())
     }
@@ -252,8 +252,8 @@ pub fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-/// Codes with which etcd refuses a request before it is proposed (etcd `api/v3rpc/rpctypes/error.go`), and a refused
-/// connection, are certain; everything else is not.
+/// Classifies an error. A refused connection, and the codes with which etcd rejects a request before proposing it (etcd
+/// `api/v3rpc/rpctypes/error.go`), are definite failures; all others are unknown.
 pub fn failure(status: Status) -> Failure {
     let certain = matches!(
         status.code(),

@@ -1,5 +1,7 @@
 //! Chaos testing: injects faults into a store or a control plane while clients use it, and checks the recorded history.
 
+#![forbid(unsafe_code)]
+
 pub mod api;
 mod delay;
 mod deprecated;

@@ -1,4 +1,4 @@
-//! What processes cost, read from `/proc`.
+//! Memory and CPU use of processes, from `/proc`.
 
 use std::{fs, time::Duration};
 
@@ -18,7 +18,7 @@ pub fn resident_mib(pid: i32) -> Result<f64> {
     Ok(kib / 1024.0)
 }
 
-/// Processor time a process has used, user and system together.
+/// CPU time of a process, user plus system.
 ///
 /// # Errors
 /// The process is gone.

@@ -8,7 +8,7 @@ use crate::shell::run_with_input;
 /// The nftables table that holds the rules.
 const TABLE: &str = "xebec_chaos";
 
-/// Nothing passes between a host and some others, either way; nor between them and the host's containers.
+/// Drops all packets between a host, including its containers, and `others`, in both directions.
 pub(crate) fn cut_off(host: &Host, others: &[Host]) -> Result<()> {
     let addresses: Vec<_> = others.iter().map(|other| other.address.to_string()).collect();
     let addresses = addresses.join(", ");
@@ -16,10 +16,10 @@ pub(crate) fn cut_off(host: &Host, others: &[Host]) -> Result<()> {
     drop_packets(host, &[("prerouting", &from), ("postrouting", &to)])
 }
 
-/// Drops these kinds of packets in a host's namespace, each at its hook, and no longer those that it dropped before.
+/// Replaces a host's drop rules with these pairs of hook and packet match.
 pub(crate) fn drop_packets(host: &Host, kinds: &[(&str, &str)]) -> Result<()> {
     let namespace = host.network_namespace.as_deref().context("hosts share one network: nothing to cut")?;
-    // In one step, so that nobody is heard in between. Only a table that is there can be deleted: it is added first.
+    // One nft transaction, so that no packet slips through. The table is added first because deleting a missing one fails.
     let mut rules = format!("add table inet {TABLE}\ndelete table inet {TABLE}\n");
     for (hook, packets) in kinds {
         let chain = format!("chain {hook} {{ type filter hook {hook} priority 0; {packets} drop; }}");
@@ -28,7 +28,7 @@ pub(crate) fn drop_packets(host: &Host, kinds: &[(&str, &str)]) -> Result<()> {
     run_with_input("ip", &["netns", "exec", namespace, "nft", "-f", "-"], &rules).map(drop)
 }
 
-/// Lets everything through a host's namespace again.
+/// Removes a host's drop rules.
 pub(crate) fn let_through(host: &Host) -> Result<()> {
     drop_packets(host, &[])
 }

@@ -1,4 +1,4 @@
-//! Clients that write while things break, and remember what they were told.
+//! A simple write workload for failover tests and benchmarks.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use crate::api::{ApiClient, Outcome};
 
 /// Clients of the writing workload.
 const WRITERS: usize = 4;
-/// A writer that was not answered waits this long before it goes on.
+/// Pause after a failed write.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// What the writers saw.
@@ -26,7 +26,7 @@ pub struct Record {
     pub unknown: BTreeSet<String>,
     /// When acknowledgements arrived.
     pub times: Vec<Instant>,
-    /// Refusals that no writer should ever see.
+    /// Rejections, none of which is expected.
     pub refused: Vec<String>,
 }
 
@@ -74,11 +74,10 @@ impl Writers {
         self.record.lock().expect("no writer panics while it holds the record").times.len()
     }
 
-    /// Stops the writers, reads everything back, and fails if an acknowledged write is missing or something is there
-    /// that nobody wrote.
+    /// Stops the writers and reads everything back.
     ///
     /// # Errors
-    /// What was lost, resurrected or refused; or the API does not answer.
+    /// An acknowledged write is missing, an unknown object exists, a write was rejected, or the read fails.
     pub async fn check(mut self) -> Result<Record> {
         self.stop.cancel();
         while let Some(task) = self.tasks.join_next().await {
@@ -108,7 +107,7 @@ async fn write_one(client: &ApiClient, collection: &str, name: String, record: &
                 record.acknowledged.insert(name);
                 record.times.push(Instant::now());
             }
-            // Overload is a promise that nothing was done, and no reason to stop.
+            // 429 guarantees that nothing was done; keep going.
             Outcome::Refused(429, _) => {}
             Outcome::Refused(code, status) => record.refused.push(format!("{name}: {code} {}", status["message"])),
             Outcome::Unknown(_) => {
@@ -131,7 +130,7 @@ fn compare(record: &Record, found: &BTreeSet<String>) -> Result<()> {
         .filter(|name| name.starts_with('w') && !record.acknowledged.contains(*name) && !record.unknown.contains(*name))
         .collect();
     if !strange.is_empty() {
-        bail!("{} objects are there that nobody wrote: {:?}", strange.len(), &strange[..strange.len().min(5)]);
+        bail!("{} objects exist that no client wrote: {:?}", strange.len(), &strange[..strange.len().min(5)]);
     }
     if !record.refused.is_empty() {
         bail!("{} writes were refused, the first: {}", record.refused.len(), record.refused[0]);

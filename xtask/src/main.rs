@@ -1,5 +1,7 @@
 //! The only entrance for developers: brings the reference cluster up and down, runs the tests, keeps the house tidy.
 
+#![forbid(unsafe_code)]
+
 mod bench;
 mod build;
 mod chaos;

@@ -5,6 +5,8 @@
 //! `fsync` of its directory, and a rename that touches two directories is saved with the first of them, whole. Permissions and
 //! times are kept always. Real file systems keep more than that; a program that survives here survives there.
 
+#![forbid(unsafe_code)]
+
 mod conditions;
 mod content;
 mod disk;

@@ -115,8 +115,8 @@ fn idle(cluster: &Cluster) -> Result<Vec<Row>> {
     Ok(vec![
         row("memory of a master, idle", format!("{} MiB", list(&memory(&masters)?, 0)), "under 150 MiB"),
         row("memory of a node agent, idle", format!("{} MiB", list(&memory(&workers)?, 0)), "under 60 MiB"),
-        row("processor of a master, idle", format!("{} % of a core", list(master_cpu, 1)), "under 5 %"),
-        row("processor of a node agent, idle", format!("{} % of a core", list(node_cpu, 1)), ""),
+        row("CPU of a master, idle", format!("{} % of a core", list(master_cpu, 1)), "under 5 %"),
+        row("CPU of a node agent, idle", format!("{} % of a core", list(node_cpu, 1)), ""),
     ])
 }
 

@@ -1,4 +1,4 @@
-//! Certificates are renewed while everybody works, and what is served afterwards is looked at.
+//! Certificate rotation fault: renews certificates under load, and verifies what members serve afterwards.
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
@@ -7,31 +7,31 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 use xebec_pki::{ClientTls, client_config, served_certificate};
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::{
     etcd::Etcd,
     stores::{Hosts, Member, member_leaf},
 };
 
-/// A member must serve by its new files within this time.
+/// Time for a member to reload its certificate files.
 const NOTICE_MAX: Duration = Duration::from_secs(10);
-/// Between looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// Polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Every member's certificate is replaced, and the clients', and perhaps the authority that they come from.
+/// Replaces the certificates of all members and clients, and optionally the CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotation {
     is_of_authority: bool,
 }
 
-/// By the same authority.
-pub(super) fn leaves(_: Scene, _: &mut StdRng) -> Deed {
-    Deed::Rotate(Rotation { is_of_authority: false })
+/// Rotates the leaf certificates only.
+pub(super) fn leaves(_: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rotate(Rotation { is_of_authority: false })
 }
 
-/// By another authority; when the fault ends, the one before is not trusted any more.
-pub(super) fn authority(_: Scene, _: &mut StdRng) -> Deed {
-    Deed::Rotate(Rotation { is_of_authority: true })
+/// Rotates the CA too; when the fault ends, the old one is no longer trusted.
+pub(super) fn authority(_: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rotate(Rotation { is_of_authority: true })
 }
 
 impl Rotation {
@@ -68,7 +68,7 @@ fn running(hosts: &Hosts) -> impl Iterator<Item = &Member> {
     hosts.members().iter().filter(|member| member.is_running())
 }
 
-/// On both ports, as one who trusts and shows what the files say now.
+/// Waits until a member serves its current certificate on both ports.
 async fn serves_its_file(member: &Member) -> Result<()> {
     let wanted = member_leaf(&member.host)?;
     let config = client_config(&member.tls)?;
@@ -82,33 +82,33 @@ async fn serves_its_file(member: &Member) -> Result<()> {
             }
             if Instant::now() >= deadline {
                 let how =
-                    served.map_or_else(|error| format!("does not serve: {error}"), |_| "serves the former".into());
+                    served.map_or_else(|error| format!("does not serve: {error}"), |_| "serves the old one".into());
                 bail!("{} has a new certificate, but at {address} it {how}", member.name());
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-/// Who shows a certificate of an authority that nobody trusts any more is not served.
+/// Waits until a member rejects a client certificate of the old CA.
 async fn refuses(member: &Member, former: &ClientTls) -> Result<()> {
     let deadline = Instant::now() + NOTICE_MAX;
     loop {
         let stranger = Etcd::with_tls(&member.client_url(), former).context("the former certificate is gone")?;
-        // One whose leader is gone answers nobody; but only an answer would be wrong.
+        // Any error counts: only a successful response would be wrong.
         if stranger.status().await.is_err() {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            bail!("{} still serves who shows a certificate of the former authority", member.name());
+            bail!("{} still accepts client certificates of the old CA", member.name());
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl fmt::Display for Rotation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}", if self.is_of_authority { "everybody's, by another authority" } else { "everybody's" })
+        write!(out, "{}", if self.is_of_authority { "all certificates and the CA" } else { "all certificates" })
     }
 }

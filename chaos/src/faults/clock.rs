@@ -10,48 +10,51 @@ use anyhow::{Context as _, Result, ensure};
 use rand::{RngExt as _, rngs::StdRng};
 use xebec_chaos_clock::{Time, install, is_possible};
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::stores::Hosts;
 
 /// Microseconds that a drifting clock gains or loses every second, at most: a fifth.
 const DRIFT_PPM_MAX: i64 = 200_000;
 
-/// A wall clock goes wrong.
+/// A clock fault on one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// Whose.
+    /// Index of the member.
     pub member: usize,
-    /// What it shows.
+    /// The clock's offset and drift.
     pub time: Time,
 }
 
 /// Back or forth, by seconds or hours; the leader's or another's.
-pub(super) fn jump(scene: Scene, rng: &mut StdRng) -> Deed {
+pub(super) fn jump(state: ClusterState, rng: &mut StdRng) -> FaultAction {
     let seconds: i64 = match rng.random_range(0..3) {
         0 => rng.random_range(1..30),
         1 => rng.random_range(60..600),
         _ => rng.random_range(3_600..100_000),
     };
     let ahead_seconds = if rng.random() { seconds } else { -seconds };
-    Deed::Clock(Clock { member: leader_or_other(scene, rng), time: Time { ahead_seconds, drift_ppm: 0 } })
+    FaultAction::Clock(Clock { member: leader_or_other(state, rng), time: Time { ahead_seconds, drift_ppm: 0 } })
 }
 
 /// By up to a fifth, fast or slow.
-pub(super) fn drift(scene: Scene, rng: &mut StdRng) -> Deed {
+pub(super) fn drift(state: ClusterState, rng: &mut StdRng) -> FaultAction {
     let drift_ppm = rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX);
-    Deed::Clock(Clock { member: leader_or_other(scene, rng), time: Time { ahead_seconds: 0, drift_ppm } })
+    FaultAction::Clock(Clock { member: leader_or_other(state, rng), time: Time { ahead_seconds: 0, drift_ppm } })
 }
 
-fn leader_or_other(scene: Scene, rng: &mut StdRng) -> usize {
-    if rng.random() { scene.leader_or_any(rng) } else { rng.random_range(0..scene.members) }
+fn leader_or_other(state: ClusterState, rng: &mut StdRng) -> usize {
+    if rng.random() { state.leader_or_any(rng) } else { rng.random_range(0..state.members) }
 }
 
-/// Whether a program goes by a host's clock: one that is linked statically does not.
+/// Whether a program obeys the clock preload library; a statically linked one does not.
 pub(super) fn turns(program: &Path) -> bool {
-    is_possible() && try_out(program).inspect_err(|error| tracing::debug!(%error, "clocks cannot be turned")).is_ok()
+    is_possible()
+        && try_out(program)
+            .inspect_err(|error| tracing::debug!(%error, "clock faults are not supported for this binary"))
+            .is_ok()
 }
 
-/// Starts the program with a clock, and looks whether it went by it.
+/// Runs the program with a test clock, and checks that it read it.
 fn try_out(program: &Path) -> Result<()> {
     let dir = std::env::temp_dir().join(format!("xebec-clock-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
@@ -63,7 +66,7 @@ fn try_out(program: &Path) -> Result<()> {
         command.arg("--version").envs(clock.environment(&library)).stdin(Stdio::null()).stdout(Stdio::null());
         let status = command.stderr(Stdio::null()).status()?;
         ensure!(status.success(), "{} does not start with a clock: {status}", program.display());
-        ensure!(clock.was_followed()?, "{} has its time from elsewhere", program.display());
+        ensure!(clock.was_followed()?, "{} does not read the time through glibc", program.display());
         Ok(())
     };
     let tried = tried();

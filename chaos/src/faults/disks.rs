@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use rand::{RngExt as _, rngs::StdRng};
 use xebec_chaos_disk::{Conditions, Loss};
 
-use super::{Deed, Scene, members_by_chance, names};
+use super::{ClusterState, FaultAction, names, random_members};
 use crate::stores::Hosts;
 
 /// A disk is slowed by so many milliseconds a sync; each sync takes up to twice as long.
@@ -15,74 +15,74 @@ const SLOW_MILLIS: std::ops::Range<u64> = 20..200;
 /// A disk that hangs: nothing is saved until it is healed.
 const HANG: Duration = Duration::from_secs(3_600);
 
-/// Members die, and their disks forget what was not synced.
+/// Power loss: members are killed, and their disks discard unsynced writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerLoss {
-    /// Who.
+    /// Indexes of the members.
     pub members: Vec<usize>,
     /// With a seed, the last unsynced writes are torn.
     pub torn: Option<u64>,
 }
 
-/// Disks that misbehave while their members go on.
+/// A disk fault on running members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskTrouble {
-    /// Whose.
+    /// Indexes of the members.
     pub members: Vec<usize>,
-    /// How.
+    /// The disks' behaviour.
     pub conditions: Conditions,
-    /// What became of it.
+    /// How the members reacted, for the history.
     pub outcome: String,
 }
 
-/// One, by chance.
-pub(super) fn power_loss(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::PowerLoss(PowerLoss { members: members_by_chance(scene, rng, 1), torn: None })
+/// Power loss of a random member.
+pub(super) fn power_loss(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::PowerLoss(PowerLoss { members: random_members(state, rng, 1), torn: None })
 }
 
-/// Everybody: what was acknowledged must have been synced.
-pub(super) fn power_loss_all(scene: Scene, _: &mut StdRng) -> Deed {
-    Deed::PowerLoss(PowerLoss { members: (0..scene.members).collect(), torn: None })
+/// Power loss of all members: every acknowledged write must have been synced.
+pub(super) fn power_loss_all(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::PowerLoss(PowerLoss { members: (0..state.members).collect(), torn: None })
 }
 
 /// Any number of members, in the middle of a write.
-pub(super) fn torn_writes(scene: Scene, rng: &mut StdRng) -> Deed {
-    let count = rng.random_range(1..=scene.members);
-    Deed::PowerLoss(PowerLoss { members: members_by_chance(scene, rng, count), torn: Some(rng.random()) })
+pub(super) fn torn_writes(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    let count = rng.random_range(1..=state.members);
+    FaultAction::PowerLoss(PowerLoss { members: random_members(state, rng, count), torn: Some(rng.random()) })
 }
 
-/// The leader's, by a factor that users see.
-pub(super) fn slow(scene: Scene, rng: &mut StdRng) -> Deed {
+/// A slow disk on the leader.
+pub(super) fn slow(state: ClusterState, rng: &mut StdRng) -> FaultAction {
     let sync_delay = Duration::from_millis(rng.random_range(SLOW_MILLIS));
     trouble(
-        vec![scene.leader_or_any(rng)],
+        vec![state.leader_or_any(rng)],
         Conditions { sync_delay, write_delay: Duration::ZERO, ..Conditions::default() },
     )
 }
 
-/// The leader's hangs: somebody else must lead.
-pub(super) fn hang(scene: Scene, rng: &mut StdRng) -> Deed {
-    trouble(vec![scene.leader_or_any(rng)], Conditions { sync_delay: HANG, ..Conditions::default() })
+/// A hanging disk on the leader: another member must take over.
+pub(super) fn hang(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    trouble(vec![state.leader_or_any(rng)], Conditions { sync_delay: HANG, ..Conditions::default() })
 }
 
-/// A member's, or everybody's.
-pub(super) fn full(scene: Scene, rng: &mut StdRng) -> Deed {
-    let count = [1, scene.members][rng.random_range(0..2)];
-    trouble(members_by_chance(scene, rng, count), Conditions { full: true, ..Conditions::default() })
+/// A full disk on one member, or on all.
+pub(super) fn full(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    let count = [1, state.members][rng.random_range(0..2)];
+    trouble(random_members(state, rng, count), Conditions { full: true, ..Conditions::default() })
 }
 
-/// The leader's: what a failed sync left out is lost, so it must stop.
-pub(super) fn failing(scene: Scene, rng: &mut StdRng) -> Deed {
-    trouble(vec![scene.leader_or_any(rng)], Conditions { sync_fails: true, ..Conditions::default() })
+/// Failing fsyncs on the leader: data is lost, so it must stop.
+pub(super) fn failing(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    trouble(vec![state.leader_or_any(rng)], Conditions { sync_fails: true, ..Conditions::default() })
 }
 
-fn trouble(members: Vec<usize>, conditions: Conditions) -> Deed {
-    Deed::Disk(DiskTrouble { members, conditions, outcome: String::new() })
+fn trouble(members: Vec<usize>, conditions: Conditions) -> FaultAction {
+    FaultAction::Disk(DiskTrouble { members, conditions, outcome: String::new() })
 }
 
 impl PowerLoss {
     pub(super) fn inject(&self, hosts: &Hosts) -> Result<()> {
-        // All signals first: those that die together must not notice each other's deaths one by one.
+        // Signal all first, so that they do not observe each other's failures one by one.
         for member in &self.members {
             hosts.member(*member).signal(Signal::SIGKILL)?;
         }
@@ -125,7 +125,7 @@ impl DiskTrouble {
             self.outcome += &format!(", {} stopped", member.name());
         }
         if self.conditions.sync_fails {
-            // What it still believes to have saved is not there: only a start from the disk shows what is.
+            // Only a restart from the disk shows what the failed fsyncs lost.
             member.kill()?;
             member.lose_power(Loss::Unsynced).context("after failed syncs")?;
         }
@@ -162,15 +162,15 @@ mod tests {
 
     #[test]
     fn disks_fail_where_it_hurts() {
-        let scene = Scene::of_store(3, Some(2));
+        let state = ClusterState::of_store(3, Some(2));
         let rng = &mut StdRng::seed_from_u64(4);
-        assert_eq!(hang(scene, rng).to_string(), "m3");
-        assert_eq!(failing(scene, rng).to_string(), "m3");
-        assert_eq!(power_loss_all(scene, rng).to_string(), "m1 m2 m3");
+        assert_eq!(hang(state, rng).to_string(), "m3");
+        assert_eq!(failing(state, rng).to_string(), "m3");
+        assert_eq!(power_loss_all(state, rng).to_string(), "m1 m2 m3");
         for _ in 0..20 {
-            let Deed::Disk(trouble) = full(scene, rng) else { panic!("not the disk") };
+            let FaultAction::Disk(trouble) = full(state, rng) else { panic!("not the disk") };
             assert!([1, 3].contains(&trouble.members.len()));
-            let Deed::PowerLoss(loss) = torn_writes(scene, rng) else { panic!("not the power") };
+            let FaultAction::PowerLoss(loss) = torn_writes(state, rng) else { panic!("not the power") };
             assert!((1..=3).contains(&loss.members.len()) && loss.torn.is_some());
         }
     }

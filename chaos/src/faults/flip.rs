@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use xebec_cluster::process::last_lines;
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::stores::Hosts;
 
 /// Where data lie: log, keyspace, snapshots; by parts of the names that `xebec store` and etcd give them.
@@ -20,9 +20,9 @@ const KINDS: [&[&str]; 3] =
 /// A member is killed, a bit is flipped, the member is started; then the bit is put right again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flip {
-    /// Whose.
+    /// Index of the member.
     pub member: usize,
-    /// Which bit.
+    /// Seed that selects the bit.
     pub seed: u64,
     place: Option<Place>,
     outcome: String,
@@ -36,10 +36,10 @@ struct Place {
     flipped: u8,
 }
 
-/// A member's, by chance.
-pub(super) fn one(scene: Scene, rng: &mut StdRng) -> Deed {
-    let member = rng.random_range(0..scene.members);
-    Deed::Flip(Flip { member, seed: rng.random(), place: None, outcome: String::new() })
+/// Flips a bit of a random member.
+pub(super) fn one(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    let member = rng.random_range(0..state.members);
+    FaultAction::Flip(Flip { member, seed: rng.random(), place: None, outcome: String::new() })
 }
 
 impl Flip {
@@ -54,7 +54,7 @@ impl Flip {
         member.start()
     }
 
-    /// Whether it was noticed is told; whether answers were right is for the checks to say.
+    /// Records whether the member detected the corruption; the checkers decide whether its responses were correct.
     pub(super) fn heal(&mut self, hosts: &Hosts) -> Result<()> {
         let member = hosts.member(self.member);
         if let Some(place) = self.place.take() {
@@ -78,7 +78,7 @@ impl Place {
         Ok(file.sync_all()?)
     }
 
-    /// Unless the file is gone or the byte was written anew.
+    /// Restores the bit, unless the file is gone or the byte was overwritten.
     fn put_right(&self) -> Result<()> {
         let Ok(file) = OpenOptions::new().read(true).write(true).open(&self.path) else { return Ok(()) };
         let mut byte = [0];
@@ -90,7 +90,7 @@ impl Place {
     }
 }
 
-/// A bit among those that mean something: zeros at the end of a file are allocated space.
+/// Chooses a bit, skipping the preallocated zeros at the end of a file.
 fn choose(data: &Path, rng: &mut StdRng) -> Result<Place> {
     let mut files = Vec::new();
     collect(data, &mut files)?;

@@ -1,46 +1,46 @@
-//! Deaths.
+//! Kill faults: SIGKILL, then a restart.
 
 use rand::rngs::StdRng;
 
-use super::{Deed, Scene, members_by_chance};
+use super::{ClusterState, FaultAction, random_members};
 
-/// A member by chance.
-pub(super) fn one(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, 1)
+/// A random member.
+pub(super) fn one(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, 1)
 }
 
 /// The leader.
-pub(super) fn leader(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Kill(vec![scene.leader_or_any(rng)])
+pub(super) fn leader(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Kill(vec![state.leader_or_any(rng)])
 }
 
 /// The master whose scheduler leads.
-pub(super) fn scheduler(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Kill(vec![scene.scheduler.unwrap_or_else(|| scene.leader_or_any(rng))])
+pub(super) fn scheduler(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Kill(vec![state.scheduler.unwrap_or_else(|| state.leader_or_any(rng))])
 }
 
 /// The master whose controllers lead.
-pub(super) fn controllers(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Kill(vec![scene.controllers.unwrap_or_else(|| scene.leader_or_any(rng))])
+pub(super) fn controllers(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Kill(vec![state.controllers.unwrap_or_else(|| state.leader_or_any(rng))])
 }
 
-/// As many as the others can do without.
-pub(super) fn minority(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, (scene.members.saturating_sub(1) / 2).max(1))
+/// The largest minority.
+pub(super) fn minority(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, (state.members.saturating_sub(1) / 2).max(1))
 }
 
-/// One too many.
-pub(super) fn majority(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, scene.members / 2 + 1)
+/// The smallest majority.
+pub(super) fn majority(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, state.members / 2 + 1)
 }
 
-/// Everybody.
-pub(super) fn all(scene: Scene, _: &mut StdRng) -> Deed {
-    Deed::Kill((0..scene.members).collect())
+/// All members.
+pub(super) fn all(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Kill((0..state.members).collect())
 }
 
-fn some(scene: Scene, rng: &mut StdRng, count: usize) -> Deed {
-    Deed::Kill(members_by_chance(scene, rng, count))
+fn some(state: ClusterState, rng: &mut StdRng, count: usize) -> FaultAction {
+    FaultAction::Kill(random_members(state, rng, count))
 }
 
 #[cfg(test)]
@@ -51,22 +51,22 @@ mod tests {
 
     #[test]
     fn as_many_die_as_the_name_says() {
-        let scene = Scene::of_store(5, Some(3));
+        let state = ClusterState::of_store(5, Some(3));
         let rng = &mut StdRng::seed_from_u64(1);
-        let deaths = |deed| match deed {
-            Deed::Kill(members) => members.len(),
+        let deaths = |action| match action {
+            FaultAction::Kill(members) => members.len(),
             other => panic!("{other:?}"),
         };
-        assert_eq!(deaths(one(scene, rng)), 1);
-        assert_eq!(deaths(minority(scene, rng)), 2);
-        assert_eq!(deaths(majority(scene, rng)), 3);
-        assert_eq!(deaths(all(scene, rng)), 5);
-        assert_eq!(leader(scene, rng), Deed::Kill(vec![3]));
+        assert_eq!(deaths(one(state, rng)), 1);
+        assert_eq!(deaths(minority(state, rng)), 2);
+        assert_eq!(deaths(majority(state, rng)), 3);
+        assert_eq!(deaths(all(state, rng)), 5);
+        assert_eq!(leader(state, rng), FaultAction::Kill(vec![3]));
     }
 
     #[test]
     fn a_seed_kills_the_same_again() {
-        let scene = Scene::of_store(3, None);
-        assert_eq!(one(scene, &mut StdRng::seed_from_u64(9)), one(scene, &mut StdRng::seed_from_u64(9)));
+        let state = ClusterState::of_store(3, None);
+        assert_eq!(one(state, &mut StdRng::seed_from_u64(9)), one(state, &mut StdRng::seed_from_u64(9)));
     }
 }

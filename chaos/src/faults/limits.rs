@@ -1,11 +1,11 @@
-//! A member may not open files, or has too little memory.
+//! Resource limit faults: open files and memory.
 
 use std::{fmt, fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, rngs::StdRng};
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::{
     shell,
     stores::{Hosts, Member},
@@ -19,7 +19,7 @@ const MEMORY_LEFT_MIB: std::ops::Range<u32> = 1..8;
 /// A member's limits are lowered while it runs; if it dies of that, it is started again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// Whose.
+    /// Index of the member.
     pub member: usize,
     kind: Kind,
     outcome: String,
@@ -34,14 +34,14 @@ enum Kind {
 }
 
 /// The leader's files: clients and peers cannot connect, segments cannot be opened.
-pub(super) fn files(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Limit(Limit { member: scene.leader_or_any(rng), kind: Kind::Files(None), outcome: String::new() })
+pub(super) fn files(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Limit(Limit { member: state.leader_or_any(rng), kind: Kind::Files(None), outcome: String::new() })
 }
 
 /// A member's memory.
-pub(super) fn memory(scene: Scene, rng: &mut StdRng) -> Deed {
-    let member = rng.random_range(0..scene.members);
-    Deed::Limit(Limit { member, kind: Kind::Memory(rng.random_range(MEMORY_LEFT_MIB)), outcome: String::new() })
+pub(super) fn memory(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    let member = rng.random_range(0..state.members);
+    FaultAction::Limit(Limit { member, kind: Kind::Memory(rng.random_range(MEMORY_LEFT_MIB)), outcome: String::new() })
 }
 
 impl Limit {
@@ -56,7 +56,7 @@ impl Limit {
             }
             Kind::Memory(more) => {
                 let group = Group::of(hosts, member)?;
-                // What the process has already stays on the account of the group that it came from.
+                // Memory that is already allocated stays charged to the previous cgroup.
                 group.make(u64::from(*more) << 20)?;
                 group.take_in(pid)
             }

@@ -1,4 +1,4 @@
-//! Members come and go while everybody works.
+//! Membership faults: members are added, removed and replaced under load.
 
 use std::{fmt, future::Future, time::Duration};
 
@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use rand::{RngExt as _, rngs::StdRng};
 use tokio::time::Instant;
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::{
     etcd::{Etcd, Failure},
     stores::{Hosts, Member},
@@ -25,7 +25,7 @@ const NOT_FOUND: &str = "member not found";
 /// A member is removed for good, and comes back without its data, as another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replace {
-    /// Whose host.
+    /// Index of the member.
     pub member: usize,
     is_out: bool,
 }
@@ -36,34 +36,34 @@ pub struct Guest {
     id: Option<u64>,
 }
 
-/// Leadership is handed over, as an operator would before maintenance.
+/// Leader transfer, as before maintenance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// From whom; whoever leads, if that is not it any more.
+    /// Index of the member believed to be the leader.
     pub from: usize,
-    /// To whom.
+    /// Index of the new leader.
     pub to: usize,
 }
 
-/// A member by chance.
-pub(super) fn replace(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Replace(Replace { member: rng.random_range(0..scene.members), is_out: false })
+/// Replaces a random member.
+pub(super) fn replace(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Replace(Replace { member: rng.random_range(0..state.members), is_out: false })
 }
 
 /// The leader.
-pub(super) fn replace_leader(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Replace(Replace { member: scene.leader_or_any(rng), is_out: false })
+pub(super) fn replace_leader(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Replace(Replace { member: state.leader_or_any(rng), is_out: false })
 }
 
 /// On the host that is spare.
-pub(super) fn guest(_: Scene, _: &mut StdRng) -> Deed {
-    Deed::Guest(Guest { id: None })
+pub(super) fn guest(_: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Guest(Guest { id: None })
 }
 
 /// To another one.
-pub(super) fn handover(scene: Scene, rng: &mut StdRng) -> Deed {
-    let from = scene.leader_or_any(rng);
-    Deed::Handover(Handover { from, to: (from + rng.random_range(1..scene.members)) % scene.members })
+pub(super) fn handover(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    let from = state.leader_or_any(rng);
+    FaultAction::Handover(Handover { from, to: (from + rng.random_range(1..state.members)) % state.members })
 }
 
 impl Replace {
@@ -182,7 +182,7 @@ pub(super) async fn serving(member: &Member) -> Result<()> {
     ask(&[member.client()?], "read", get).await.with_context(|| format!("{} does not serve", member.name()))
 }
 
-/// Asks one member after the other until one does it.
+/// Retries a request across the members until one succeeds.
 async fn ask<T, F>(members: &[Etcd], what: &str, work: impl Fn(Etcd) -> F) -> Result<T>
 where
     F: Future<Output = Result<T, Failure>>,
@@ -243,8 +243,8 @@ mod tests {
     fn leadership_goes_to_somebody_else() {
         let rng = &mut StdRng::seed_from_u64(1);
         for _ in 0..30 {
-            let scene = Scene::of_store(3, Some(1));
-            let Deed::Handover(handover) = handover(scene, rng) else { panic!("no handover") };
+            let state = ClusterState::of_store(3, Some(1));
+            let FaultAction::Handover(handover) = handover(state, rng) else { panic!("no handover") };
             assert!(handover.from == 1 && handover.to != 1 && handover.to < 3);
         }
     }

@@ -1,4 +1,4 @@
-//! Worker hosts: what runs on them dies, or all of it at once, or no master is heard any more.
+//! Node faults: the agent, the runtime or the whole host is killed, cut off from the masters, or given a wrong clock.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use rand::{RngExt as _, rngs::StdRng};
 use xebec_chaos_clock::Time;
 use xebec_cluster::Cluster;
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 use crate::{packet_filter, stores::Hosts};
 
-/// The fault that takes a whole host; it lasts until it is missed.
+/// The fault that kills a whole host, for longer than the grace period.
 pub const LOST_NODE: &str = "node-lost";
 
 /// How far a node's clock jumps at most.
 const CLOCK_JUMP_SECONDS_MAX: i64 = 3_600;
 
-/// What of a worker host is taken away.
+/// The part of a worker host that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The node agent; containers go on.
@@ -27,11 +27,11 @@ pub enum Part {
     Host,
     /// The way to and from every master; containers go on, and reach each other.
     Network,
-    /// The right time. Timers run true.
+    /// The wall clock; monotonic timers are not affected.
     Clock(Time),
 }
 
-/// A worker host and what of it is taken away; undone by starting it again, or by letting packets through.
+/// A fault on one worker host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeTrouble {
     /// Counted from 1, as in its name.
@@ -39,31 +39,31 @@ pub struct NodeTrouble {
     part: Part,
 }
 
-pub(super) fn agent(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, Part::Agent)
+pub(super) fn agent(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, Part::Agent)
 }
 
-pub(super) fn runtime(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, Part::Runtime)
+pub(super) fn runtime(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, Part::Runtime)
 }
 
-pub(super) fn host(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, Part::Host)
+pub(super) fn host(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, Part::Host)
 }
 
-pub(super) fn network(scene: Scene, rng: &mut StdRng) -> Deed {
-    some(scene, rng, Part::Network)
+pub(super) fn network(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    some(state, rng, Part::Network)
 }
 
 /// Back or forth.
-pub(super) fn clock(scene: Scene, rng: &mut StdRng) -> Deed {
+pub(super) fn clock(state: ClusterState, rng: &mut StdRng) -> FaultAction {
     let seconds = rng.random_range(5..=CLOCK_JUMP_SECONDS_MAX);
     let ahead_seconds = if rng.random() { seconds } else { -seconds };
-    some(scene, rng, Part::Clock(Time { ahead_seconds, drift_ppm: 0 }))
+    some(state, rng, Part::Clock(Time { ahead_seconds, drift_ppm: 0 }))
 }
 
-fn some(scene: Scene, rng: &mut StdRng, part: Part) -> Deed {
-    Deed::Node(NodeTrouble { number: rng.random_range(1..=scene.workers.max(1)), part })
+fn some(state: ClusterState, rng: &mut StdRng, part: Part) -> FaultAction {
+    FaultAction::Node(NodeTrouble { number: rng.random_range(1..=state.workers.max(1)), part })
 }
 
 impl NodeTrouble {
@@ -79,7 +79,7 @@ impl NodeTrouble {
                 Part::Clock(time) => host.clock().set(time).context("cannot set a node's clock"),
             }
         };
-        tokio::task::spawn_blocking(work).await.context("breaking a node panicked")?
+        tokio::task::spawn_blocking(work).await.context("injecting a node fault panicked")?
     }
 
     pub(super) async fn heal(&self, hosts: &Hosts) -> Result<()> {
@@ -102,7 +102,7 @@ impl fmt::Display for NodeTrouble {
             Part::Clock(time) => return write!(out, "n{} clock {time}", self.number),
             Part::Agent => "agent",
             Part::Runtime => "runtime",
-            // The checks excuse what ends on a host that is lost by this word, and by no other.
+            // The pod checker matches this word to excuse containers that ended with their host.
             Part::Host => "host",
             Part::Network => "network",
         };

@@ -1,19 +1,19 @@
 //! Which faults may begin and be healed while another one lasts.
 
-use super::{Fault, Needs};
+use super::{Fault, Requirement};
 
-/// A member is away, and comes back by itself. Not the leader's death, nor a lost node: their figures are targets.
+/// Faults that take one member down briefly. Not `kill-leader` or `node-lost`: their recovery times have targets.
 const KILLED: [&str; 3] = ["kill-one", "kill-scheduler", "kill-controllers"];
 const PAUSED: [&str; 4] = ["pause-leader", "pause-one", "pause-scheduler", "pause-controllers"];
 /// The system serves on, if slowly.
 const SLOWED: [&str; 3] = ["lossy", "slow", "disk-slow"];
 
-/// Whether `inner` may come and go while `outer` lasts: one member at most is away, and each has means of its own.
+/// Whether `inner` may occur during `outer`: at most one member is down, and the two use different mechanisms.
 pub fn goes_within(inner: &Fault, outer: &Fault) -> bool {
     let is_one_of = |names: &[&str]| names.contains(&inner.name);
     match outer.needs {
-        // No process starts by a wrong clock: a control plane's certificates are not valid yet a day before.
-        Needs::Clocks => is_one_of(&PAUSED) || is_one_of(&SLOWED),
+        // No process may start under a wrong clock: a control plane's certificates would not be valid yet.
+        Requirement::Clocks => is_one_of(&PAUSED) || is_one_of(&SLOWED),
         _ => SLOWED.contains(&outer.name) && (is_one_of(&PAUSED) || is_one_of(&KILLED)),
     }
 }

@@ -1,30 +1,30 @@
-//! Sleep without knowing it.
+//! Pause faults: a member is stopped with SIGSTOP and resumed with SIGCONT.
 
 use rand::{RngExt as _, rngs::StdRng};
 
-use super::{Deed, Scene};
+use super::{ClusterState, FaultAction};
 
 /// The leader.
-pub(super) fn leader(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Pause(vec![scene.leader_or_any(rng)])
+pub(super) fn leader(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Pause(vec![state.leader_or_any(rng)])
 }
 
 /// The master whose scheduler leads.
-pub(super) fn scheduler(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Pause(vec![scene.scheduler.unwrap_or_else(|| scene.leader_or_any(rng))])
+pub(super) fn scheduler(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Pause(vec![state.scheduler.unwrap_or_else(|| state.leader_or_any(rng))])
 }
 
 /// The master whose controllers lead.
-pub(super) fn controllers(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Pause(vec![scene.controllers.unwrap_or_else(|| scene.leader_or_any(rng))])
+pub(super) fn controllers(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Pause(vec![state.controllers.unwrap_or_else(|| state.leader_or_any(rng))])
 }
 
-/// A member by chance.
-pub(super) fn one(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Pause(vec![rng.random_range(0..scene.members)])
+/// A random member.
+pub(super) fn one(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Pause(vec![rng.random_range(0..state.members)])
 }
 
-/// Everybody.
-pub(super) fn all(scene: Scene, _: &mut StdRng) -> Deed {
-    Deed::Pause((0..scene.members).collect())
+/// All members.
+pub(super) fn all(state: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Pause((0..state.members).collect())
 }

@@ -13,7 +13,7 @@ use rand::{RngExt as _, rngs::StdRng};
 use serde::Deserialize;
 use xebec_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 
-use super::{Deed, Scene, membership::serving};
+use super::{ClusterState, FaultAction, membership::serving};
 use crate::{
     etcd::{Etcd, Failure, signed, unsigned},
     shell,
@@ -24,27 +24,27 @@ use crate::{
 const SNAPSHOTS_MAX: u32 = 5;
 /// How etcd refuses a revision whose history is gone (etcd `api/v3rpc/rpctypes/error.go`).
 const COMPACTED: &str = "required revision has been compacted";
-/// Keys told of where stores differ.
-const DIFFERENCES_TOLD: usize = 3;
+/// Number of differing keys named in the error.
+const DIFFERENCES_SHOWN: usize = 3;
 /// What everything about a restored member is called after.
 const RESTORED: &str = "restored";
 
-/// Whose snapshot.
+/// A snapshot-and-restore check of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// The member.
     pub member: usize,
 }
 
-/// What the operator's command says of a snapshot's file.
+/// The output of `xebec store snapshot status`.
 #[derive(Deserialize)]
 struct Described {
     revision: u64,
 }
 
-/// A member by chance.
-pub(super) fn of_one(scene: Scene, rng: &mut StdRng) -> Deed {
-    Deed::Restore(Restore { member: rng.random_range(0..scene.members) })
+/// A random member.
+pub(super) fn of_one(state: ClusterState, rng: &mut StdRng) -> FaultAction {
+    FaultAction::Restore(Restore { member: rng.random_range(0..state.members) })
 }
 
 impl Restore {
@@ -169,8 +169,8 @@ fn expect_equal(expected: &[KeyValue], found: &[KeyValue]) -> Result<()> {
     if differing.is_empty() {
         return Ok(());
     }
-    let told = differing.iter().take(DIFFERENCES_TOLD).cloned().collect::<Vec<_>>().join(", ");
-    bail!("{} of {} keys are not what they were, {told} among them", differing.len(), expected.len())
+    let told = differing.iter().take(DIFFERENCES_SHOWN).cloned().collect::<Vec<_>>().join(", ");
+    bail!("{} of {} keys differ, including {told}", differing.len(), expected.len())
 }
 
 fn in_words(failure: Failure) -> anyhow::Error {

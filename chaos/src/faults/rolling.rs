@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf};
 use anyhow::{Context as _, Result};
 use rand::rngs::StdRng;
 
-use super::{Deed, Scene, membership::serving};
+use super::{ClusterState, FaultAction, membership::serving};
 use crate::stores::Hosts;
 
 /// Members are restarted in turn; the next one when the one before serves again.
@@ -17,13 +17,13 @@ pub struct Rolling {
 }
 
 /// As they are.
-pub(super) fn restart(_: Scene, _: &mut StdRng) -> Deed {
-    Deed::Rolling(Rolling { upgrade: false, program: None })
+pub(super) fn restart(_: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rolling(Rolling { upgrade: false, program: None })
 }
 
 /// As the build of `--upgrade-to`; when all of them are, back again.
-pub(super) fn upgrade(_: Scene, _: &mut StdRng) -> Deed {
-    Deed::Rolling(Rolling { upgrade: true, program: None })
+pub(super) fn upgrade(_: ClusterState, _: &mut StdRng) -> FaultAction {
+    FaultAction::Rolling(Rolling { upgrade: true, program: None })
 }
 
 impl Rolling {

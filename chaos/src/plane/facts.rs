@@ -1,4 +1,4 @@
-//! What checkers ask of an object.
+//! Extraction of the fields that checkers need from an object.
 
 use serde_json::Value;
 use xebec_chaos_core::history::Facts;

@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Event, KeyEvent, WatchMessage, WatchStep};
 
 use super::{
-    KINDS, Kind, World,
+    InformerCaches, KINDS, Kind,
+    caches::Cache,
     facts::{facts, name, revision},
-    world::Cache,
 };
 use crate::{
     api::{ApiClient, Outcome},
@@ -32,7 +32,7 @@ const WATCH_SECONDS: u64 = 30;
 pub fn watch_all(
     apis: &[(String, ApiClient)],
     namespace: &str,
-    world: &Arc<World>,
+    world: &Arc<InformerCaches>,
     recorder: &Arc<Recorder>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -80,7 +80,7 @@ struct Informer {
     collection: String,
     prefix: String,
     api: ApiClient,
-    world: Arc<World>,
+    world: Arc<InformerCaches>,
     recorder: Arc<Recorder>,
 }
 
@@ -184,7 +184,7 @@ impl Informer {
                     uid: (!there).then(|| facts.uid.clone()),
                     ..KeyEvent::default()
                 };
-                // Shown to those who wait only after it is recorded.
+                // Recorded before waiters can see it.
                 self.say(WatchStep::Events { revision, events: vec![told] });
                 self.world.apply(&self.name, &key, there.then_some((revision, facts)));
                 Taken::Version(revision)

@@ -35,7 +35,7 @@ impl Kind {
         *KINDS.iter().find(|kind| kind.resource == resource).expect("every workload's kind stands in the table")
     }
 
-    /// Whether all of it belongs to the run, so that it comes to rest with it.
+    /// Whether all objects of the kind belong to the run, and so settle when it ends.
     pub fn rests(&self) -> bool {
         self.elsewhere.is_none()
     }

@@ -1,4 +1,4 @@
-//! Who leads the scheduler and the controllers, as their Leases say.
+//! The scheduler's and the controllers' leaders, from their Leases.
 
 use std::sync::{
     Arc,
@@ -9,11 +9,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Event, Leadership};
 
-use super::World;
+use super::InformerCaches;
 use crate::run::Recorder;
 
-/// Stands for "nobody knows".
-const NOBODY: usize = usize::MAX;
+/// Sentinel for "unknown".
+const UNKNOWN: usize = usize::MAX;
 /// The Leases that mirror leaderships, and in a word what they lead.
 const LEASES: [(&str, &str); 2] = [("kube-scheduler", "scheduler"), ("kube-controller-manager", "controllers")];
 
@@ -33,19 +33,19 @@ impl Loops {
     }
 
     fn leader(&self, which: usize) -> Option<usize> {
-        Some(self.0[which].load(Ordering::Relaxed)).filter(|index| *index != NOBODY)
+        Some(self.0[which].load(Ordering::Relaxed)).filter(|index| *index != UNKNOWN)
     }
 }
 
 /// Follows the Leases in the informers' caches, and records every change of leader. Ends with `stop`.
 pub fn observe_loops(
-    world: &Arc<World>,
+    world: &Arc<InformerCaches>,
     names: &[String],
     recorder: &Arc<Recorder>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Loops {
-    let loops = Loops(Arc::new([AtomicUsize::new(NOBODY), AtomicUsize::new(NOBODY)]));
+    let loops = Loops(Arc::new([AtomicUsize::new(UNKNOWN), AtomicUsize::new(UNKNOWN)]));
     for (which, (lease, leads)) in LEASES.into_iter().enumerate() {
         let (world, names, recorder) = (Arc::clone(world), names.to_vec(), Arc::clone(recorder));
         let (loops, stop) = (loops.clone(), stop.clone());
@@ -61,7 +61,7 @@ pub fn observe_loops(
                 // `holderIdentity` is the host's name, with or without a suffix of the process.
                 let holder = known.split(['@', '_']).next().unwrap_or_default();
                 let index = names.iter().position(|name| name == holder);
-                loops.0[which].store(index.unwrap_or(NOBODY), Ordering::Relaxed);
+                loops.0[which].store(index.unwrap_or(UNKNOWN), Ordering::Relaxed);
                 let leader = (!holder.is_empty()).then(|| format!("{holder} ({leads})"));
                 let (time, observer) = (recorder.now(), lease.to_owned());
                 recorder.record(&Event::Leader(Leadership { time, observer, leader, term: terms }));

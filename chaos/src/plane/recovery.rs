@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Event, Measure};
 
-use super::{World, target::Target};
+use super::{InformerCaches, target::Target};
 use crate::{
     api::{ApiClient, Outcome},
     etcd::{Etcd, unsigned},
@@ -21,16 +21,16 @@ use crate::{
 };
 
 /// Between looks: the resolution of the figures.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A master that does not answer for so long is away.
-const ANSWER_MAX: Duration = Duration::from_millis(400);
-/// A lost node that was not made up for after so long is not waited for any more, and counts with this.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(400);
+/// Time after which waiting for a lost node's pods stops; it is recorded as the result.
 const ELSEWHERE_MAX: Duration = Duration::from_secs(40);
 
 /// Measures until `stop`.
 pub fn measure_recovery(
     target: &Target,
-    world: &Arc<World>,
+    world: &Arc<InformerCaches>,
     recorder: &Arc<Recorder>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -70,12 +70,12 @@ struct Master {
 }
 
 impl Master {
-    /// Whenever a fault of its own took it away: from the moment it was let go on to the moment at which it has all that the
-    /// others had then, and its API server is ready.
+    /// Measures each recovery: from the end of a fault on this master until it has the revision that the others had then and
+    /// its API server is ready.
     async fn follow(&self, recorder: &Recorder) {
         let mut taken_by = None;
         loop {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let revision = self.revision().await;
             self.highest.fetch_max(revision.unwrap_or(0), Ordering::Relaxed);
             if revision.is_none() {
@@ -91,9 +91,10 @@ impl Master {
     async fn catch_up(&self, recorder: &Recorder, fault: u64, healed: u64) {
         let wanted = self.highest.load(Ordering::Relaxed);
         loop {
-            let ready = matches!(tokio::time::timeout(ANSWER_MAX, self.api.get("/readyz")).await, Ok(Outcome::Done(_)));
-            // Other masters' faults only make it harder, and so does one of its own that was there before; the next one
-            // begins anew. Without a figure for it, the slowest would be missing.
+            let ready =
+                matches!(tokio::time::timeout(RESPONSE_TIMEOUT, self.api.get("/readyz")).await, Ok(Outcome::Done(_)));
+            // Only a newer fault on this master restarts the measurement. Dropping it for other faults would hide the
+            // slowest recoveries.
             if self.own_fault(recorder).is_some_and(|own| own > fault) {
                 let detail = format!("{}, and not even then", self.name);
                 return measured(recorder, "catch-up", fault, healed, detail);
@@ -101,20 +102,20 @@ impl Master {
             if ready && self.revision().await.is_some_and(|revision| revision >= wanted) {
                 return measured(recorder, "catch-up", fault, healed, self.name.clone());
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The latest fault under way that names it.
     fn own_fault(&self, recorder: &Recorder) -> Option<u64> {
-        let under_way = recorder.faults_under_way();
-        under_way.iter().rfind(|fault| names(&fault.detail, &self.name)).map(|fault| fault.id)
+        let active = recorder.active_faults();
+        active.iter().rfind(|fault| names(&fault.detail, &self.name)).map(|fault| fault.id)
     }
 
     async fn revision(&self) -> Option<u64> {
-        let status = tokio::time::timeout(ANSWER_MAX, self.etcd.status()).await.ok()?.ok()?;
+        let status = tokio::time::timeout(RESPONSE_TIMEOUT, self.etcd.status()).await.ok()?.ok()?;
         let header = status.header?;
-        // One that does not know its leader serves nobody.
+        // A member without a leader serves no requests.
         (status.leader != 0).then_some(unsigned(header.revision))
     }
 }
@@ -124,14 +125,14 @@ fn names(detail: &str, host: &str) -> bool {
     detail.split(|letter: char| !letter.is_ascii_alphanumeric()).any(|word| word == host)
 }
 
-/// For every node that is lost: until no pod of a Deployment is left on it, and every Deployment has had what it wants since. They
-/// change all the time, so that there may be no moment at which all have it.
-async fn follow_nodes(world: &World, recorder: &Recorder) {
+/// Measures each lost node: until no Deployment's pod is left on it and each Deployment has since reached its replica count.
+/// Deployments change constantly, so they may never all be complete at once.
+async fn follow_nodes(world: &InformerCaches, recorder: &Recorder) {
     let mut seen = 0;
     loop {
-        tokio::time::sleep(LOOK_PAUSE).await;
-        let under_way = recorder.faults_under_way();
-        let Some(fault) = under_way.iter().find(|fault| fault.name == LOST_NODE && fault.id > seen) else { continue };
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let active = recorder.active_faults();
+        let Some(fault) = active.iter().find(|fault| fault.name == LOST_NODE && fault.id > seen) else { continue };
         seen = fault.id;
         let host = fault.detail.split(' ').next().unwrap_or_default().to_owned();
         if world.owned_pods_on(&host) == 0 {
@@ -139,11 +140,11 @@ async fn follow_nodes(world: &World, recorder: &Recorder) {
         }
         let moved = async {
             while world.owned_pods_on(&host) > 0 {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let mut short = world.short_of_pods();
             while !short.is_empty() {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let now = world.short_of_pods();
                 short.retain(|deployment| now.contains(deployment));
             }

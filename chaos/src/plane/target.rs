@@ -1,4 +1,4 @@
-//! The cluster that is worked on: one of our own on hosts that can be broken, or any that runs elsewhere.
+//! The cluster under test: one that the run starts, or an external one.
 
 use std::{
     fs,
@@ -26,11 +26,10 @@ const USABLE_MAX: Duration = Duration::from_secs(60);
 /// The run's namespace must be gone from a cluster that stays within this time.
 const GONE_MAX: Duration = Duration::from_secs(60);
 /// Between tries.
-const TRY_PAUSE: Duration = Duration::from_millis(200);
-/// Containers of two workers on one machine come and go eight times as slowly as hollow ones: with 2 cores, each start of a pod
-/// takes some 0.4 s of one.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Slowdown of pod-creating workloads with real containers: each pod start takes about 0.4 s of CPU time.
 const CONTAINERS_PACE: u32 = 8;
-/// What a stranger's nodes run if they do not have ours: a small system that everybody can pull.
+/// A small public image, for external clusters.
 const PUBLIC_IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1";
 
 /// Which cluster to work on.
@@ -45,11 +44,11 @@ pub enum Choice {
 }
 
 impl Choice {
-    /// The cluster to make, if one is to be made.
+    /// The cluster to create, if any.
     ///
     /// # Errors
-    /// It takes root, or too many are being made.
-    pub(crate) fn ground(&self, binary: PathBuf, folder: &Path) -> Result<Option<Ground>> {
+    /// It needs root, or too many runs are in progress.
+    pub(crate) fn plan(&self, binary: PathBuf, folder: &Path) -> Result<Option<ClusterPlan>> {
         let hollow = match self {
             Self::Kubeconfig(_) => return Ok(None),
             Self::Hollow(nodes) => Some(*nodes),
@@ -65,12 +64,12 @@ impl Choice {
             Placement::Loopback { .. } => (folder.join("cluster"), 1),
         };
         let spec = ClusterSpec { name, dir, binary, placement, workers, hollow };
-        Ok(Some(Ground { spec, _claim: claim }))
+        Ok(Some(ClusterPlan { spec, _claim: claim }))
     }
 }
 
-/// A cluster to make, and the names and addresses that it has.
-pub(crate) struct Ground {
+/// The specification of a cluster to create, and its claim on names and addresses.
+pub(crate) struct ClusterPlan {
     pub(crate) spec: ClusterSpec,
     _claim: Claim,
 }
@@ -78,7 +77,7 @@ pub(crate) struct Ground {
 /// A cluster and its clients.
 pub struct Target {
     /// Held as long as names and addresses are in use.
-    _ground: Option<Ground>,
+    _plan: Option<ClusterPlan>,
     cluster: Option<Cluster>,
     hosts: Option<Hosts>,
     apis: Vec<(String, ApiClient)>,
@@ -93,19 +92,19 @@ impl Target {
     /// It does not come up or cannot be reached; what was started is stopped again.
     pub(crate) async fn start(
         choice: &Choice,
-        ground: Option<Ground>,
+        plan: Option<ClusterPlan>,
         folder: &Path,
         has_clocks: bool,
     ) -> Result<Self> {
         let folder = folder.to_owned();
         if let Choice::Kubeconfig(path) = choice {
             let apis = vec![("api".to_owned(), ApiClient::open(path, None).await?)];
-            return Ok(Self { _ground: None, cluster: None, hosts: None, apis, stores: Vec::new(), folder });
+            return Ok(Self { _plan: None, cluster: None, hosts: None, apis, stores: Vec::new(), folder });
         }
-        let ground = ground.context("whatever is no kubeconfig's is made")?;
-        let cluster = Cluster::new(ground.spec.clone());
+        let plan = plan.context("whatever is no kubeconfig's is made")?;
+        let cluster = Cluster::new(plan.spec.clone());
         let mut target = Self {
-            _ground: Some(ground),
+            _plan: Some(plan),
             cluster: Some(cluster.clone()),
             hosts: None,
             apis: Vec::new(),
@@ -197,7 +196,7 @@ impl Target {
             if Instant::now() > deadline {
                 bail!("the cluster is not usable: namespace {made:?}, account {found:?}, nodes {nodes:?}");
             }
-            tokio::time::sleep(TRY_PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -225,15 +224,15 @@ impl Target {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                bail!("the namespace {namespace} stays: {told:?}");
+                bail!("failed to delete the namespace {namespace}: {told:?}");
             }
             let_go(api, &format!("{path}/configmaps")).await;
-            tokio::time::sleep(TRY_PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-/// Takes finalizers off: whoever put them there has ended, and nobody else knows them.
+/// Removes the workloads' finalizers, which nothing else would.
 async fn let_go(api: &ApiClient, collection: &str) {
     let Outcome::Done(list) = api.get(collection).await else { return };
     let held = |item: &&Value| item["metadata"]["finalizers"].as_array().is_some_and(|all| !all.is_empty());
@@ -250,7 +249,7 @@ impl Drop for Target {
         if let Some(cluster) = self.cluster.take()
             && let Err(error) = remove(&cluster, &self.folder)
         {
-            tracing::warn!(%error, "the cluster under test is not gone completely");
+            tracing::warn!(%error, "failed to remove the cluster under test");
         }
     }
 }

@@ -8,7 +8,7 @@ use xebec_pki::ClientTls;
 
 use crate::{
     etcd::Etcd,
-    faults::{self, FAULTS, Fault, Needs},
+    faults::{self, FAULTS, Fault, Requirement},
     plane::{self, Choice, PLANE_WORKLOADS, PlaneWorkload},
     workloads::{self, Pace, WORKLOADS, Workload},
 };
@@ -16,23 +16,23 @@ use crate::{
 /// The workload that reaches beyond the keys of its run.
 const COMPACTION: &str = "compaction";
 
-/// What a power loss leaves of names.
+/// When a simulated disk makes directory entries durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum DiskNames {
-    /// What was synced in its directory.
+    /// When their directory is synced, as POSIX specifies.
     #[default]
     Strict,
-    /// What came before anything that was synced.
+    /// With any later fsync, as ext4 and XFS do.
     Journal,
 }
 
 /// Flags of `xebec chaos`.
 #[derive(Clone, Debug, Args)]
 pub struct Flags {
-    /// How long to break things, like 90s, 10m or 3h.
+    /// Duration of the run, such as 90s, 10m or 3h.
     #[arg(long, default_value = "5m", value_parser = duration)]
     pub time: Duration,
-    /// From which the schedule and all clients' choices follow [default: by chance, and told].
+    /// Random seed for faults and workloads [default: random, printed].
     #[arg(long)]
     pub seed: Option<u64>,
     /// Faults by name, comma-separated; `none` for none, `list` to list them [default: all that are possible].
@@ -41,64 +41,64 @@ pub struct Flags {
     /// Workloads by name, comma-separated; `list` to list them [default: all, with --endpoints all but `compaction`].
     #[arg(long, value_delimiter = ',')]
     pub workload: Vec<String>,
-    /// Requests per second that all workloads make together at most [default: as many as they can].
+    /// Limit on requests per second, over all workloads [default: none].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// Client URLs of a store that runs already: clients and checks only, faults are up to you. The run's keys, below
-    /// `chaos/`, are removed when it ends; the store's history is compacted only with `--workload compaction`.
+    /// Client URLs of a running store: run clients and checks only, without faults. The run's keys, below `chaos/`, are
+    /// deleted at the end; the store is compacted only with `--workload compaction`.
     #[arg(long, value_delimiter = ',', conflicts_with = "etcd")]
     pub endpoints: Vec<String>,
-    /// Authorities that the certificates of --endpoints come from (PEM), for https:// ones.
+    /// CA bundle for https:// --endpoints (PEM).
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     pub cacert: Option<PathBuf>,
-    /// What clients show to --endpoints (PEM).
+    /// Client certificate for --endpoints (PEM).
     #[arg(long, value_name = "FILE", requires_all = ["cacert", "key"])]
     pub cert: Option<PathBuf>,
     /// The private key of --cert (PEM).
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// Work on a control plane of our own instead of a store: three masters, and this many hollow nodes on each worker host.
+    /// Test a control plane instead of a store: three masters, and N hollow nodes per worker host.
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "2", conflicts_with_all = ["endpoints", "etcd"])]
     pub hollow: Option<u8>,
-    /// Work on a control plane of our own with real containers.
+    /// Test a control plane with real containers.
     #[arg(long, conflicts_with_all = ["endpoints", "etcd", "hollow"])]
     pub reference: bool,
-    /// Work on the cluster that a kubeconfig names: it is only observed, faults are up to you.
+    /// Test the running cluster of this kubeconfig: clients and checks only, without faults.
     #[arg(long, value_name = "PATH", conflicts_with_all = ["endpoints", "etcd", "hollow", "reference"])]
     pub kubeconfig: Option<PathBuf>,
-    /// A stock etcd program to start three members of, in place of xebec store.
+    /// Path of an etcd binary to test instead of xebec store.
     #[arg(long)]
     pub etcd: Option<PathBuf>,
-    /// The xebec program to start three members of [default: this one].
+    /// Path of the xebec binary to test [default: this one].
     #[arg(long)]
     pub binary: Option<PathBuf>,
-    /// Another build of the program, for rolling upgrades, and back.
+    /// Path of a second xebec binary, for rolling upgrades and downgrades.
     #[arg(long, value_name = "BINARY")]
     pub upgrade_to: Option<PathBuf>,
-    /// When members' disks save a name: when its directory is synced, or with anything that is synced, as ext4 and XFS do.
+    /// When the members' simulated disks make directory entries durable.
     #[arg(long, value_enum, default_value = "strict")]
     pub disk: DiskNames,
-    /// End as soon as what was seen violates something: for runs that should fail.
+    /// Stop at the first violation, for runs that are expected to fail.
     #[arg(long)]
     pub until_violated: bool,
-    /// Judge the history in a run's folder again, and run nothing.
-    #[arg(long, value_name = "FOLDER")]
+    /// Check the recorded history in a run's folder again, without running anything.
+    #[arg(long = "check", alias = "judge", value_name = "FOLDER")]
     pub judge: Option<PathBuf>,
-    /// Tell what the runs in these folders come to together, as Markdown, and run nothing.
+    /// Print a Markdown summary of the runs in these folders, without running anything.
     #[arg(long, value_name = "FOLDER", num_args = 1.., conflicts_with = "judge")]
     pub summary: Vec<PathBuf>,
-    /// Where the run's folder is made.
+    /// Directory in which the run's folder is created.
     #[arg(long, default_value = "chaos-runs")]
     pub out: PathBuf,
 }
 
 impl Flags {
-    /// The faults that were asked for, or all that are possible with these means.
+    /// The requested faults, or all whose requirements are met.
     ///
     /// # Errors
-    /// A name is unknown, or what it takes is not there.
-    pub(super) fn chosen_faults(&self, means: &[Needs]) -> Result<Vec<&'static Fault>> {
-        let possible = |fault: &Fault| means.contains(&fault.needs);
+    /// A name is unknown, or its requirement is not met.
+    pub(super) fn chosen_faults(&self, available: &[Requirement]) -> Result<Vec<&'static Fault>> {
+        let possible = |fault: &Fault| available.contains(&fault.needs);
         if self.faults.is_empty() {
             return Ok(FAULTS.iter().filter(|fault| possible(fault)).collect());
         }
@@ -112,7 +112,9 @@ impl Flags {
                 .iter()
                 .filter(|fault| fault.name == name || fault.name.split('-').next() == Some(name))
                 .collect();
-            let Some(fault) = faults::find(name).or(named.first().copied()) else { bail!("there is no fault {name}") };
+            let Some(fault) = faults::find(name).or(named.first().copied()) else {
+                bail!("unknown fault {name}; --faults list shows them")
+            };
             if !possible(fault) {
                 bail!("{name} {}", fault.needs.sentence());
             }
@@ -130,11 +132,13 @@ impl Flags {
     /// A name is unknown.
     pub(super) fn chosen_workloads(&self) -> Result<Vec<&'static Workload>> {
         if self.workload.is_empty() {
-            // Other people's history goes only if they say so.
+            // An external store is compacted only on request.
             let is_theirs = !self.endpoints.is_empty();
             return Ok(WORKLOADS.iter().filter(|workload| !is_theirs || workload.name != COMPACTION).collect());
         }
-        let find = |name: &String| workloads::find(name).ok_or_else(|| anyhow::anyhow!("there is no workload {name}"));
+        let find = |name: &String| {
+            workloads::find(name).ok_or_else(|| anyhow::anyhow!("unknown workload {name}; --workload list shows them"))
+        };
         self.workload.iter().map(find).collect()
     }
 
@@ -149,11 +153,11 @@ impl Flags {
                 Etcd::with_tls(endpoint, &ClientTls { ca, cert, key, alpn: vec![b"h2".to_vec()] })
             }
             None if endpoint.starts_with("https://") => bail!("{endpoint} needs --cacert (and often --cert and --key)"),
-            None => Etcd::new(endpoint).with_context(|| format!("{endpoint} is no URL")),
+            None => Etcd::new(endpoint).with_context(|| format!("invalid URL {endpoint}")),
         }
     }
 
-    /// What holds the clients back, if anything.
+    /// The clients' rate limit, if any.
     pub(super) fn pace(&self) -> Option<Arc<Pace>> {
         self.rate.map(|rate| Arc::new(Pace::per_second(rate)))
     }
@@ -185,7 +189,8 @@ impl Flags {
             return Ok(PLANE_WORKLOADS.iter().collect());
         }
         let find = |name: &String| {
-            plane::find(name).ok_or_else(|| anyhow::anyhow!("there is no workload {name} on a control plane"))
+            plane::find(name)
+                .ok_or_else(|| anyhow::anyhow!("unknown control plane workload {name}; --workload list shows them"))
         };
         self.workload.iter().map(find).collect()
     }
@@ -204,7 +209,7 @@ impl Flags {
     /// The list that was asked for instead of a run.
     pub(super) fn listing(&self) -> Option<String> {
         let lines = |rows: Vec<(&str, &str)>| {
-            rows.iter().map(|(name, about)| format!("{name:<16}{about}\n")).collect::<String>()
+            rows.iter().map(|(name, about)| format!("{name:<23}{about}\n")).collect::<String>()
         };
         if self.faults == ["list"] {
             return Some(lines(FAULTS.iter().map(|fault| (fault.name, fault.about)).collect()));
@@ -247,12 +252,12 @@ impl Flags {
 /// `90s`, `10m`, `3h`, or a plain number of seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     let (digits, unit) = text.split_at(text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).len());
-    let number: u64 = digits.parse().map_err(|_| format!("{text:?} is no length of time"))?;
+    let number: u64 = digits.parse().map_err(|_| format!("invalid duration {text:?}"))?;
     let seconds = match unit {
         "" | "s" => 1,
         "m" => 60,
         "h" => 3_600,
-        _ => return Err(format!("{unit:?} is no unit: s, m or h")),
+        _ => return Err(format!("invalid unit {unit:?}: use s, m or h")),
     };
     Ok(Duration::from_secs(number * seconds))
 }
@@ -273,16 +278,16 @@ mod tests {
         Line::parse_from([&["x"], arguments].concat()).flags
     }
 
-    const ALL: [Needs; 9] = [
-        Needs::Processes,
-        Needs::Networks,
-        Needs::Disks,
-        Needs::Clocks,
-        Needs::Queues,
-        Needs::Cgroups,
-        Needs::Builds,
-        Needs::Store,
-        Needs::Ours,
+    const ALL: [Requirement; 9] = [
+        Requirement::Processes,
+        Requirement::Networks,
+        Requirement::Disks,
+        Requirement::Clocks,
+        Requirement::Queues,
+        Requirement::Cgroups,
+        Requirement::Builds,
+        Requirement::Store,
+        Requirement::Ours,
     ];
 
     #[test]
@@ -295,14 +300,15 @@ mod tests {
     #[test]
     fn faults_are_chosen_by_name_or_family() {
         let names = |arguments: &[&str], rich| {
-            let means = if rich { &ALL[..] } else { &ALL[..1] };
-            let chosen = flags(arguments).chosen_faults(means)?;
+            let available = if rich { &ALL[..] } else { &ALL[..1] };
+            let chosen = flags(arguments).chosen_faults(available)?;
             anyhow::Ok(chosen.iter().map(|fault| fault.name).collect::<Vec<_>>())
         };
         assert_eq!(names(&["--faults", "kill-leader,halves"], true).unwrap(), ["kill-leader", "halves"]);
         assert_eq!(names(&["--faults", "pause"], false).unwrap(), ["pause-leader", "pause-one", "pause-all"]);
         assert_eq!(names(&["--faults", "none"], true).unwrap(), Vec::<&str>::new());
-        let of_planes = [Needs::ControlPlane, Needs::Nodes, Needs::Containers, Needs::NodeClocks];
+        let of_planes =
+            [Requirement::ControlPlane, Requirement::Nodes, Requirement::Containers, Requirement::NodeClocks];
         let of_stores = FAULTS.iter().filter(|fault| !of_planes.contains(&fault.needs));
         assert_eq!(names(&[], true).unwrap().len(), of_stores.count());
         names(&["--faults", "kill-scheduler"], true).expect_err("a store has no scheduler");

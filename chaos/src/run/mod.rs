@@ -1,20 +1,20 @@
 //! A chaos run: a store, faults in a schedule from a seed, clients that record what they see, checks, a report.
 
-mod beat;
-mod breaking;
-mod conduct;
+mod check;
+mod cleanup;
 mod flags;
-mod judge;
-mod lookout;
+mod live_checker;
+mod nemesis;
 mod observer;
 mod output;
 mod plane;
 mod progress;
-mod pulse;
 mod recorder;
-mod remains;
+mod runner;
 mod schedule;
+mod stall_detector;
+mod ticker;
 
-pub use conduct::run;
 pub use flags::{DiskNames, Flags};
 pub use recorder::{Counts, Recorder};
+pub use runner::run;

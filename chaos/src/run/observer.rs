@@ -1,4 +1,4 @@
-//! Who leads, as the members say themselves.
+//! Tracks the store's leader by polling each member's status.
 
 use std::{
     collections::HashMap,
@@ -15,12 +15,12 @@ use xebec_chaos_core::history::{Event, Leadership};
 use super::Recorder;
 use crate::etcd::Etcd;
 
-/// Between questions to one member.
+/// Polling interval per member.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A member that does not answer for so long is not heard.
+/// Timeout of a Status RPC.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// Stands for "nobody knows".
-const NOBODY: usize = usize::MAX;
+/// Sentinel for "unknown".
+const UNKNOWN: usize = usize::MAX;
 
 /// The latest known leader.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Leader(Arc<AtomicUsize>);
 impl Leader {
     /// Its index among the members.
     pub(super) fn index(&self) -> Option<usize> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|index| *index != NOBODY)
+        Some(self.0.load(Ordering::Relaxed)).filter(|index| *index != UNKNOWN)
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) fn observe(
     stop: &CancellationToken,
     tasks: &mut tokio::task::JoinSet<()>,
 ) -> Leader {
-    let leader = Leader(Arc::new(AtomicUsize::new(NOBODY)));
+    let leader = Leader(Arc::new(AtomicUsize::new(UNKNOWN)));
     let ids: Arc<std::sync::Mutex<HashMap<u64, usize>>> = Arc::default();
     let term: Arc<std::sync::atomic::AtomicU64> = Arc::default();
     for (index, observer) in names.iter().cloned().enumerate() {

@@ -1,5 +1,4 @@
-//! What the processes under test print. One that panics says so there, and nowhere else if it goes on, or if the others do: clients
-//! notice nothing.
+//! Scans the logs of the processes under test for panics, which clients may never notice.
 
 use std::{
     fs::File,
@@ -11,11 +10,11 @@ use std::{
 
 use xebec_chaos_core::history::{Event, Output};
 
-use super::{Recorder, beat::Beat};
+use super::{Recorder, ticker::Ticker};
 
-/// Between two looks.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(500);
-/// In the first line that the standard library prints of a panic; what was said stands in the next one.
+/// Marks the first line of a panic; the message is on the next line.
 const PANICKED: &str = " panicked at ";
 
 /// A log that grows.
@@ -30,21 +29,21 @@ struct Log {
 ///
 /// # Errors
 /// There is no thread to be had.
-pub(super) fn listen(recorder: &Arc<Recorder>, logs: Vec<(String, PathBuf)>) -> io::Result<Beat> {
+pub(super) fn listen(recorder: &Arc<Recorder>, logs: Vec<(String, PathBuf)>) -> io::Result<Ticker> {
     let record = |recorder: &Recorder, host: &str, panic| {
         recorder.record(&Event::Output(Output { time: recorder.now(), host: host.to_owned(), panic }));
     };
     let mut logs: Vec<Log> = logs.into_iter().map(|(host, path)| Log { host, path, read: 0 }).collect();
     logs.iter().for_each(|log| record(recorder, &log.host, None));
     let recorder = Arc::clone(recorder);
-    Beat::begin("output", PAUSE, move || {
+    Ticker::begin("output", PAUSE, move || {
         for log in &mut logs {
             let (panics, read) = match panics_after(&log.path, log.read) {
                 Ok(found) => found,
                 // A host that is away has no log; one that has returned begins a new one.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), 0),
                 Err(error) => {
-                    tracing::warn!(host = log.host, %error, "its output cannot be read, and is tried again");
+                    tracing::warn!(host = log.host, %error, "failed to read a host's log; will retry");
                     continue;
                 }
             };
@@ -54,7 +53,7 @@ pub(super) fn listen(recorder: &Arc<Recorder>, logs: Vec<(String, PathBuf)>) -> 
     })
 }
 
-/// The panics that are told after so many bytes, and how many bytes that is up to.
+/// The panics logged after byte `read`, and the new offset.
 fn panics_after(path: &Path, read: u64) -> io::Result<(Vec<String>, u64)> {
     let mut file = File::open(path)?;
     let read = if file.metadata()?.len() < read { 0 } else { read };
@@ -67,7 +66,7 @@ fn panics_after(path: &Path, read: u64) -> io::Result<(Vec<String>, u64)> {
     let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n')).peekable();
     while let Some(line) = lines.next() {
         if line.contains(PANICKED) {
-            // What was said is on its way.
+            // The message has not been written yet.
             let Some(said) = lines.peek() else { break };
             panics.push(format!("{} {}", line.trim(), said.trim()));
         }

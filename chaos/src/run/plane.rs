@@ -9,17 +9,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Flags, Recorder,
-    breaking::break_things,
-    conduct::{header, settle_disk},
-    lookout::Lookout,
+    live_checker::LiveChecker,
+    nemesis::inject_faults,
     observer::{Leader, observe},
-    output, pulse,
+    output,
+    runner::{header, settle_disk},
     schedule::schedule,
+    stall_detector,
 };
 use crate::{
     api::ApiClient,
-    faults::{Fault, Needs, Scene, means_of_plane},
-    plane::{self, Choice, PlaneWorkload, Stage, Target, World},
+    faults::{ClusterState, Fault, Requirement, plane_capabilities},
+    plane::{self, Choice, InformerCaches, PlaneWorkload, Target, WorkloadContext},
     stores::Hosts,
     workloads::{Client, Pace},
 };
@@ -35,20 +36,20 @@ const CLIENTS_END_MAX: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The cluster does not come up, or a client or fault fails in a way of its own.
-pub(super) async fn conduct(
+pub(super) async fn execute(
     flags: &Flags,
     choice: &Choice,
     seed: u64,
     folder: &Path,
     stop: &CancellationToken,
 ) -> Result<()> {
-    // Mistakes in the command line are told before a cluster is started.
+    // Flags are validated before a cluster is started.
     let workloads = flags.chosen_plane_workloads()?;
-    let ground = choice.ground(flags.program()?, folder)?;
-    let means = ground.as_ref().map(|ground| means_of_plane(&ground.spec)).unwrap_or_default();
-    let faults = flags.chosen_faults(&means)?;
-    let has_clocks = faults.iter().any(|fault| [Needs::Clocks, Needs::NodeClocks].contains(&fault.needs));
-    let mut target = Target::start(choice, ground, folder, has_clocks).await?;
+    let plan = choice.plan(flags.program()?, folder)?;
+    let available = plan.as_ref().map(|plan| plane_capabilities(&plan.spec)).unwrap_or_default();
+    let faults = flags.chosen_faults(&available)?;
+    let has_clocks = faults.iter().any(|fault| [Requirement::Clocks, Requirement::NodeClocks].contains(&fault.needs));
+    let mut target = Target::start(choice, plan, folder, has_clocks).await?;
     let namespace = format!("chaos-{seed}-{}", jiff::Timestamp::now().as_second());
     let outcome = work(flags, seed, folder, &target, &namespace, (&workloads, &faults), stop).await;
     let left = target.leave(&namespace).await;
@@ -72,7 +73,7 @@ async fn work(
     let recorder = Arc::new(Recorder::create(&folder.join("history.jsonl"), &header(flags, seed))?);
     eprintln!("seed {seed}, folder {}", folder.display());
 
-    let world = Arc::new(World::new());
+    let world = Arc::new(InformerCaches::new());
     let (observing, working) = (CancellationToken::new(), CancellationToken::new());
     let (mut observers, mut clients) = (JoinSet::new(), JoinSet::new());
     plane::watch_all(target.apis(), namespace, &world, &recorder, &observing, &mut observers);
@@ -83,10 +84,10 @@ async fn work(
     let leader = (!stores.is_empty()).then(|| observe(&stores, &names, &recorder, &observing, &mut observers));
     informed(&world, target.apis().len() * plane::KINDS.len(), stop).await?;
 
-    let pulse = pulse::feel(&recorder)?;
+    let stall_detector = stall_detector::start(&recorder)?;
     let listening = output::listen(&recorder, target.hosts().map(Hosts::logs).unwrap_or_default())?;
     let deadline = CancellationToken::new();
-    let stage = Arc::new(Stage {
+    let stage = Arc::new(WorkloadContext {
         namespace: namespace.to_owned(),
         world: Arc::clone(&world),
         nodes,
@@ -97,7 +98,7 @@ async fn work(
     });
     let pace = flags.pace();
     start_clients(workloads, (seed, pace), &recorder, target.apis(), &stage, &working, &mut clients);
-    let scene = || Scene {
+    let state = || ClusterState {
         members: names.len(),
         leader: leader.as_ref().and_then(Leader::index),
         scheduler: loops.scheduler(),
@@ -105,27 +106,27 @@ async fn work(
         workers: target.hosts().map_or(0, |hosts| hosts.spec.workers),
     };
     let turns = schedule(faults, flags.time, seed);
-    let lookout = Lookout::begin(flags.until_violated, &recorder, stop);
-    let broken = break_things(flags.time, turns, target.hosts(), scene, &recorder, &lookout.over).await;
-    // Whatever went wrong, what was seen until then is judged.
+    let live_checker = LiveChecker::begin(flags.until_violated, &recorder, stop);
+    let broken = inject_faults(flags.time, turns, target.hosts(), state, &recorder, &live_checker.over).await;
+    // The history so far is checked whatever went wrong.
     working.cancel();
     let mut ended = all_end(&mut clients, SETTLE_MAX).await;
     deadline.cancel();
     ended = ended || all_end(&mut clients, CLIENTS_END_MAX).await;
-    // What is violated already need not come to rest.
-    let rested = match lookout.end().await {
+    // After a violation there is no need to wait for the cluster to settle.
+    let rested = match live_checker.end().await {
         Ok(true) => Ok(()),
         Ok(false) => plane::end(target, &world, namespace, &recorder).await,
         Err(error) => Err(error),
     };
     observing.cancel();
     let silent = all_end(&mut observers, CLIENTS_END_MAX).await;
-    drop((pulse, listening));
+    drop((stall_detector, listening));
     recorder.finish().context("cannot write the history")?;
     broken?;
     rested?;
     if !ended || !silent {
-        bail!("the clients do not end");
+        bail!("the clients did not stop in time");
     }
     Ok(())
 }
@@ -134,7 +135,7 @@ async fn all_end(tasks: &mut JoinSet<()>, limit: Duration) -> bool {
     tokio::time::timeout(limit, async { while tasks.join_next().await.is_some() {} }).await.is_ok()
 }
 
-async fn informed(world: &World, informers: usize, stop: &CancellationToken) -> Result<()> {
+async fn informed(world: &InformerCaches, informers: usize, stop: &CancellationToken) -> Result<()> {
     let deadline = Instant::now() + INFORMED_MAX;
     while world.contents().len() < informers {
         if stop.is_cancelled() {
@@ -153,7 +154,7 @@ fn start_clients(
     (seed, pace): (u64, Option<Arc<Pace>>),
     recorder: &Arc<Recorder>,
     apis: &[(String, ApiClient)],
-    stage: &Arc<Stage>,
+    stage: &Arc<WorkloadContext>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) {
@@ -165,7 +166,7 @@ fn start_clients(
             let of = (index, workload.clients);
             let rng = StdRng::seed_from_u64(number);
             let client = Client::new(of, rng, Arc::clone(recorder), Arc::clone(&members), "", stop.clone());
-            // What measures how long things take keeps its own time.
+            // Latency probes are exempt from the rate limit.
             let client = client.at_pace(pace.clone().filter(|_| !workload.measures));
             tasks.spawn((workload.work)(client, Arc::clone(stage)));
         }

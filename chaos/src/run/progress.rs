@@ -1,4 +1,4 @@
-//! The line that tells how it goes.
+//! The progress line.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -23,7 +23,7 @@ impl Line {
         Self { total, terminal: std::io::stderr().is_terminal(), printed: None }
     }
 
-    /// Tells where the run stands.
+    /// Prints the run's progress.
     pub(super) fn tell(&mut self, recorder: &Recorder, fault: &str, faults_done: usize) {
         let now = Duration::from_nanos(recorder.now());
         let due = self.terminal || self.printed.is_none_or(|printed| now - printed >= LINE_PAUSE);
@@ -36,19 +36,19 @@ impl Line {
         let (ok, failed) = (counts.ok.load(Ordering::Relaxed), counts.failed.load(Ordering::Relaxed));
         let (checked, found) = (counts.checked.load(Ordering::Relaxed), counts.found.load(Ordering::Relaxed));
         let text = format!(
-            "{:>4}/{} s  {ok} ok, {failed} refused, {} unknown  {checked} checked, {found} violations  {faults_done} faults{}  {fault}",
+            "{:>4}/{} s  {ok} ok, {failed} rejected, {} unknown  {checked} checked, {found} violations  {faults_done} faults{}  {fault}",
             now.as_secs(),
             self.total.as_secs(),
             counts.unknown.load(Ordering::Relaxed),
             if silent > Duration::from_millis(300) {
-                format!("  silent for {} ms", silent.as_millis())
+                format!("  no response for {} ms", silent.as_millis())
             } else {
                 String::new()
             },
         );
         let mut out = std::io::stderr().lock();
         let written = if self.terminal { write!(out, "\r\x1b[K{text}") } else { writeln!(out, "{text}") };
-        // Nobody to tell is no reason to stop.
+        // A closed stderr is no reason to stop.
         drop(written.and_then(|()| out.flush()));
     }
 

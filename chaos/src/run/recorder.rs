@@ -1,4 +1,4 @@
-//! Where everybody's observations become lines of the history.
+//! The recorder, which appends all observations to the history.
 
 use std::{
     collections::HashMap,
@@ -33,8 +33,8 @@ struct Sink {
     writer: Writer<BufWriter<File>>,
     error: Option<io::Error>,
     live: Live,
-    /// Faults under way, by their begins.
-    under_way: Vec<Fault>,
+    /// The begin events of the active faults.
+    active: Vec<Fault>,
     /// When the others were healed, by id.
     healed: HashMap<u64, u64>,
 }
@@ -63,8 +63,8 @@ impl Recorder {
     /// The file cannot be written.
     pub fn create(path: &Path, header: &Header) -> io::Result<Self> {
         let writer = Writer::new(BufWriter::new(File::create(path)?), header)?;
-        let (under_way, healed) = (Vec::new(), HashMap::new());
-        let sink = Mutex::new(Sink { writer, error: None, live: Live::default(), under_way, healed });
+        let (active, healed) = (Vec::new(), HashMap::new());
+        let sink = Mutex::new(Sink { writer, error: None, live: Live::default(), active, healed });
         let path = path.to_owned();
         Ok(Self { start: Instant::now(), path, sink, processes: AtomicU32::new(0), counts: Counts::default() })
     }
@@ -96,9 +96,9 @@ impl Recorder {
         }
         let mut sink = self.sink.lock().expect("no recorder panics while it writes");
         match event {
-            Event::Fault(fault) if fault.phase == FaultPhase::Begin => sink.under_way.push(fault.clone()),
+            Event::Fault(fault) if fault.phase == FaultPhase::Begin => sink.active.push(fault.clone()),
             Event::Fault(fault) => {
-                sink.under_way.retain(|begun| begun.id != fault.id);
+                sink.active.retain(|begun| begun.id != fault.id);
                 sink.healed.insert(fault.id, fault.time);
             }
             _ => {}
@@ -119,8 +119,8 @@ impl Recorder {
     }
 
     /// The faults under way, the latest last.
-    pub(crate) fn faults_under_way(&self) -> Vec<Fault> {
-        self.sink.lock().expect("no recorder panics while it writes").under_way.clone()
+    pub(crate) fn active_faults(&self) -> Vec<Fault> {
+        self.sink.lock().expect("no recorder panics while it writes").active.clone()
     }
 
     /// The history up to now, in whole lines.
@@ -160,7 +160,7 @@ mod tests {
         let mark = |id: u64, phase, time| {
             let (name, detail) = (format!("f{id}"), String::new());
             recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
-            recorder.faults_under_way().iter().map(|fault| fault.id).collect::<Vec<_>>()
+            recorder.active_faults().iter().map(|fault| fault.id).collect::<Vec<_>>()
         };
         assert_eq!(mark(1, FaultPhase::Begin, 10), [1]);
         assert_eq!(mark(2, FaultPhase::Begin, 20), [1, 2]);

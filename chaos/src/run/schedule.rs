@@ -1,4 +1,4 @@
-//! When what is broken, for how long.
+//! The fault schedule.
 
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ const LEAD_IN: Duration = Duration::from_secs(4);
 const HOLD_MILLIS: std::ops::Range<u64> = 2_000..6_000;
 /// Milliseconds between a fault's end and the next one's begin.
 const QUIET_MILLIS: std::ops::Range<u64> = 3_000..7_000;
-/// Who is away is missed after this, and a lost node's pods are made up for: the reference cluster's grace period is 8 s.
+/// Extra duration that lets the control plane notice a lost node and replace its pods; the reference cluster's grace period
+/// is 8 s.
 const UNTIL_MISSED: Duration = Duration::from_secs(16);
-/// A node that is cut off for so long is not missed: its last heartbeat was up to 2 s before, the next takes a moment.
+/// Longest partition of a node that stays within the grace period: its last heartbeat was up to 2 s earlier.
 const UNMISSED_MAX: Duration = Duration::from_secs(4);
 /// One in so many faults that may have another around them has one.
 const OVERLAP_ONE_IN: u32 = 3;
@@ -23,9 +24,9 @@ const OVERLAP_MARGIN: Duration = Duration::from_secs(1);
 /// After the last fault, so that its end is seen.
 const LEAD_OUT: Duration = Duration::from_secs(6);
 
-/// One fault's turn.
-pub(super) struct Turn {
-    /// What.
+/// One occurrence of a fault in the schedule.
+pub(super) struct ScheduledFault {
+    /// The kind of fault.
     pub(super) fault: &'static Fault,
     /// Counted from 1.
     pub(super) id: u64,
@@ -39,13 +40,13 @@ pub(super) struct Turn {
     pub(super) rng: StdRng,
 }
 
-impl Turn {
+impl ScheduledFault {
     /// Since the run's start.
     pub(super) fn end(&self) -> Duration {
         self.begin + self.hold
     }
 
-    /// As in `--faults`; with a `+` if it overlaps, for figures of their own: a gap under two faults tells of neither.
+    /// The name as in `--faults`, with a `+` if it overlaps another fault, so that such cases are measured separately.
     pub(super) fn name(&self) -> String {
         format!("{}{}", self.fault.name, if self.overlaps { "+" } else { "" })
     }
@@ -53,14 +54,14 @@ impl Turn {
 
 /// The turns that fit into `time`, by their begins: one after the other, or one within the other. The same seed and
 /// faults give the same turns.
-pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> Vec<Turn> {
+pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> Vec<ScheduledFault> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut turns = Vec::new();
     let mut begin = LEAD_IN;
     let mut bag: Vec<&'static Fault> = Vec::new();
     while !faults.is_empty() {
         if bag.is_empty() {
-            // Every fault has its turn before one comes again.
+            // Every fault occurs once before any repeats.
             bag.extend(faults);
         }
         let fault = bag.swap_remove(rng.random_range(0..bag.len()));
@@ -80,7 +81,14 @@ pub(super) fn schedule(faults: &[&'static Fault], time: Duration, seed: u64) -> 
         let spans = outer.map(|outer| (outer, begin, end - begin)).into_iter().chain([(fault, begin + margin, hold)]);
         for (fault, begin, hold) in spans {
             let id = turns.len() as u64 + 1;
-            turns.push(Turn { fault, id, begin, hold, overlaps, rng: StdRng::seed_from_u64(seed.wrapping_add(id)) });
+            turns.push(ScheduledFault {
+                fault,
+                id,
+                begin,
+                hold,
+                overlaps,
+                rng: StdRng::seed_from_u64(seed.wrapping_add(id)),
+            });
         }
         begin = end + Duration::from_millis(rng.random_range(QUIET_MILLIS));
     }
@@ -104,7 +112,7 @@ mod tests {
     /// Time for every fault.
     const LONG: Duration = Duration::from_secs(900);
 
-    fn turns(seed: u64) -> Vec<Turn> {
+    fn turns(seed: u64) -> Vec<ScheduledFault> {
         schedule(&FAULTS.iter().collect::<Vec<_>>(), LONG, seed)
     }
 
@@ -132,7 +140,7 @@ mod tests {
         for seed in 0..20 {
             let turns = turns(seed);
             for turn in &turns {
-                let is_beside = |other: &&Turn| other.begin < turn.end() && turn.begin < other.end();
+                let is_beside = |other: &&ScheduledFault| other.begin < turn.end() && turn.begin < other.end();
                 let beside: Vec<_> = turns.iter().filter(|other| other.id != turn.id).filter(is_beside).collect();
                 assert_eq!(beside.len(), usize::from(turn.overlaps));
                 for outer in beside.into_iter().filter(|other| other.begin < turn.begin) {

@@ -1,4 +1,4 @@
-//! Names and addresses on this machine that no other run uses.
+//! Allocation of names, subnets and ports among concurrent runs on one machine.
 
 use std::{
     fs::{File, OpenOptions},
@@ -14,12 +14,12 @@ const RUNS_MAX: u8 = 8;
 /// Ports of a run.
 const PORTS: u16 = 50;
 
-/// A kind of run, and what its runs have on a machine.
+/// The name prefixes and address ranges of one kind of run.
 #[derive(Debug)]
 pub(crate) struct Kind {
-    /// Before the run's number in the names of all that it makes.
+    /// Prefix of the run's namespaces and links.
     name: &'static str,
-    /// The same in the name of the file that says whether it is under way.
+    /// Prefix of the run's lock file.
     lock: &'static str,
     /// Third byte of the first run's addresses, apart from the reference cluster's.
     subnet: u8,
@@ -32,7 +32,7 @@ pub(crate) const OF_STORES: Kind = Kind { name: "xchaos", lock: "xebec-chaos-", 
 /// Runs on a control plane.
 pub(crate) const OF_PLANES: Kind = Kind { name: "xplane", lock: "xebec-chaos-plane-", subnet: 100, base_port: 25_200 };
 
-/// A number among the runs of a kind on this machine, kept until it is dropped.
+/// A run's slot number, locked until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Claim {
     kind: &'static Kind,
@@ -41,7 +41,7 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// The first number that nobody has.
+    /// Takes the first free slot.
     pub(crate) fn take(kind: &'static Kind) -> Result<Self> {
         for number in 0..RUNS_MAX {
             let path = std::env::temp_dir().join(format!("{}{number}.lock", kind.lock));
@@ -51,7 +51,7 @@ impl Claim {
                 return Ok(Self { kind, number, _lock: lock });
             }
         }
-        bail!("{RUNS_MAX} such chaos runs are under way on this machine: wait for one to end")
+        bail!("{RUNS_MAX} such chaos runs are in progress on this machine: wait for one to end")
     }
 
     /// Prefix of everything the run makes on the machine.

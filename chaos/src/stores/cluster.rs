@@ -42,10 +42,10 @@ pub struct StoreCluster {
     removed: bool,
 }
 
-/// How members are made.
+/// Options for the members of a store under test.
 #[derive(Clone, Debug, Default)]
-pub struct Making {
-    /// Each has its data on a [`Disk`] of its own, which saves names so.
+pub struct StoreOptions {
+    /// Put each member's data on its own [`Disk`], with this durability of directory entries.
     pub disks: Option<Names>,
     /// Each has a wall clock of its own.
     pub clocks: bool,
@@ -58,7 +58,7 @@ impl StoreCluster {
     ///
     /// # Errors
     /// A host cannot be made or a member not be started.
-    pub fn start(program: &Program, dir: &Path, making: &Making) -> Result<Self> {
+    pub fn start(program: &Program, dir: &Path, options: &StoreOptions) -> Result<Self> {
         let claim = Claim::take(&OF_STORES)?;
         let swept = xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
         tracing::debug!(swept, "disks that a killed run left behind");
@@ -71,14 +71,14 @@ impl StoreCluster {
         let hosts = cluster.hosts.spec.masters();
         let peers: Vec<_> = hosts.iter().map(|host| format!("{}={}", host.name, host.store_peer_url())).collect();
         for host in hosts {
-            let member = cluster.make(program, host, making, (&identities, &peers.join(",")))?;
+            let member = cluster.make(program, host, options, (&identities, &peers.join(",")))?;
             cluster.hosts.members.push(member);
         }
         let spare = cluster.hosts.spec.spare_master();
-        cluster.hosts.spare = Some(cluster.make(program, spare, making, (&identities, ""))?);
+        cluster.hosts.spare = Some(cluster.make(program, spare, options, (&identities, ""))?);
         cluster.hosts.identities = Some(identities);
         let first = cluster.hosts.members.first().map(Member::program);
-        cluster.hosts.programs = first.into_iter().chain(making.upgrade_to.clone()).collect();
+        cluster.hosts.programs = first.into_iter().chain(options.upgrade_to.clone()).collect();
         cluster.hosts.members.iter().try_for_each(Member::start)?;
         Ok(cluster)
     }
@@ -87,7 +87,7 @@ impl StoreCluster {
         &self,
         program: &Program,
         host: Host,
-        making: &Making,
+        options: &StoreOptions,
         (identities, initial_cluster): (&Identities, &str),
     ) -> Result<Member> {
         fs::create_dir_all(&host.dir).with_context(|| format!("cannot make {}", host.dir.display()))?;
@@ -107,13 +107,13 @@ impl StoreCluster {
         ];
         argv.extend(flags.iter().map(|(flag, value)| format!("{flag}={value}")));
         argv.extend(identities.flags(&host));
-        if making.clocks {
+        if options.clocks {
             self.hosts.spec.make_clock(&host)?;
         }
         let env = self.hosts.spec.clock_environment(&host);
         let launch = Launch { argv, network_namespace: host.network_namespace.clone(), env };
         let slot = Slot::new(&host.dir, "store");
-        let disk = making.disks.map(|names| Disk::mount(&host.dir.join("data"), &host.dir.join("disk"), names));
+        let disk = options.disks.map(|names| Disk::mount(&host.dir.join("data"), &host.dir.join("disk"), names));
         let disk = disk.transpose().with_context(|| format!("cannot mount a disk for {}", host.name))?;
         let mut member = Member::new(host, slot, launch, identities.client());
         member.disk = disk;
@@ -138,7 +138,7 @@ impl StoreCluster {
         };
         let spare = self.hosts.spare.take();
         for member in self.hosts.members.drain(..).chain(spare) {
-            member.hear_in_time();
+            member.remove_delay();
             keep(member.kill());
             if let Some(disk) = &member.disk {
                 keep(disk.remove().with_context(|| format!("cannot remove the disk of {}", member.name())));
@@ -149,7 +149,7 @@ impl StoreCluster {
                 keep(fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display())));
             }
         }
-        // Keys are nobody's business after the run.
+        // Private keys must not outlive the run.
         for dir in self.hosts.identities.take().iter().flat_map(|identities| identities.dirs(&self.hosts.spec)) {
             if dir.exists() {
                 keep(fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display())));
@@ -170,7 +170,7 @@ impl Drop for StoreCluster {
         if !self.removed
             && let Err(error) = self.remove()
         {
-            tracing::warn!(%error, "the store under test is not gone completely");
+            tracing::warn!(%error, "failed to remove the store under test");
         }
     }
 }

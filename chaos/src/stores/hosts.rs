@@ -1,4 +1,4 @@
-//! The hosts that faults break: members of a store, masters of a cluster.
+//! The targets of faults: store members, or masters.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ pub struct Hosts {
     pub(crate) spare: Option<Member>,
     /// The builds that members are moved between.
     pub(crate) programs: Vec<PathBuf>,
-    /// By which members and clients know each other, if the run gave them to them.
+    /// The members' and clients' certificates, if the run issued them.
     pub(crate) identities: Option<Identities>,
 }
 
@@ -59,7 +59,7 @@ impl Hosts {
         self.programs.get((at + 1) % self.programs.len()).filter(|next| **next != now).cloned()
     }
 
-    /// By host, where what runs there prints to: members or masters, and node agents.
+    /// The log file of each host: members or masters, and node agents.
     pub(crate) fn logs(&self) -> Vec<(String, PathBuf)> {
         let cluster = Cluster::new(self.spec.clone());
         let workers = (1..=self.spec.workers).map(|number| self.spec.worker(number));

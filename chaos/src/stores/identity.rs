@@ -1,4 +1,4 @@
-//! Who the members and clients of a run are to each other: certificates of an authority of the run's own.
+//! A run's own CA, and the certificates of its members and clients.
 
 use std::{
     fmt, fs,
@@ -12,16 +12,16 @@ use anyhow::{Context as _, Result};
 use xebec_cluster::{ClusterSpec, Host};
 use xebec_pki::{Authority, CertificateRequest, ClientTls, Usage};
 
-/// No run takes as long.
+/// Longer than any run.
 const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
-/// What a clock fault may set a member back by must not make a stranger of everybody: two days.
+/// Certificates are backdated so that they stay valid when a clock fault sets a member back.
 const CLOCK_SKEW: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Files of a certificate are `<stem>.crt` and `<stem>.key`.
 const MEMBER: &str = "member";
 const CLIENT: &str = "client";
 /// Where a client's certificate goes when it is renewed.
 const FORMER: &str = "former";
-/// The authorities that everybody trusts.
+/// The CA bundle of members and clients.
 const TRUSTED: &str = "trusted.crt";
 
 /// The authority of a run, and the clients' certificate.
@@ -32,7 +32,7 @@ pub(crate) struct Identities {
 
 struct Signing {
     authority: Authority,
-    /// Authorities before it.
+    /// Number of earlier CAs.
     generation: u32,
 }
 
@@ -69,7 +69,7 @@ impl Identities {
 
     /// From now on another authority signs. Both are trusted until [`Self::forget_former_authority`].
     pub(crate) fn replace_authority(&self) -> Result<()> {
-        let mut signing = self.signing.lock().expect("nobody panics with it");
+        let mut signing = self.signing.lock().expect("the lock is not poisoned");
         let next = Signing { authority: authority(signing.generation + 1)?, generation: signing.generation + 1 };
         let both = format!("{}{}", signing.authority.certificate_pem(), next.authority.certificate_pem());
         replace(&self.dir.join(TRUSTED), &both)?;
@@ -79,7 +79,7 @@ impl Identities {
 
     /// Only the authority that signs is trusted.
     pub(crate) fn forget_former_authority(&self) -> Result<()> {
-        let signing = self.signing.lock().expect("nobody panics with it");
+        let signing = self.signing.lock().expect("the lock is not poisoned");
         replace(&self.dir.join(TRUSTED), signing.authority.certificate_pem())
     }
 
@@ -89,12 +89,12 @@ impl Identities {
         members.map(|host| certificates(&host)).chain([self.dir.clone()]).collect()
     }
 
-    /// Whom clients trust and what they show; follows its files.
+    /// The clients' TLS configuration, which reloads its files.
     pub(crate) fn client(&self) -> ClientTls {
         self.shows(CLIENT)
     }
 
-    /// A client that still shows what it had before the last renewal.
+    /// A client configuration with the certificate from before the last renewal.
     pub(crate) fn former_client(&self) -> ClientTls {
         self.shows(FORMER)
     }
@@ -108,7 +108,7 @@ impl Identities {
         }
     }
 
-    /// The flags by which a member, ours or etcd's, takes its certificate and asks everybody else for theirs.
+    /// A member's TLS flags, for ours and for etcd, requiring client certificates on both ports.
     pub(crate) fn flags(&self, host: &Host) -> Vec<String> {
         let of = |ending: &str| certificates(host).join(format!("{MEMBER}.{ending}")).display().to_string();
         let trusted = self.dir.join(TRUSTED);
@@ -138,7 +138,7 @@ impl Identities {
             usages: vec![Usage::Server, Usage::Client],
             validity: VALIDITY,
         };
-        let issued = self.signing.lock().expect("nobody panics with it").authority.issue(&request)?;
+        let issued = self.signing.lock().expect("the lock is not poisoned").authority.issue(&request)?;
         issued.write(dir, stem).context("cannot write a certificate")
     }
 }
@@ -157,7 +157,7 @@ fn authority(generation: u32) -> Result<Authority> {
     Ok(Authority::create_for_clocks(&format!("xebec-chaos-{generation}"), CLOCK_SKEW)?)
 }
 
-/// A reader sees the one or the other.
+/// Replaces a file atomically.
 fn replace(path: &Path, pem: &str) -> Result<()> {
     let next = path.with_extension("next");
     fs::write(&next, pem)

@@ -24,13 +24,13 @@ pub struct Member {
     pub(crate) host: Host,
     pub(crate) slot: Slot,
     launch: Mutex<Launch>,
-    /// Whom its clients trust, and what they show.
+    /// TLS configuration of its clients.
     pub(crate) tls: ClientTls,
-    /// Where its data lie.
+    /// The data directory.
     data: PathBuf,
-    /// What they lie on, if the run made it.
+    /// The fault-injecting disk under the data directory, if any.
     pub(crate) disk: Option<Disk>,
-    /// Lateness of what it hears.
+    /// The delay on incoming packets, if any.
     late: Mutex<Option<Delay>>,
 }
 
@@ -41,10 +41,9 @@ impl Member {
         Self { host, slot, launch: Mutex::new(launch), tls, data, disk: None, late: Mutex::default() }
     }
 
-    /// A member that has nothing but host, program and certificates in common with this one: its data and its process
-    /// are called after `what`.
+    /// A separate member with the same host, binary and certificates; its data directory and process are named after `what`.
     pub(crate) fn beside(&self, what: &str) -> Self {
-        let mut launch = self.launch.lock().expect("nobody panics with it").clone();
+        let mut launch = self.launch.lock().expect("the lock is not poisoned").clone();
         let data = self.host.dir.join(what);
         launch.argv.retain(|word| !word.starts_with("--data-dir=") && !word.starts_with("--initial-cluster="));
         launch.argv.push(format!("--data-dir={}", data.display()));
@@ -77,14 +76,14 @@ impl Member {
     /// # Errors
     /// It cannot be started.
     pub fn start(&self) -> Result<()> {
-        let launch = self.launch.lock().expect("nobody panics with it").clone();
+        let launch = self.launch.lock().expect("the lock is not poisoned").clone();
         self.slot.start(&launch).map(drop)
     }
 
-    /// Ends it as an operator would.
+    /// Stops it gracefully.
     ///
     /// # Errors
-    /// It does not go.
+    /// It did not exit in time.
     pub fn stop(&self) -> Result<()> {
         self.slot.stop()
     }
@@ -104,17 +103,17 @@ impl Member {
 
     /// The program that it runs.
     pub fn program(&self) -> PathBuf {
-        self.launch.lock().expect("nobody panics with it").argv[0].clone().into()
+        self.launch.lock().expect("the lock is not poisoned").argv[0].clone().into()
     }
 
-    /// From the next start on, it runs this program.
+    /// Sets the binary for its next start.
     pub fn runs(&self, program: &Path) {
-        self.launch.lock().expect("nobody panics with it").argv[0] = program.display().to_string();
+        self.launch.lock().expect("the lock is not poisoned").argv[0] = program.display().to_string();
     }
 
-    /// At the next start, it joins a cluster that there is already: of these members, itself included.
+    /// Makes its next start join an existing cluster of these members, itself included.
     pub fn joins(&self, initial_cluster: &str) {
-        let mut launch = self.launch.lock().expect("nobody panics with it");
+        let mut launch = self.launch.lock().expect("the lock is not poisoned");
         launch
             .argv
             .retain(|word| !word.starts_with("--initial-cluster=") && !word.starts_with("--initial-cluster-state="));
@@ -122,10 +121,10 @@ impl Member {
         launch.argv.push("--initial-cluster-state=existing".to_owned());
     }
 
-    /// Its data are gone, as on a new host.
+    /// Deletes its data.
     ///
     /// # Errors
-    /// They cannot be removed.
+    /// The data cannot be removed.
     pub fn wipe(&self) -> Result<()> {
         let data = self.data();
         if !data.exists() {
@@ -150,10 +149,10 @@ impl Member {
         self.slot.signal(signal)
     }
 
-    /// Kills it and waits until it is gone.
+    /// Kills it and waits for it to exit.
     ///
     /// # Errors
-    /// It does not go.
+    /// It did not exit in time.
     pub fn kill(&self) -> Result<()> {
         self.slot.kill()
     }
@@ -163,32 +162,32 @@ impl Member {
         self.slot.pid().is_some()
     }
 
-    /// Where its data lie.
+    /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.data.clone()
     }
 
-    /// What its data lie on.
+    /// Its fault-injecting disk.
     ///
     /// # Errors
-    /// The machine's own disk.
+    /// It has none.
     pub fn disk(&self) -> Result<&Disk> {
-        self.disk.as_ref().context("members' data lie on the machine's own disk")
+        self.disk.as_ref().context("the member has no simulated disk")
     }
 
-    /// Kills it, and its disk forgets what was not synced.
+    /// Kills it and discards its disk's unsynced writes.
     ///
     /// # Errors
-    /// It does not go, or its disk cannot be taken away and brought back.
+    /// It did not exit in time, or the disk cannot be remounted.
     pub fn lose_power(&self, loss: Loss) -> Result<()> {
         self.kill()?;
         self.disk()?.power_loss(loss).with_context(|| format!("power loss of {}", self.name()))
     }
 
-    /// Drops what comes from some of the others: all of it, or so many packets in a hundred.
+    /// Drops `percent` of the packets from these members.
     ///
     /// # Errors
-    /// The packet filter refuses.
+    /// nft fails.
     pub fn drop_from(&self, hosts: &Hosts, members: &[usize], percent: u32) -> Result<()> {
         let addresses: Vec<String> =
             members.iter().map(|member| hosts.member(*member).host.address.to_string()).collect();
@@ -197,27 +196,27 @@ impl Member {
         packet_filter::drop_packets(&self.host, &[("input", &packets)])
     }
 
-    /// Hears some of the others late.
+    /// Delays the packets from these members.
     ///
     /// # Errors
-    /// The packet filter refuses.
+    /// The packet queue cannot be set up.
     pub fn hear_late(&self, hosts: &Hosts, members: &[usize], mean: std::time::Duration) -> Result<()> {
         let namespace = self.host.network_namespace.as_deref().context("members share one network: nothing to slow")?;
         let from = members.iter().map(|member| hosts.member(*member).host.address).collect();
         let delay = Delay::start(namespace, from, mean)?;
-        *self.late.lock().expect("nobody panics with it") = Some(delay);
+        *self.late.lock().expect("the lock is not poisoned") = Some(delay);
         Ok(())
     }
 
-    /// Hears everybody in time again.
-    pub fn hear_in_time(&self) {
-        drop(self.late.lock().expect("nobody panics with it").take());
+    /// Removes the packet delay.
+    pub fn remove_delay(&self) {
+        drop(self.late.lock().expect("the lock is not poisoned").take());
     }
 
-    /// Lets everything through again.
+    /// Removes the drop rules.
     ///
     /// # Errors
-    /// The packet filter refuses.
+    /// nft fails.
     pub fn hear_all(&self) -> Result<()> {
         packet_filter::let_through(&self.host)
     }

@@ -7,7 +7,10 @@ mod identity;
 mod member;
 
 pub(crate) use claim::{Claim, OF_PLANES, OF_STORES};
-pub use cluster::{Making, Program, StoreCluster};
+pub use cluster::{Program, StoreCluster, StoreOptions};
 pub use hosts::Hosts;
 pub(crate) use identity::{Identities, member_leaf};
 pub use member::Member;
+
+#[allow(deprecated, reason = "keeps the released paths")]
+pub use crate::deprecated::Making;

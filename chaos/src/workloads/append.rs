@@ -1,4 +1,4 @@
-//! Lists under transactions.
+//! List-append workload: transactions over lists, for the serializability checker.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::etcd::{Etcd, Failure, get_op, put_op, unchanged_since};
 
 /// Lists in use at the same time.
 const KEYS: u32 = 4;
-/// Nanoseconds after which everybody turns to new lists.
+/// Nanoseconds after which all clients move to new lists.
 const EPOCH: u64 = 10_000_000_000;
 /// Steps of a transaction.
 const STEPS: std::ops::RangeInclusive<u32> = 1..=4;
@@ -78,7 +78,7 @@ async fn transact(etcd: &Etcd, prefix: &str, ops: &[MicroOperation]) -> Result<A
     Ok(Answer { reads: Some(reads), ..Answer::default() })
 }
 
-/// The first, reading step of a transaction leaves nothing behind, whatever becomes of it.
+/// The read phase of a transaction writes nothing, so its failure is definite.
 fn nothing_written(failure: Failure) -> Failure {
     match failure {
         Failure::Refused(error) | Failure::Unknown(error) => Failure::Refused(error),

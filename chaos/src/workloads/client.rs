@@ -12,26 +12,26 @@ use crate::{
     workloads::Pace,
 };
 
-/// A request that is not answered for so long counts as unknown.
+/// Timeout of a request; its outcome is then unknown.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a failure a client waits this long before it turns to the next member.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 /// Of a thousand requests so many go to another member than the one before.
 const MOVES_PERMILLE: u32 = 5;
 
-/// A client: it asks one thing at a time and records what it was told.
+/// A client: it has one request in flight, and records each outcome.
 pub struct Client<M = Etcd> {
     /// Its number among the clients of its workload.
     pub index: u32,
     /// How many they are.
     pub count: u32,
-    /// Its own chance.
+    /// Its random number generator.
     pub rng: StdRng,
-    /// Ends it.
+    /// Stops the client.
     pub stop: CancellationToken,
     /// Keys of this run begin with this.
     pub prefix: String,
-    /// What everybody saw.
+    /// The run's history.
     pub recorder: Arc<Recorder>,
     process: u32,
     members: Arc<Vec<M>>,
@@ -63,23 +63,23 @@ impl<M: Clone> Client<M> {
         Self { index, count, rng, stop, prefix, recorder, process, members, member, made: 0, pace: None }
     }
 
-    /// It asks no faster than this allows it and whoever else has it.
+    /// Sets the rate limit, which it shares with other clients.
     pub fn at_pace(mut self, pace: Option<Arc<Pace>>) -> Self {
         self.pace = pace;
         self
     }
 
-    /// Whom it talks to.
+    /// The server it currently uses.
     pub fn at(&self) -> M {
         self.members[self.member].clone()
     }
 
-    /// Everybody it may talk to.
+    /// All servers.
     pub fn all(&self) -> Vec<M> {
         self.members.to_vec()
     }
 
-    /// Somebody else than it talks to, if there is anybody.
+    /// Another server than the current one, if there is one.
     pub fn other(&self) -> M {
         self.members[(self.member + 1) % self.members.len()].clone()
     }
@@ -94,13 +94,13 @@ impl<M: Clone> Client<M> {
         format!("{}{name}", self.prefix)
     }
 
-    /// A value that nobody else makes in this run.
+    /// A value that is unique in this run.
     pub fn new_value(&mut self) -> i64 {
         self.made += 1;
         i64::from(self.process) * 10_000_000 + self.made
     }
 
-    /// Whether to go on.
+    /// Whether the run is still in progress.
     pub fn goes_on(&self) -> bool {
         !self.stop.is_cancelled()
     }

@@ -1,4 +1,4 @@
-//! Compacts behind everybody.
+//! Compaction workload.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use xebec_chaos_core::history::{Action, Answer};
 use super::Client;
 use crate::etcd::{Etcd, Failure, number, put_op, unchanged_since, unsigned};
 
-/// Nanoseconds after which everybody turns to a new counter.
+/// Nanoseconds after which all clients move to a new counter.
 const EPOCH: u64 = 30_000_000_000;
 
 /// Increments by reading and writing on condition, and reads.

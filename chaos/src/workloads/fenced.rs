@@ -14,16 +14,16 @@ use xebec_proto::etcdserverpb::{
 use super::Client;
 use crate::etcd::{Etcd, Failure, bytes, created_at, prefix_end, put_op, signed, unsigned};
 
-/// Seconds of a candidate's lease. It is not renewed: a holder that works longer is deposed, and must be refused.
+/// TTL of a candidate's lease. It is not renewed: a holder that works longer is deposed, and its writes must fail.
 const TTL_SECONDS: i64 = 3;
 /// How often a waiting candidate looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A candidate that waits longer gives up.
 const WAIT_MAX: Duration = Duration::from_secs(12);
 /// Between a holder's writes.
 const WRITE_PAUSE: Duration = Duration::from_millis(30);
 
-/// The names of one discipline's actions.
+/// The history actions of a lock, or of an election.
 struct Names {
     key: &'static str,
     take: fn() -> Action,
@@ -103,7 +103,7 @@ async fn take(etcd: &Etcd, prefix: &str, key: &str, lease: i64, stopped: impl Fn
         if stopped() || etcd.keep_alive(lease).await? == 0 {
             return Err(Failure::Refused("the candidacy ended".to_owned()));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use crate::etcd::unsigned;
 /// Seconds of a lease.
 const TTL_SECONDS: i64 = 3;
 /// Between looks at a key.
-const LOOK_PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Looks at a key after its lease was given up, until it is gone.
 const LOOKS_MAX: u32 = 80;
 
@@ -35,7 +35,7 @@ pub async fn run(mut client: Client) {
         for _ in 0..client.rng.random_range(0..6) {
             look(&mut client, &key).await;
             renew(&mut client, lease).await;
-            client.rest(LOOK_PAUSE * 2).await;
+            client.rest(POLL_INTERVAL * 2).await;
         }
         if client.rng.random_bool(0.3) {
             let etcd = client.etcd();
@@ -46,7 +46,7 @@ pub async fn run(mut client: Client) {
             if !client.goes_on() || look(&mut client, &key).await == Some(false) {
                 break;
             }
-            client.rest(LOOK_PAUSE).await;
+            client.rest(POLL_INTERVAL).await;
         }
     }
 }

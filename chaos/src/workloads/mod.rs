@@ -1,5 +1,5 @@
-//! Workloads: clients that ask a store for things and record what they are told. A new one is a file with a function
-//! over a [`Client`], and a row in [`WORKLOADS`]; what its answers must look like is a checker in `chaos/core`.
+//! Store workloads. A new one is a file with a function over a [`Client`], an entry in [`WORKLOADS`], and a checker in
+//! `chaos/core`.
 
 mod append;
 mod bank;
@@ -80,13 +80,13 @@ pub const WORKLOADS: [Workload; 10] = [
     },
     Workload {
         name: "watch",
-        about: "writers, and watchers of them at every member that resume",
+        about: "writers, and resuming watchers at every member",
         clients: 6,
         work: |client| Box::pin(watch::run(client)),
     },
     Workload {
         name: "compaction",
-        about: "compacts the history behind everybody",
+        about: "periodic compaction",
         clients: 1,
         work: |client| Box::pin(compaction::run(client)),
     },

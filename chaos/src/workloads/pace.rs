@@ -1,4 +1,4 @@
-//! A limit on what all clients ask together.
+//! A rate limit shared by all clients.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Hands out turns at equal distances, in the order in which they were asked for.
+/// Hands out evenly spaced slots, first come, first served.
 #[derive(Debug)]
 pub struct Pace {
     distance: Duration,
@@ -21,7 +21,7 @@ impl Pace {
         Self { distance: Duration::from_secs(1) / rate.max(1), next: Mutex::default() }
     }
 
-    /// Waits for the next turn; a run that ends waits for nobody.
+    /// Waits for the next slot, or until the run ends.
     pub async fn turn(&self, stop: &CancellationToken) {
         let at = self.reserve(Instant::now());
         tokio::select! {
@@ -30,7 +30,7 @@ impl Pace {
         }
     }
 
-    /// Turns that nobody took are not saved up: a store that was away is not met by a flood.
+    /// Unused slots do not accumulate, so a recovering store does not get a burst.
     fn reserve(&self, now: Instant) -> Instant {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let at = next.map_or(now, |next| next.max(now));

@@ -11,7 +11,7 @@ use crate::etcd::{created_at, get_op, has_value, number, put_op, unsigned};
 
 /// Registers in use at the same time.
 const KEYS: u32 = 5;
-/// Nanoseconds after which everybody turns to new registers, so that no history of a key grows without end.
+/// Nanoseconds after which all clients move to new registers, which bounds each key's history.
 const EPOCH: u64 = 60_000_000_000;
 
 /// Reads (half), writes (a third), compare-and-sets and some deletions, on a handful of keys that everybody shares.

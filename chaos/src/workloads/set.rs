@@ -7,7 +7,7 @@ use xebec_chaos_core::history::{Action, Answer};
 use super::Client;
 use crate::etcd::number;
 
-/// Nanoseconds after which everybody turns to a new set.
+/// Nanoseconds after which all clients move to a new set.
 const EPOCH: u64 = 10_000_000_000;
 /// Between reads of the whole set.
 const READ_PAUSE: Duration = Duration::from_millis(250);

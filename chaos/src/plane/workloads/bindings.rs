@@ -6,7 +6,7 @@ use rand::{RngExt as _, seq::SliceRandom as _};
 use serde_json::{Value, json};
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, post, told};
+use super::{WorkloadContext, post, told};
 use crate::{api::ApiClient, workloads::Client};
 
 /// Between pods.
@@ -17,7 +17,7 @@ const RIVALS: usize = 3;
 const SCHEDULER: &str = "chaos-rivals";
 
 /// Creates pods that no scheduler cares for, and binds each to several nodes at once: one may succeed.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     for number in 0_u64.. {
         if !client.goes_on() || stage.nodes.len() < 2 {
             return;
@@ -39,7 +39,7 @@ pub(super) fn pod(name: &str, image: &str, scheduler: Option<&str>) -> Value {
     pod
 }
 
-async fn race(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
+async fn race(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let (api, collection) = (client.at(), stage.collection("pods"));
     let pod = pod(name, &stage.image, Some(SCHEDULER));
     let action = Action::Create { object: stage.object("pods", name) };

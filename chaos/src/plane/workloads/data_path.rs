@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, deployments::deployment, establish};
+use super::{WorkloadContext, deployments::deployment, establish};
 use crate::{api::ApiClient, etcd::Failure, workloads::Client};
 
 /// The Deployment's and the Service's name.
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A connection attempt, a write and a read of a request take at most this long each.
 const STEP_MAX: Duration = Duration::from_secs(2);
 /// As the run counts: longer, so that the client is heard.
-const ANSWER_MAX: Duration = Duration::from_secs(7);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Once its backends are available, a Service answers within this time, or that counts as an outage.
 const UP_MAX: Duration = Duration::from_secs(20);
 /// What a backend runs.
@@ -35,7 +35,7 @@ const SERVE: &str = "mkdir -p /tmp/www && echo here > /tmp/www/index.html && exe
 const SAID: &str = "here";
 
 /// Asks a Service of containers again and again, from where its kube-proxy is. Without containers there is no data path.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let Some(network) = stage.node_network.clone() else { return };
     let Some(address) = prepare(&mut client, &stage).await else { return };
     let service = format!("{}/{NAME}", stage.namespace);
@@ -45,13 +45,13 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
     }
     while client.goes_on() {
         let action = Action::Probe { service: service.clone() };
-        client.perform_within(ANSWER_MAX, action, ask(&network, address)).await;
+        client.perform_within(RESPONSE_TIMEOUT, action, ask(&network, address)).await;
         client.rest(PAUSE).await;
     }
 }
 
 /// Makes Deployment and Service, and waits for the backends; the Service's address.
-async fn prepare(client: &mut Client<ApiClient>, stage: &Stage) -> Option<SocketAddr> {
+async fn prepare(client: &mut Client<ApiClient>, stage: &WorkloadContext) -> Option<SocketAddr> {
     let mut backends = deployment(NAME, &stage.image, REPLICAS);
     backends["spec"]["template"]["spec"]["containers"][0]["command"] = json!(["sh", "-c", SERVE]);
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, told};
+use super::{WorkloadContext, told};
 use crate::{api::ApiClient, workloads::Client};
 
 /// Between changes of one client's Deployments.
@@ -19,7 +19,7 @@ const REPLICAS_MAX: u32 = 4;
 const TOLERATION_SECONDS: u32 = 2;
 
 /// Creates Deployments, scales them and rolls them over; now and then one goes and comes back.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let mut round = 0_u64;
     let mut there = vec![None; KEPT as usize];
     while client.goes_on() {
@@ -73,7 +73,7 @@ pub(super) fn deployment(name: &str, image: &str, replicas: u32) -> Value {
                 "containers": [{"name": "c", "image": image, "command": ["sleep", "86400"]}]}}}})
 }
 
-async fn create(client: &mut Client<ApiClient>, stage: &Stage, name: &str) -> bool {
+async fn create(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) -> bool {
     let replicas = client.rng.random_range(1..=REPLICAS_MAX);
     let (api, collection) = (client.at(), stage.collection("deployments"));
     let object = deployment(name, &stage.image, replicas);

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::json;
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, deployments::deployment, establish, post};
+use super::{WorkloadContext, deployments::deployment, establish, post};
 use crate::{api::ApiClient, workloads::Client};
 
 /// The Deployment's and the budget's name.
@@ -20,7 +20,7 @@ const RIVALS: usize = 2;
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// Evicts several pods at once, through different servers, where one at most may go.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": NAME},
         "spec": {"minAvailable": LEAST, "selector": {"matchLabels": {"app": NAME}}}});
     let budgets = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets", stage.namespace);

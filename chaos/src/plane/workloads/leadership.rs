@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, told};
+use super::{WorkloadContext, told};
 use crate::{
     api::{ApiClient, Lines},
     etcd::Failure,
@@ -25,8 +25,8 @@ const SILENCE_MAX: Duration = Duration::from_millis(2_000);
 /// Between a leader's writes.
 const WRITE_PAUSE: Duration = Duration::from_millis(40);
 
-/// Campaigns, writes, and now and then lets the leadership go without a word and writes on: that must be refused.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+/// Campaigns and writes. Sometimes it drops the leadership silently and keeps writing; those writes must be rejected.
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let identity = format!("chaos-{}", client.index);
     prepare(&client, &stage).await;
     while client.goes_on() {
@@ -39,7 +39,7 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
                 () = stop.cancelled() => return Err(Failure::Refused("the run ends".to_owned())),
             };
             let token = token(&fence);
-            *place.lock().expect("nobody panics with it") = Some((lines, fence));
+            *place.lock().expect("the lock is not poisoned") = Some((lines, fence));
             Ok(Answer { token, ..Answer::default() })
         };
         let elected = client.perform_within(WAIT_MAX, Action::Campaign { election: ELECTION.into() }, work).await;
@@ -47,14 +47,14 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
             client.rest(WRITE_PAUSE).await;
             continue;
         };
-        let taken = won.lock().expect("nobody panics with it").take();
+        let taken = won.lock().expect("the lock is not poisoned").take();
         if let Some((lines, fence)) = taken {
             lead(&mut client, &stage, lines, &fence, token).await;
         }
     }
 }
 
-async fn prepare(client: &Client<ApiClient>, stage: &Stage) {
+async fn prepare(client: &Client<ApiClient>, stage: &WorkloadContext) {
     let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": ELECTION}, "data": {}});
     while client.goes_on() {
         match told(client.at().create(&stage.collection("configmaps"), &object).await) {
@@ -93,7 +93,7 @@ fn token(fence: &str) -> Option<u64> {
     fence.rsplit_once('@')?.1.parse().ok()
 }
 
-async fn lead(client: &mut Client<ApiClient>, stage: &Stage, lines: Lines, fence: &str, token: u64) {
+async fn lead(client: &mut Client<ApiClient>, stage: &WorkloadContext, lines: Lines, fence: &str, token: u64) {
     let mut lines = Some(lines);
     let walks_away = client.rng.random_range(0..3) == 0;
     let stays = Instant::now() + Duration::from_millis(client.rng.random_range(300..4_000));

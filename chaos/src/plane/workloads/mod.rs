@@ -1,5 +1,5 @@
 //! Workloads on the control plane: ordinary clients of the API. A new one is a file with a function over a [`Client`] and a
-//! [`Stage`], and a row in [`PLANE_WORKLOADS`].
+//! [`WorkloadContext`], and a row in [`PLANE_WORKLOADS`].
 
 mod bindings;
 mod data_path;
@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Action, Answer, Event};
 
-use super::{Kind, World, facts::revision};
+use super::{InformerCaches, Kind, facts::revision};
 use crate::{
     api::{ApiClient, Outcome},
     etcd::Failure,
@@ -31,11 +31,11 @@ const ESTABLISH_PAUSE: Duration = Duration::from_millis(200);
 
 /// What all clients of a run share.
 #[derive(Debug)]
-pub struct Stage {
+pub struct WorkloadContext {
     /// The namespace of the run's objects.
     pub namespace: String,
     /// What the informers hold.
-    pub world: Arc<World>,
+    pub world: Arc<InformerCaches>,
     /// Nodes that pods can be bound to.
     pub nodes: Vec<String>,
     /// An image that every node has; hollow nodes take any.
@@ -61,7 +61,7 @@ pub struct PlaneWorkload {
     /// Whether its answers tell how long things take: then `--rate` leaves it alone.
     pub measures: bool,
     /// What each does.
-    pub work: fn(Client<ApiClient>, Arc<Stage>) -> Work,
+    pub work: fn(Client<ApiClient>, Arc<WorkloadContext>) -> Work,
 }
 
 /// Every workload there is.
@@ -75,14 +75,14 @@ pub const PLANE_WORKLOADS: [PlaneWorkload; 10] = [
     },
     PlaneWorkload {
         name: "objects",
-        about: "objects that come, change and go, with finalizers and owners",
+        about: "object lifecycles, with finalizers and owners",
         clients: 4,
         measures: false,
         work: |client, stage| Box::pin(objects::run(client, stage)),
     },
     PlaneWorkload {
         name: "leadership",
-        about: "leaders with fenced writes, who go on when they are deposed",
+        about: "leaders that keep sending fenced writes after they are deposed",
         clients: 3,
         measures: false,
         work: |client, stage| Box::pin(leadership::run(client, stage)),
@@ -110,7 +110,7 @@ pub const PLANE_WORKLOADS: [PlaneWorkload; 10] = [
     },
     PlaneWorkload {
         name: "quotas",
-        about: "objects that race for what a quota leaves",
+        about: "objects that race for the rest of a quota",
         clients: 3,
         measures: false,
         work: |client, stage| Box::pin(quotas::run(client, stage)),
@@ -131,7 +131,7 @@ pub const PLANE_WORKLOADS: [PlaneWorkload; 10] = [
     },
     PlaneWorkload {
         name: "loops",
-        about: "how long scheduler and controllers take to do the next thing",
+        about: "latency of the scheduler and the controllers",
         clients: 3,
         measures: true,
         work: |client, stage| Box::pin(probes::run(client, stage)),
@@ -143,7 +143,7 @@ pub fn find(name: &str) -> Option<&'static PlaneWorkload> {
     PLANE_WORKLOADS.iter().find(|workload| workload.name == name)
 }
 
-impl Stage {
+impl WorkloadContext {
     /// The path of a collection in the run's namespace.
     fn collection(&self, resource: &str) -> String {
         Kind::of(resource).collection(&self.namespace)
@@ -160,7 +160,7 @@ impl Stage {
     }
 }
 
-/// What a client is told, in the words of the history.
+/// Converts an outcome to its history form.
 fn told(outcome: Outcome) -> Result<(Answer, Value), Failure> {
     match outcome {
         Outcome::Done(object) => {

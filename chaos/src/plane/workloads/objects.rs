@@ -1,4 +1,4 @@
-//! Lives of objects.
+//! Object lifecycle workload: create, read, update, delete, finalizers and owners.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use xebec_chaos_core::history::{Action, Answer, Event};
 
-use super::{Stage, told};
+use super::{WorkloadContext, told};
 use crate::{
     api::{ApiClient, Outcome},
     workloads::Client,
@@ -22,7 +22,7 @@ const UPDATES_MAX: u32 = 4;
 const DEPENDENTS: u32 = 2;
 
 /// One life after the other: created, read by somebody else, changed, and often deleted.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     for number in 0_u64.. {
         if !client.goes_on() {
             return;
@@ -42,7 +42,7 @@ fn object(name: &str) -> Value {
 }
 
 /// Creates an object; what it has become, if that is known.
-async fn create(client: &mut Client<ApiClient>, stage: &Stage, object: Value) -> Option<Answer> {
+async fn create(client: &mut Client<ApiClient>, stage: &WorkloadContext, object: Value) -> Option<Answer> {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let action = Action::Create { object: stage.object("configmaps", name) };
     let (api, collection) = (client.at(), stage.collection("configmaps"));
@@ -51,7 +51,7 @@ async fn create(client: &mut Client<ApiClient>, stage: &Stage, object: Value) ->
 }
 
 /// A consistent read at another server than the one that was just written through.
-async fn look(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
+async fn look(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let (api, path) = (client.other(), stage.path("configmaps", name));
     let work = async move {
         match api.get(&path).await {
@@ -63,19 +63,25 @@ async fn look(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
 }
 
 /// A merge patch; an update, unless `action` says otherwise.
-async fn change(client: &mut Client<ApiClient>, stage: &Stage, name: &str, patch: Value, action: Action) -> bool {
+async fn change(
+    client: &mut Client<ApiClient>,
+    stage: &WorkloadContext,
+    name: &str,
+    patch: Value,
+    action: Action,
+) -> bool {
     let (api, path) = (client.at(), stage.path("configmaps", name));
     let work = async move { Ok(told(api.patch(&path, &patch).await)?.0) };
     client.perform(action, work).await.is_some()
 }
 
-async fn update(client: &mut Client<ApiClient>, stage: &Stage, name: &str, round: u32) -> bool {
+async fn update(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str, round: u32) -> bool {
     let action = Action::Update { object: stage.object("configmaps", name), based_on: None };
     change(client, stage, name, json!({"data": {"round": round.to_string()}}), action).await
 }
 
 /// Deletes an object; `action` says what that means for it.
-async fn delete(client: &mut Client<ApiClient>, stage: &Stage, name: &str, action: Action) -> bool {
+async fn delete(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str, action: Action) -> bool {
     let (api, path) = (client.at(), stage.path("configmaps", name));
     let work = async move {
         match api.delete(&path).await {
@@ -90,7 +96,7 @@ async fn delete(client: &mut Client<ApiClient>, stage: &Stage, name: &str, actio
     client.perform(action, work).await.is_some()
 }
 
-async fn plain(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
+async fn plain(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let mut known = create(client, stage, object(name)).await.is_some();
     for round in 1..client.rng.random_range(1..=UPDATES_MAX) {
         known &= update(client, stage, name, round).await;
@@ -109,7 +115,7 @@ async fn plain(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
 }
 
 /// An object whose deletion waits for its finalizer.
-async fn held(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
+async fn held(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let mut object = object(name);
     object["metadata"]["finalizers"] = json!([FINALIZER]);
     if create(client, stage, object).await.is_none() {
@@ -128,7 +134,7 @@ async fn held(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
 }
 
 /// An owner and what must die with it.
-async fn family(client: &mut Client<ApiClient>, stage: &Stage, name: &str) {
+async fn family(client: &mut Client<ApiClient>, stage: &WorkloadContext, name: &str) {
     let Some(owner) = create(client, stage, object(name)).await else { return };
     let dependents: Vec<_> = (0..DEPENDENTS).map(|number| format!("{name}-d{number}")).collect();
     for dependent in &dependents {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use xebec_chaos_core::history::{Action, Answer, Event, Facts};
 
-use super::{Stage, bindings::pod, deployments::deployment, message, told};
+use super::{WorkloadContext, bindings::pod, deployments::deployment, message, told};
 use crate::{
     api::{ApiClient, Outcome},
     run::Recorder,
@@ -26,13 +26,12 @@ const REPLICAS: u32 = 4;
 enum Pods {
     /// They run, at the stage's pace.
     Run,
-    /// No node suits them. The scheduler's word on them costs no container, so that they can come as often as the figure
-    /// needs where real ones cannot.
+    /// No node fits them. Scheduling them starts no container, so they can be created as often as the measurement needs.
     SuitNoNode,
 }
 
 /// Two clients give the scheduler something to do, the third the controllers.
-pub async fn run(client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     match client.index {
         0 => schedule(client, stage, Pods::Run).await,
         1 => reconcile(client, stage).await,
@@ -43,7 +42,13 @@ pub async fn run(client: Client<ApiClient>, stage: Arc<Stage>) {
 }
 
 /// Records how long something takes; whether it happened before the run's end.
-async fn wait(recorder: &Recorder, stage: &Stage, task: &str, object: &str, holds: impl Fn(&Facts) -> bool) -> bool {
+async fn wait(
+    recorder: &Recorder,
+    stage: &WorkloadContext,
+    task: &str,
+    object: &str,
+    holds: impl Fn(&Facts) -> bool,
+) -> bool {
     let process = recorder.new_process();
     let op = Action::Await { task: task.to_owned(), object: object.to_owned() };
     recorder.record(&Event::Invoke { time: recorder.now(), process, op });
@@ -59,7 +64,7 @@ async fn wait(recorder: &Recorder, stage: &Stage, task: &str, object: &str, hold
     done
 }
 
-async fn schedule(mut client: Client<ApiClient>, stage: Arc<Stage>, pods: Pods) {
+async fn schedule(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>, pods: Pods) {
     let mut awaited = JoinSet::new();
     let (prefix, period) = match pods {
         Pods::Run => ("p", PERIOD * stage.pace),
@@ -99,7 +104,7 @@ async fn schedule(mut client: Client<ApiClient>, stage: Arc<Stage>, pods: Pods) 
 }
 
 /// Removes a pod in the end, until somebody takes the request.
-async fn remove(recorder: &Recorder, stage: &Stage, api: &ApiClient, name: &str, object: String) {
+async fn remove(recorder: &Recorder, stage: &WorkloadContext, api: &ApiClient, name: &str, object: String) {
     let process = recorder.new_process();
     recorder.record(&Event::Invoke { time: recorder.now(), process, op: Action::Remove { object } });
     let refusal = loop {
@@ -120,7 +125,7 @@ async fn remove(recorder: &Recorder, stage: &Stage, api: &ApiClient, name: &str,
     });
 }
 
-async fn reconcile(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+async fn reconcile(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let name = "probe";
     let object = stage.object("deployments", name);
     let mut created = false;

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use serde_json::json;
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, establish, told};
+use super::{WorkloadContext, establish, told};
 use crate::{
     api::{ApiClient, Outcome},
     workloads::Client,
@@ -14,17 +14,17 @@ use crate::{
 
 /// The quota's name.
 const NAME: &str = "race";
-/// So many Secrets have room.
+/// The quota: number of Secrets.
 const MOST: usize = 6;
-/// Names that each client has: those of all clients are twice what has room.
+/// Names per client; all clients together have twice the quota.
 const NAMES: u32 = 4;
 /// Between a client's requests.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Between looks whether every API server knows of the quota.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Creates and deletes Secrets under a quota that is nearly always used up.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": NAME},
         "spec": {"hard": {"secrets": MOST.to_string()}}});
     let quotas = format!("/api/v1/namespaces/{}/resourcequotas", stage.namespace);
@@ -36,7 +36,7 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
     let cached = format!("{quotas}/{NAME}?resourceVersion=0");
     for api in client.all() {
         while client.goes_on() && !matches!(api.get(&cached).await, Outcome::Done(_)) {
-            client.rest(LOOK_PAUSE).await;
+            client.rest(POLL_INTERVAL).await;
         }
     }
     if client.index == 0 {

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use xebec_chaos_core::history::{Action, Answer};
 
-use super::{Stage, told};
+use super::{WorkloadContext, told};
 use crate::{
     api::{ApiClient, Outcome},
     etcd::Failure,
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(25);
 const EPOCH: u64 = 20_000_000_000;
 
 /// Reads, writes, compare-and-sets and deletions of few registers.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     while client.goes_on() {
         let key = format!("r{}-{}", client.recorder.now() / EPOCH, client.rng.random_range(0..KEYS));
         let (api, path) = (client.at(), stage.path("configmaps", &key));

@@ -1,4 +1,4 @@
-//! Services that want numbers.
+//! Services that race for ClusterIPs and node ports.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use xebec_chaos_core::history::{Action, Answer, Event};
 
-use super::{Stage, told};
+use super::{WorkloadContext, told};
 use crate::{api::ApiClient, plane::facts::facts, workloads::Client};
 
 /// Between a client's requests.
@@ -16,8 +16,8 @@ const WANTED: std::ops::Range<u16> = 31_990..31_994;
 /// Services that one client keeps at most.
 const KEPT_MAX: usize = 6;
 
-/// Creates Services with and without wishes, and deletes the oldest, so that numbers are free again.
-pub async fn run(mut client: Client<ApiClient>, stage: Arc<Stage>) {
+/// Creates Services with and without a requested node port, and deletes the oldest to free its allocations.
+pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
     let mut kept: Vec<Kept> = Vec::new();
     for number in 0_u64.. {
         if !client.goes_on() {
@@ -49,18 +49,23 @@ fn service(name: &str, port: Option<u16>) -> Value {
     service
 }
 
-async fn create(client: &mut Client<ApiClient>, stage: &Stage, name: String, port: Option<u16>) -> Option<Kept> {
+async fn create(
+    client: &mut Client<ApiClient>,
+    stage: &WorkloadContext,
+    name: String,
+    port: Option<u16>,
+) -> Option<Kept> {
     let (api, collection, object) = (client.at(), stage.collection("services"), service(&name, port));
     let found = Arc::new(std::sync::Mutex::new(Vec::new()));
     let place = Arc::clone(&found);
     let work = async move {
         let (answer, object) = told(api.create(&collection, &object).await)?;
-        *place.lock().expect("nobody panics with it") = facts(&object).claims;
+        *place.lock().expect("the lock is not poisoned") = facts(&object).claims;
         Ok(answer)
     };
     let begun = client.recorder.now();
     let uid = client.perform(Action::Create { object: stage.object("services", &name) }, work).await?.uid?;
-    let claims = std::mem::take(&mut *found.lock().expect("nobody panics with it"));
+    let claims = std::mem::take(&mut *found.lock().expect("the lock is not poisoned"));
     let owner = format!("{}/{name}/{uid}", stage.namespace);
     let ended = client.recorder.now();
     for resource in &claims {
@@ -73,7 +78,7 @@ async fn create(client: &mut Client<ApiClient>, stage: &Stage, name: String, por
     Some(Kept { name, owner, claims })
 }
 
-async fn delete(client: &mut Client<ApiClient>, stage: &Stage, kept: Kept) {
+async fn delete(client: &mut Client<ApiClient>, stage: &WorkloadContext, kept: Kept) {
     for resource in kept.claims {
         // Free at some time from here on.
         let (time, process) = (client.recorder.now(), client.recorder.new_process());

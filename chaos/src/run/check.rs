@@ -13,11 +13,11 @@ use xebec_chaos_core::{
     report::{self, Results},
 };
 
-/// Reads `history.jsonl` in a run's folder, judges it, and leaves `report.html` and `verdicts.json` beside it.
+/// Checks `history.jsonl` in a run's folder, and writes `report.html` and `verdicts.json` beside it.
 ///
 /// # Errors
 /// The history cannot be read or the results not be written.
-pub(super) fn judge(folder: &Path) -> Result<Results> {
+pub(super) fn check_folder(folder: &Path) -> Result<Results> {
     let path = folder.join("history.jsonl");
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let history =
@@ -30,7 +30,7 @@ pub(super) fn judge(folder: &Path) -> Result<Results> {
     Ok(results)
 }
 
-/// What the runs in these folders come to together, as their `verdicts.json` have it.
+/// Reads the `verdicts.json` of each folder.
 ///
 /// # Errors
 /// One of them cannot be read.
@@ -39,7 +39,7 @@ pub(super) fn results(folders: &[PathBuf]) -> Result<Vec<Results>> {
         let path = folder.join("verdicts.json");
         let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         serde_json::from_slice(&text)
-            .with_context(|| format!("{} is not of this program: --judge it again", path.display()))
+            .with_context(|| format!("{} has an unknown format: run --check on its folder", path.display()))
     };
     folders.iter().map(read).collect()
 }

@@ -1,4 +1,4 @@
-//! What a run leaves in a store that stays: nothing.
+//! Removal of a run's keys from an external store.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use xebec_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, request_op::Re
 
 use crate::etcd::{Etcd, Failure, bytes, prefix_end};
 
-/// Keys that one request removes: whoever else uses the store must not wait for all of them.
+/// Keys per deletion, so that other clients are not blocked for long.
 const KEYS_AT_ONCE: i64 = 1_000;
 /// A request takes at most this long.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between a failure and the next try, at another member.
-const TRY_PAUSE: Duration = Duration::from_millis(200);
-/// A store that removes nothing for so long keeps the rest.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Time without progress after which cleanup gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Removes every key with a prefix; whoever writes them must have ended.
@@ -26,13 +26,13 @@ pub(super) async fn remove_keys(members: &[Etcd], prefix: &str) -> Result<()> {
     let mut etcd = members.next().context("there is no member")?;
     let mut deadline = Instant::now() + SILENCE_MAX;
     loop {
-        match tokio::time::timeout(ANSWER_MAX, remove_some(etcd, prefix)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, remove_some(etcd, prefix)).await {
             Ok(Ok(0)) => return Ok(()),
             Ok(Ok(_)) => deadline = Instant::now() + SILENCE_MAX,
-            told if Instant::now() > deadline => bail!("keys below {prefix} stay in the store: {told:?}"),
+            told if Instant::now() > deadline => bail!("failed to delete the keys below {prefix}: {told:?}"),
             _ => {
                 etcd = members.next().context("there is no member")?;
-                tokio::time::sleep(TRY_PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a fault takes, and whether it is there.
+//! The requirements of faults, and which of them this machine meets.
 
 use nix::unistd::geteuid;
 use xebec_cluster::ClusterSpec;
@@ -6,9 +6,9 @@ use xebec_cluster::ClusterSpec;
 use super::{clock, limits};
 use crate::{delay, shell, stores::Program};
 
-/// What a fault needs to be possible.
+/// A requirement of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum Requirement {
     /// Processes that were started by the run.
     Processes,
     /// Members with a network namespace each.
@@ -37,22 +37,20 @@ pub enum Needs {
     NodeClocks,
 }
 
-impl Needs {
-    /// What to do where it is not there.
+impl Requirement {
+    /// An explanation for the user when the requirement is not met.
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::Processes => "needs members that the run started: leave --endpoints away",
+            Self::Processes => "needs members that the run started: omit --endpoints",
             Self::Networks => "needs a network for each member: run as root",
             Self::Disks => "needs a disk of its own for each member: /dev/fuse, and root or the Debian package fuse3",
-            Self::Clocks => {
-                "needs members that ask glibc for the time, on x86_64 or aarch64: an etcd asks the kernel, and leaves no place for another clock"
-            }
+            Self::Clocks => "needs members that read the time through glibc, on x86_64 or aarch64; etcd bypasses glibc",
             Self::Queues => "needs root, iptables, and a kernel with nfnetlink_queue",
             Self::Cgroups => "needs root and cgroups that limit memory",
             Self::Builds => "needs another build: --upgrade-to",
-            Self::Store => "needs a store that the run started: leave --endpoints, --hollow and --reference away",
+            Self::Store => "needs a store that the run started: omit --endpoints, --hollow and --reference",
             Self::Ours => {
-                "needs members of xebec store that the run started: leave --etcd away, which reads its authorities once, and restores with another program"
+                "needs members of xebec store that the run started: omit --etcd (etcd does not reload its CAs, and restores with etcdutl)"
             }
             Self::Nodes => "needs worker hosts that the run started: --hollow or --reference, as root",
             Self::NodeClocks => "needs worker hosts that the run started, as root, and glibc on x86_64 or aarch64",
@@ -62,55 +60,55 @@ impl Needs {
     }
 }
 
-/// What is there, for a control plane that a run starts on this machine.
-pub fn means_of_plane(spec: &ClusterSpec) -> Vec<Needs> {
-    let mut means = vec![Needs::Processes, Needs::ControlPlane];
+/// The requirements that are met for a control plane started on this machine.
+pub fn plane_capabilities(spec: &ClusterSpec) -> Vec<Requirement> {
+    let mut available = vec![Requirement::Processes, Requirement::ControlPlane];
     if spec.has_hosts() {
-        means.extend([Needs::Networks, Needs::Nodes]);
+        available.extend([Requirement::Networks, Requirement::Nodes]);
         if delay::is_possible() {
-            means.push(Needs::Queues);
+            available.push(Requirement::Queues);
         }
     }
     if clock::turns(&spec.binary) {
-        means.push(Needs::Clocks);
+        available.push(Requirement::Clocks);
         if spec.has_hosts() {
-            means.push(Needs::NodeClocks);
+            available.push(Requirement::NodeClocks);
         }
     }
     if limits::can_limit_memory() {
-        means.push(Needs::Cgroups);
+        available.push(Requirement::Cgroups);
     }
     if spec.has_containers() {
-        means.push(Needs::Containers);
+        available.push(Requirement::Containers);
     }
-    means
+    available
 }
 
-/// What is there, for members of a store that a run starts on this machine.
-pub fn means_here(program: &Program, has_upgrade: bool) -> Vec<Needs> {
+/// The requirements that are met for a store started on this machine.
+pub fn store_capabilities(program: &Program, has_upgrade: bool) -> Vec<Requirement> {
     let root = geteuid().is_root();
-    let mut means = vec![Needs::Processes, Needs::Store];
+    let mut available = vec![Requirement::Processes, Requirement::Store];
     if root {
-        means.push(Needs::Networks);
+        available.push(Requirement::Networks);
     }
     let fuse = std::path::Path::new("/dev/fuse").exists();
     if fuse && (root || shell::succeeds("fusermount3", &["--version"])) {
-        means.push(Needs::Disks);
+        available.push(Requirement::Disks);
     }
     if matches!(program, Program::Xebec(_)) {
-        means.push(Needs::Ours);
+        available.push(Requirement::Ours);
     }
     if matches!(program, Program::Xebec(binary) if clock::turns(binary)) {
-        means.push(Needs::Clocks);
+        available.push(Requirement::Clocks);
     }
     if root && delay::is_possible() {
-        means.push(Needs::Queues);
+        available.push(Requirement::Queues);
     }
     if limits::can_limit_memory() {
-        means.push(Needs::Cgroups);
+        available.push(Requirement::Cgroups);
     }
     if has_upgrade {
-        means.push(Needs::Builds);
+        available.push(Requirement::Builds);
     }
-    means
+    available
 }

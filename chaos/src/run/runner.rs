@@ -1,4 +1,4 @@
-//! A run from start to end.
+//! The runner: starts the system under test, the clients and the nemesis, then checks the history.
 
 use std::{
     fs::{self, File},
@@ -18,18 +18,19 @@ use xebec_chaos_disk::Names;
 
 use super::{
     DiskNames, Flags, Recorder,
-    breaking::break_things,
-    judge::{judge, results},
-    lookout::Lookout,
+    check::{check_folder, results},
+    cleanup::remove_keys,
+    live_checker::LiveChecker,
+    nemesis::inject_faults,
     observer::observe,
-    output, pulse,
-    remains::remove_keys,
+    output,
     schedule::schedule,
+    stall_detector,
 };
 use crate::{
     etcd::Etcd,
-    faults::{Fault, Needs, Scene, means_here},
-    stores::{Hosts, Making, Member, Program, StoreCluster},
+    faults::{ClusterState, Fault, Requirement, store_capabilities},
+    stores::{Hosts, Member, Program, StoreCluster, StoreOptions},
     workloads::{Client, Pace, Workload},
 };
 
@@ -63,33 +64,33 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random_range(1..1_000_000_000));
     let folder = new_folder(&flags.out, seed)?;
     if let Some(choice) = flags.plane() {
-        let outcome = super::plane::conduct(&flags, &choice, seed, &folder, &stop).await;
-        // What was seen is judged, even if the run ended badly.
+        let outcome = super::plane::execute(&flags, &choice, seed, &folder, &stop).await;
+        // The history is checked even if the run failed.
         let recorded = folder.join("history.jsonl").exists();
-        let judged = if recorded { conclude(&folder) } else { Ok(()) };
-        return outcome.and(judged);
+        let checked = if recorded { conclude(&folder) } else { Ok(()) };
+        return outcome.and(checked);
     }
     let program = program(&flags)?;
     let faults = match &program {
-        Some(program) => flags.chosen_faults(&means_here(program, flags.upgrade_to.is_some()))?,
+        Some(program) => flags.chosen_faults(&store_capabilities(program, flags.upgrade_to.is_some()))?,
         None => Vec::new(),
     };
-    let start = |program| StoreCluster::start(program, &folder, &making(&flags, &faults));
+    let start = |program| StoreCluster::start(program, &folder, &store_options(&flags, &faults));
     let mut cluster = program.as_ref().map(start).transpose()?;
     let hosts = cluster.as_ref().map(StoreCluster::hosts);
-    let outcome = conduct(&flags, seed, &folder, (hosts, &faults), &stop).await;
+    let outcome = execute(&flags, seed, &folder, (hosts, &faults), &stop).await;
     let removed = cluster.as_mut().map_or(Ok(()), StoreCluster::remove);
-    // What was seen is judged, even if the run ended badly.
+    // The history is checked even if the run failed.
     let recorded = folder.join("history.jsonl").exists();
-    let judged = if recorded { conclude(&folder) } else { Ok(()) };
+    let checked = if recorded { conclude(&folder) } else { Ok(()) };
     outcome?;
     removed.context("cannot remove the store under test")?;
-    judged
+    checked
 }
 
-/// Judges a run's folder, and fails if anything in it does not hold.
+/// Checks a run's history and prints the results; fails if a check does.
 fn conclude(folder: &Path) -> Result<()> {
-    let results = judge(folder)?;
+    let results = check_folder(folder)?;
     let verdicts = &results.verdicts;
     for figure in &results.figures {
         println!("{figure}");
@@ -99,7 +100,7 @@ fn conclude(folder: &Path) -> Result<()> {
     }
     if results.standstill > 0 {
         let longest = Duration::from_nanos(results.standstill);
-        println!("the machine itself stood still, {longest:.2?} at most: see the report for when");
+        println!("the machine stalled for up to {longest:.2?}; the report shows when");
     }
     println!("report: {}", folder.join("report.html").display());
     let failed = verdicts.iter().filter(|verdict| !verdict.passes());
@@ -108,12 +109,12 @@ fn conclude(folder: &Path) -> Result<()> {
         bail!("nothing was recorded that could be checked");
     }
     if !failed.is_empty() {
-        bail!("not held: {}", failed.join("; "));
+        bail!("checks failed: {}", failed.join("; "));
     }
     Ok(())
 }
 
-/// In a line: where only the error is kept, it has to do.
+/// One line about a failed check, for the error message.
 fn why(verdict: &Verdict) -> String {
     match verdict.violations.first() {
         Some(first) => format!("{} ({}: {})", verdict.checker, first.anomaly, first.explanation),
@@ -121,11 +122,11 @@ fn why(verdict: &Verdict) -> String {
     }
 }
 
-/// Prints what runs come to together, and fails if anything in them does not hold.
+/// Prints a summary of several runs; fails if any of their checks did.
 fn summarize(folders: &[PathBuf]) -> Result<()> {
     let runs = results(folders)?;
     print!("{}", summary(&runs));
-    ensure!(runs.iter().all(|run| run.held() == run.verdicts.len()), "not everything held");
+    ensure!(runs.iter().all(|run| run.held() == run.verdicts.len()), "some checks failed");
     Ok(())
 }
 
@@ -155,20 +156,20 @@ fn program(flags: &Flags) -> Result<Option<Program>> {
 }
 
 /// What members need so that these faults are possible.
-fn making(flags: &Flags, faults: &[&Fault]) -> Making {
+fn store_options(flags: &Flags, faults: &[&Fault]) -> StoreOptions {
     let needed = |needs| faults.iter().any(|fault| fault.needs == needs);
     let names = match flags.disk {
         DiskNames::Strict => Names::Strict,
         DiskNames::Journal => Names::Journal,
     };
-    Making {
-        disks: needed(Needs::Disks).then_some(names),
-        clocks: needed(Needs::Clocks),
+    StoreOptions {
+        disks: needed(Requirement::Disks).then_some(names),
+        clocks: needed(Requirement::Clocks),
         upgrade_to: flags.upgrade_to.clone(),
     }
 }
 
-async fn conduct(
+async fn execute(
     flags: &Flags,
     seed: u64,
     folder: &Path,
@@ -194,22 +195,22 @@ async fn conduct(
     let (observing, working) = (CancellationToken::new(), CancellationToken::new());
     let mut tasks = JoinSet::new();
     let leader = observe(&members, &names, &recorder, &observing, &mut tasks);
-    let pulse = pulse::feel(&recorder)?;
+    let stall_detector = stall_detector::start(&recorder)?;
     // A stock etcd panics by design, for instance when its disk fails.
     let logs = hosts.filter(|_| flags.etcd.is_none()).map(Hosts::logs);
     let listening = output::listen(&recorder, logs.unwrap_or_default())?;
     let prefix = format!("chaos/{seed}-{}/", jiff::Timestamp::now().as_second());
     start_clients(&workloads, (seed, &prefix, flags.pace()), &recorder, &members, &working, &mut tasks);
     let turns = schedule(faults, flags.time, seed);
-    let scene = || Scene::of_store(members.len(), leader.index());
-    let lookout = Lookout::begin(flags.until_violated, &recorder, stop);
-    let result = break_things(flags.time, turns, hosts, scene, &recorder, &lookout.over).await;
-    // Whatever went wrong, what was seen until then is judged.
+    let state = || ClusterState::of_store(members.len(), leader.index());
+    let live_checker = LiveChecker::begin(flags.until_violated, &recorder, stop);
+    let result = inject_faults(flags.time, turns, hosts, state, &recorder, &live_checker.over).await;
+    // The history so far is checked whatever went wrong.
     working.cancel();
     observing.cancel();
     let ended = tokio::time::timeout(CLIENTS_END_MAX, async { while tasks.join_next().await.is_some() {} }).await;
-    let looked = lookout.end().await;
-    drop((pulse, listening));
+    let looked = live_checker.end().await;
+    drop((stall_detector, listening));
     let written = recorder.finish().context("cannot write the history");
     // A store that the run started goes with all its keys.
     if hosts.is_none() {
@@ -219,12 +220,12 @@ async fn conduct(
     written?;
     result?;
     looked?;
-    ended.map_err(|_| anyhow::anyhow!("the clients do not end"))
+    ended.map_err(|_| anyhow::anyhow!("the clients did not stop in time"))
 }
 
-/// Has everything written out that the disk was given before. All hosts share it with whatever the machine did last, a
-/// compiler for instance; a container that ends has the whole file system written (the kernel's `ovl_sync_fs`), and every
-/// fsync of a store would wait for that, seconds in the middle of a fault.
+/// Flushes the file system before the run. All hosts share it with whatever the machine did last, such as a build. A
+/// container's exit syncs the whole file system (the kernel's `ovl_sync_fs`), which would block the stores' fsyncs for
+/// seconds during a fault.
 pub(super) async fn settle_disk(folder: &Path) -> Result<()> {
     let folder = File::open(folder)?;
     tokio::task::spawn_blocking(move || nix::unistd::syncfs(&folder)).await?.context("cannot write the disk out")
@@ -255,7 +256,7 @@ async fn wait_until_ready(members: &[Etcd], stop: &CancellationToken) -> Result<
             match answered {
                 Ok(Ok(_)) => break,
                 _ if stop.is_cancelled() => bail!("interrupted"),
-                _ if Instant::now() > deadline => bail!("the store does not answer: {answered:?}"),
+                _ if Instant::now() > deadline => bail!("the store is not responding: {answered:?}"),
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }

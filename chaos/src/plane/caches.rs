@@ -1,4 +1,4 @@
-//! What the informers hold: caches as every controller has them, and the means to wait until one of them shows something.
+//! The informers' caches, and waiting on their contents.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +13,12 @@ pub type Cache = BTreeMap<String, (u64, Facts)>;
 
 /// All informers' caches, by the informer's name.
 #[derive(Debug)]
-pub struct World {
+pub struct InformerCaches {
     caches: Mutex<BTreeMap<String, Cache>>,
     changes: watch::Sender<u64>,
 }
 
-impl World {
+impl InformerCaches {
     /// Without caches yet.
     pub fn new() -> Self {
         Self { caches: Mutex::default(), changes: watch::Sender::new(0) }
@@ -28,7 +28,7 @@ impl World {
         self.caches.lock().expect("nobody panics while it holds the caches")
     }
 
-    /// A cache begins anew from a list.
+    /// Replaces a cache after a relist.
     pub(super) fn replace(&self, informer: &str, content: Cache) {
         self.caches().insert(informer.to_owned(), content);
         self.changes.send_modify(|count| *count += 1);
@@ -70,8 +70,7 @@ impl World {
         newest
     }
 
-    /// Pods with an owner that are on a host's nodes (`n2`, or `n2-0` and so on for those that it only plays) and not on
-    /// their way out.
+    /// Owned pods that are not terminating on a host's nodes (`n2`, or `n2-0` and so on for hollow nodes).
     pub(super) fn owned_pods_on(&self, host: &str) -> usize {
         let on = |facts: &Facts| facts.node == host || facts.node.split('-').next() == Some(host);
         let newest = self.newest();
@@ -79,8 +78,7 @@ impl World {
         pods.filter(|(_, (_, facts))| on(facts) && !facts.owners.is_empty() && !facts.deleting).count()
     }
 
-    /// Pods whose names begin like this, which are ready and not on their way out, as the cache has it that is told
-    /// most.
+    /// Ready, non-terminating pods with this name prefix, in the most advanced cache.
     pub(super) fn ready_pods(&self, prefix: &str) -> Vec<String> {
         let caches = self.caches();
         let of_pods = caches.iter().filter(|(name, _)| name.contains("@pods/")).map(|(_, cache)| cache);
@@ -92,7 +90,7 @@ impl World {
         pods.map(|(object, _)| object.clone()).collect()
     }
 
-    /// Deployments that do not have what they want.
+    /// Deployments below their replica count.
     pub(super) fn short_of_pods(&self) -> BTreeSet<String> {
         let is_short = |object: &String, facts: &Facts| object.starts_with("deployments/") && !facts.converged();
         self.newest()
@@ -126,7 +124,7 @@ impl World {
     }
 }
 
-impl Default for World {
+impl Default for InformerCaches {
     fn default() -> Self {
         Self::new()
     }

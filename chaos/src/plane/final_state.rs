@@ -1,4 +1,4 @@
-//! The end of a run: everything comes to rest, and what is there is written down.
+//! The end of a run: waits for the cluster to settle, and records its final state.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,18 +6,18 @@ use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 use xebec_chaos_core::history::{Event, Facts};
 
-use super::{KINDS, World, informer, target::Target};
+use super::{InformerCaches, KINDS, informer, target::Target};
 use crate::{etcd::unsigned, run::Recorder};
 
 /// The cluster must have come to rest within this time after the last fault and the last request.
 const REST_MAX: Duration = Duration::from_secs(90);
 /// Between looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A source's objects and their resourceVersions.
 type Content = BTreeMap<String, u64>;
 
-/// What all sources hold at one look.
+/// A snapshot of all sources.
 #[derive(Default)]
 struct Look {
     /// The store itself, where it can be read; otherwise the API's lists.
@@ -28,7 +28,7 @@ struct Look {
 }
 
 impl Look {
-    /// Whether nothing is under way any more: then whatever is wrong stays wrong.
+    /// Whether the cluster has settled, so that any remaining difference is permanent.
     fn rests(&self) -> bool {
         let equal = self.others.iter().all(|(source, content)| {
             let prefix = source.split_once('@').map_or("", |(_, prefix)| prefix);
@@ -48,7 +48,7 @@ impl Look {
 ///
 /// # Errors
 /// The cluster cannot be read any more.
-pub async fn end(target: &Target, world: &World, namespace: &str, recorder: &Recorder) -> Result<()> {
+pub async fn end(target: &Target, world: &InformerCaches, namespace: &str, recorder: &Recorder) -> Result<()> {
     let deadline = Instant::now() + REST_MAX;
     let look = loop {
         let look = look(target, world, namespace).await;
@@ -56,7 +56,7 @@ pub async fn end(target: &Target, world: &World, namespace: &str, recorder: &Rec
             Ok(look) if look.rests() => break look,
             Ok(look) if Instant::now() > deadline => break look,
             Err(error) if Instant::now() > deadline => return Err(error).context("the cluster cannot be read"),
-            Ok(_) | Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            Ok(_) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let time = recorder.now();
@@ -67,7 +67,7 @@ pub async fn end(target: &Target, world: &World, namespace: &str, recorder: &Rec
     Ok(())
 }
 
-async fn look(target: &Target, world: &World, namespace: &str) -> Result<Look> {
+async fn look(target: &Target, world: &InformerCaches, namespace: &str) -> Result<Look> {
     let mut look = Look::default();
     for kind in KINDS.iter().filter(|kind| kind.rests()) {
         let prefix = kind.prefix(namespace);

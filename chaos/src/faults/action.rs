@@ -1,4 +1,4 @@
-//! What a fault does, and how it is undone.
+//! Fault actions: how each is injected and healed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,62 +20,62 @@ use crate::stores::Hosts;
 pub struct Link {
     /// The sender.
     pub from: usize,
-    /// The member that does not hear it.
+    /// The receiver.
     pub to: usize,
 }
 
-/// What to break. Members by index.
+/// A fault to inject. Members are given by index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Deed {
-    /// SIGKILL; undone by a new start.
+pub enum FaultAction {
+    /// SIGKILL; healed by a restart.
     Kill(Vec<usize>),
-    /// SIGSTOP; undone by SIGCONT.
+    /// SIGSTOP; healed by SIGCONT.
     Pause(Vec<usize>),
-    /// Packets are dropped; undone by letting them through.
+    /// A partition: all packets on these links are dropped.
     Cut(Vec<Link>),
-    /// Cut and let through, in turns.
+    /// A partition that alternates with a healthy network.
     Flap(Vec<Link>),
-    /// The first are cut, and after a while the others in their place; undone by letting everything through.
+    /// A partition of the first links, replaced after a while by one of the second.
     Turn(Vec<Link>, Vec<Link>),
-    /// Power; undone by a new start from what is left.
+    /// Power loss; healed by a restart from what was synced.
     PowerLoss(PowerLoss),
-    /// Disks; undone by good ones.
+    /// A slow, full or failing disk.
     Disk(DiskTrouble),
     /// A worker host, or what runs on it.
     Node(NodeTrouble),
-    /// A bit; undone by flipping it back.
+    /// A flipped bit; healed by flipping it back.
     Flip(Flip),
-    /// Packets are dropped by chance, so many in a hundred; undone by letting them through.
+    /// Packet loss, in percent.
     Lose(Vec<Link>, u32),
-    /// Packets arrive late, by so much in the mean; undone by letting them through.
+    /// Packet delay, with this mean.
     Slow(Vec<Link>, Duration),
-    /// A member; undone by another one on its host.
+    /// Removal of a member; healed by adding a new one on its host.
     Replace(Replace),
-    /// One member more; undone by its removal.
+    /// An additional member; healed by its removal.
     Guest(Guest),
-    /// Leadership; nothing to undo.
+    /// Leader transfer; nothing to heal.
     Handover(Handover),
-    /// Restarts in turn; undone by waiting for the last.
+    /// A rolling restart or upgrade.
     Rolling(Rolling),
-    /// A limit; undone by the one before.
+    /// A lowered resource limit.
     Limit(Limit),
-    /// A snapshot, restored; undone by removing both.
+    /// A snapshot that is saved, restored and compared.
     Restore(Restore),
-    /// Certificates; undone by trusting only the last authority.
+    /// Certificate rotation; healed by trusting only the newest CA.
     Rotate(Rotation),
-    /// A wall clock; undone by the true time.
+    /// A wrong wall clock.
     Clock(Clock),
 }
 
-impl Deed {
-    /// Breaks it. What it is told by may say more afterwards.
+impl FaultAction {
+    /// Injects the fault. Its `Display` text may gain details.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A system call, command or RPC fails.
     pub async fn inject(&mut self, hosts: &Hosts) -> Result<()> {
         match self {
             Self::Kill(members) => {
-                // All signals first: those that die together must not notice each other's deaths one by one.
+                // Signal all first, so that they do not observe each other's failures one by one.
                 each(members, |member| hosts.member(member).signal(Signal::SIGKILL))?;
                 each(members, |member| hosts.member(member).kill())
             }
@@ -83,7 +83,7 @@ impl Deed {
             Self::Cut(links) | Self::Flap(links) | Self::Turn(links, _) => lose(hosts, links, 100),
             Self::Lose(links, percent) => lose(hosts, links, *percent),
             Self::Slow(links, mean) => {
-                let mut late = by_hearer(links).into_iter();
+                let mut late = by_receiver(links).into_iter();
                 late.try_for_each(|(member, from)| hosts.member(member).hear_late(hosts, &from, *mean))
             }
             Self::PowerLoss(loss) => loss.inject(hosts),
@@ -101,22 +101,22 @@ impl Deed {
         }
     }
 
-    /// Goes on to what comes after it was held for a while, if anything does.
+    /// Advances a two-phase fault to its second phase.
     ///
     /// # Errors
-    /// The system refuses.
+    /// nft fails.
     pub fn turn(&self, hosts: &Hosts) -> Result<()> {
         match self {
-            // Each member's rules are replaced in one step, so that nobody hears anybody in between.
+            // Each member's rules are replaced atomically, so no packet slips through.
             Self::Turn(_, then) => lose(hosts, then, 100),
             _ => Ok(()),
         }
     }
 
-    /// Heals it, also after [`Deed::inject`] has failed halfway.
+    /// Heals the fault, even after a partly failed [`FaultAction::inject`].
     ///
     /// # Errors
-    /// The system refuses, or a member did what it must not do.
+    /// A system call, command or RPC fails, or a member misbehaved.
     pub async fn heal(&mut self, hosts: &Hosts) -> Result<()> {
         match self {
             Self::Kill(members) => each(members, |member| hosts.member(member).start()),
@@ -124,7 +124,7 @@ impl Deed {
             Self::Cut(links) | Self::Flap(links) | Self::Lose(links, _) => hear(hosts, links.iter()),
             Self::Turn(first, then) => hear(hosts, first.iter().chain(then.iter())),
             Self::Slow(links, _) => {
-                by_hearer(links).into_keys().for_each(|member| hosts.member(member).hear_in_time());
+                by_receiver(links).into_keys().for_each(|member| hosts.member(member).remove_delay());
                 Ok(())
             }
             Self::PowerLoss(loss) => loss.heal(hosts),
@@ -143,18 +143,18 @@ impl Deed {
     }
 }
 
-/// Members do not hear some of the others, or miss some of what they say.
+/// Drops `percent` of the packets on these links.
 fn lose(hosts: &Hosts, links: &[Link], percent: u32) -> Result<()> {
-    by_hearer(links).iter().try_for_each(|(member, from)| hosts.member(*member).drop_from(hosts, from, percent))
+    by_receiver(links).iter().try_for_each(|(member, from)| hosts.member(*member).drop_from(hosts, from, percent))
 }
 
-/// Members hear everybody again.
+/// Restores these links.
 fn hear<'a>(hosts: &Hosts, links: impl Iterator<Item = &'a Link>) -> Result<()> {
     let deaf: BTreeSet<usize> = links.map(|link| link.to).collect();
     deaf.into_iter().try_for_each(|member| hosts.member(member).hear_all())
 }
 
-fn by_hearer(links: &[Link]) -> BTreeMap<usize, Vec<usize>> {
+fn by_receiver(links: &[Link]) -> BTreeMap<usize, Vec<usize>> {
     let mut hearers: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for link in links {
         hearers.entry(link.to).or_default().push(link.from);
@@ -162,8 +162,8 @@ fn by_hearer(links: &[Link]) -> BTreeMap<usize, Vec<usize>> {
     hearers
 }
 
-fn each(members: &[usize], deed: impl Fn(usize) -> Result<()>) -> Result<()> {
-    members.iter().try_for_each(|member| deed(*member))
+fn each(members: &[usize], apply: impl Fn(usize) -> Result<()>) -> Result<()> {
+    members.iter().try_for_each(|member| apply(*member))
 }
 
 fn arrows(links: &[Link]) -> String {
@@ -171,7 +171,7 @@ fn arrows(links: &[Link]) -> String {
     links.collect::<Vec<_>>().join(" ")
 }
 
-impl fmt::Display for Deed {
+impl fmt::Display for FaultAction {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(members) | Self::Pause(members) => write!(out, "{}", names(members)),

@@ -1,4 +1,4 @@
-//! Something that is looked at again and again, beside a run: on a thread of its own, which waits for nobody.
+//! A periodic task on its own thread, independent of the async runtime.
 
 use std::{
     io,
@@ -10,35 +10,35 @@ use std::{
     time::Duration,
 };
 
-/// Looks until it is dropped.
-pub(super) struct Beat {
+/// Runs a closure periodically until it is dropped.
+pub(super) struct Ticker {
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Beat {
-    /// Begins to look, after each `pause`, and once more at the end.
+impl Ticker {
+    /// Calls `tick` after each `pause`.
     ///
     /// # Errors
-    /// There is no thread to be had.
-    pub(super) fn begin(name: &str, pause: Duration, mut look: impl FnMut() + Send + 'static) -> io::Result<Self> {
+    /// The thread cannot be spawned.
+    pub(super) fn begin(name: &str, pause: Duration, mut tick: impl FnMut() + Send + 'static) -> io::Result<Self> {
         let is_over = Arc::new(AtomicBool::new(false));
         let over = Arc::clone(&is_over);
-        let beats = move || {
+        let ticks = move || {
             while !over.load(Ordering::Relaxed) {
                 std::thread::sleep(pause);
-                look();
+                tick();
             }
         };
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(beats)?;
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(ticks)?;
         Ok(Self { is_over, thread: Some(thread) })
     }
 }
 
-impl Drop for Beat {
+impl Drop for Ticker {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
-        // It has nothing to tell but what it recorded.
+        // Its results are in the history.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

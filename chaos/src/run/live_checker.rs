@@ -1,4 +1,4 @@
-//! Runs that should fail end as soon as they have.
+//! Checks the history during a run, so that `--until-violated` can stop at the first violation.
 
 use std::{io::BufReader, sync::Arc, time::Duration};
 
@@ -13,21 +13,21 @@ use xebec_chaos_core::{
 
 use super::Recorder;
 
-/// Between looks, at least.
+/// Minimum pause between checks.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A look is followed by a pause of so many times what it took, so that judging leaves the machine to the run.
+/// Each check is followed by a pause of this multiple of its duration, to leave CPU time to the run.
 const PAUSE_RATIO: u32 = 2;
 
-/// Judges what was seen so far, again and again.
-pub(super) struct Lookout {
+/// Periodically checks the history recorded so far.
+pub(super) struct LiveChecker {
     /// Cancelled when something is violated, or with the run.
     pub(super) over: CancellationToken,
     found: CancellationToken,
     looking: JoinHandle<Result<()>>,
 }
 
-impl Lookout {
-    /// Looks until `stop`; where nothing is `wanted`, it only hands `stop` on.
+impl LiveChecker {
+    /// Checks until `stop`; unless `wanted`, it only forwards `stop`.
     pub(super) fn begin(wanted: bool, recorder: &Arc<Recorder>, stop: &CancellationToken) -> Self {
         let (over, found) = (stop.child_token(), CancellationToken::new());
         let look = look(Arc::clone(recorder), over.clone(), found.clone());
@@ -35,13 +35,13 @@ impl Lookout {
         Self { over, found, looking }
     }
 
-    /// Ends the looking; whether something is violated.
+    /// Stops checking; returns whether a violation was found.
     ///
     /// # Errors
     /// The history could not be read.
     pub(super) async fn end(self) -> Result<bool> {
         self.over.cancel();
-        self.looking.await.context("the lookout panicked")??;
+        self.looking.await.context("the live checker panicked")??;
         Ok(self.found.is_cancelled())
     }
 }
@@ -54,7 +54,7 @@ async fn look(recorder: Arc<Recorder>, over: CancellationToken, found: Cancellat
             () = tokio::time::sleep(pause) => {}
         }
         let (begun, seen) = (Instant::now(), Arc::clone(&recorder));
-        if tokio::task::spawn_blocking(move || is_violated(&seen)).await.context("judging panicked")?? {
+        if tokio::task::spawn_blocking(move || is_violated(&seen)).await.context("a checker panicked")?? {
             found.cancel();
             over.cancel();
         }
@@ -63,8 +63,8 @@ async fn look(recorder: Arc<Recorder>, over: CancellationToken, found: Cancellat
 }
 
 fn is_violated(recorder: &Recorder) -> Result<bool> {
-    let lines = BufReader::new(recorder.so_far().context("cannot read what was seen so far")?);
-    let history = history::read(lines).context("what was seen so far is no history")?;
+    let lines = BufReader::new(recorder.so_far().context("cannot read the history")?);
+    let history = history::read(lines).context("cannot parse the history")?;
     // A search that gave up may be one that a longer history decides.
     let bad = |verdict: &Verdict| verdict.outcome == Judgement::Violated;
     Ok(check_all(&history).iter().any(bad))
@@ -86,9 +86,9 @@ mod tests {
             recorder.record(&Event::Invoke { time: recorder.now(), process, op });
             recorder.record(&Event::Ok { time: recorder.now(), process, result: Answer::default() });
         }
-        let lookout = Lookout::begin(true, &recorder, &CancellationToken::new());
-        let ended_early = tokio::time::timeout(PAUSE * 2, lookout.over.cancelled()).await.is_ok();
-        (ended_early, lookout.end().await.unwrap())
+        let live_checker = LiveChecker::begin(true, &recorder, &CancellationToken::new());
+        let ended_early = tokio::time::timeout(PAUSE * 2, live_checker.over.cancelled()).await.is_ok();
+        (ended_early, live_checker.end().await.unwrap())
     }
 
     #[tokio::test]

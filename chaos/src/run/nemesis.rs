@@ -1,0 +1,187 @@
+//! The nemesis: injects and heals faults according to the schedule.
+
+use std::{fmt, time::Duration};
+
+use anyhow::{Context as _, Result};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use xebec_chaos_core::history::{Event, Fault, FaultPhase};
+
+use super::{Recorder, progress::Line, schedule::ScheduledFault};
+use crate::{
+    faults::{ClusterState, FaultAction},
+    stores::Hosts,
+};
+
+/// After the last fault is healed, clients go on for so long.
+const RECOVERY: Duration = Duration::from_secs(5);
+/// Between a flapping link's changes.
+const FLAP: Duration = Duration::from_millis(500);
+/// Duration of the first phase of a two-phase fault.
+const TURN: Duration = Duration::from_millis(1_000);
+/// How often the progress line is renewed.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs the schedule, then a recovery period. Every fault is healed before it returns.
+pub(super) async fn inject_faults(
+    time: Duration,
+    turns: Vec<ScheduledFault>,
+    hosts: Option<&Hosts>,
+    state: impl Fn() -> ClusterState,
+    recorder: &Recorder,
+    stop: &CancellationToken,
+) -> Result<()> {
+    let (start, line) = (Instant::now(), Line::new(time));
+    let mut nemesis = Nemesis { start, end: start + time, recorder, stop, line, broken: Vec::new(), done: 0 };
+    let mut outcome = match hosts {
+        Some(hosts) => nemesis.run_schedule(turns, hosts, state).await,
+        None => Ok(()),
+    };
+    // After a failure, heal what is still active at once.
+    while let Some(broken) = nemesis.broken.pop() {
+        outcome = outcome.and(nemesis.heal(broken).await);
+    }
+    outcome?;
+    nemesis.wait(nemesis.end).await?;
+    if !stop.is_cancelled() {
+        tokio::time::sleep(RECOVERY).await;
+    }
+    nemesis.line.end();
+    Ok(())
+}
+
+struct Nemesis<'run> {
+    start: Instant,
+    end: Instant,
+    recorder: &'run Recorder,
+    stop: &'run CancellationToken,
+    line: Line,
+    /// The active faults, innermost last.
+    broken: Vec<ActiveFault<'run>>,
+    done: usize,
+}
+
+/// An active fault.
+struct ActiveFault<'run> {
+    hosts: &'run Hosts,
+    turn: ScheduledFault,
+    action: FaultAction,
+    /// When it is due to be healed.
+    until: Instant,
+    /// Time and count of the phase changes of a flapping or two-phase fault.
+    changed: Instant,
+    changes: u32,
+}
+
+impl<'run> Nemesis<'run> {
+    async fn run_schedule(
+        &mut self,
+        turns: Vec<ScheduledFault>,
+        hosts: &'run Hosts,
+        state: impl Fn() -> ClusterState,
+    ) -> Result<()> {
+        // A slow fault delays the later ones, so that each lasts its full time.
+        let mut late = Duration::ZERO;
+        for turn in turns {
+            while self.broken.last().is_some_and(|latest| latest.turn.end() <= turn.begin) {
+                late = self.finish_innermost().await?;
+            }
+            let due = turn.begin;
+            let begin = self.start + due + late;
+            if begin + turn.hold > self.end || !self.wait(begin).await? {
+                break;
+            }
+            self.begin(turn, hosts, state()).await?;
+            late = self.since(due);
+        }
+        while !self.broken.is_empty() {
+            self.finish_innermost().await?;
+        }
+        Ok(())
+    }
+
+    async fn begin(&mut self, mut turn: ScheduledFault, hosts: &'run Hosts, state: ClusterState) -> Result<()> {
+        let action = (turn.fault.plan)(state, &mut turn.rng);
+        let now = Instant::now();
+        let mut broken = ActiveFault { hosts, turn, action, until: now, changed: now, changes: 0 };
+        self.mark(&broken, FaultPhase::Begin);
+        let injected = broken.action.inject(hosts).await.with_context(|| format!("fault {broken}"));
+        broken.changed = Instant::now();
+        broken.until = broken.changed + broken.turn.hold;
+        // Also after a failure: it may be partly injected.
+        self.broken.push(broken);
+        injected
+    }
+
+    /// Waits for the innermost fault to end and heals it; returns the delay against the schedule.
+    async fn finish_innermost(&mut self) -> Result<Duration> {
+        let Some(latest) = self.broken.last() else { return Ok(Duration::ZERO) };
+        let (until, due) = (latest.until, latest.turn.end());
+        self.wait(until).await?;
+        if let Some(latest) = self.broken.pop() {
+            self.heal(latest).await?;
+        }
+        Ok(self.since(due))
+    }
+
+    async fn heal(&mut self, mut broken: ActiveFault<'run>) -> Result<()> {
+        broken.action.heal(broken.hosts).await.with_context(|| format!("fault {broken}"))?;
+        // A fault that could not be healed gets no end mark, so that what follows is not counted against the system.
+        self.mark(&broken, FaultPhase::End);
+        self.done += 1;
+        Ok(())
+    }
+
+    fn mark(&self, broken: &ActiveFault<'_>, phase: FaultPhase) {
+        let (time, id) = (self.recorder.now(), broken.turn.id);
+        let (name, detail) = (broken.turn.name(), broken.action.to_string());
+        self.recorder.record(&Event::Fault(Fault { time, id, name, phase, detail }));
+    }
+
+    /// Time since a moment of the schedule.
+    fn since(&self, due: Duration) -> Duration {
+        Instant::now().saturating_duration_since(self.start + due)
+    }
+
+    /// Waits until a moment; false if the run was stopped meanwhile.
+    async fn wait(&mut self, until: Instant) -> Result<bool> {
+        while Instant::now() < until {
+            let told: Vec<_> = self.broken.iter().map(ToString::to_string).collect();
+            self.line.tell(self.recorder, &told.join(", "), self.done);
+            for broken in &mut self.broken {
+                broken.advance().await.with_context(|| format!("fault {broken}"))?;
+            }
+            tokio::select! {
+                () = tokio::time::sleep_until(until.min(Instant::now() + PROGRESS_INTERVAL)) => {}
+                () = self.stop.cancelled() => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl ActiveFault<'_> {
+    /// Advances a flapping or two-phase fault when it is due.
+    async fn advance(&mut self) -> Result<()> {
+        let pause = match self.action {
+            FaultAction::Flap(_) => FLAP,
+            FaultAction::Turn(..) if self.changes == 0 => TURN,
+            _ => return Ok(()),
+        };
+        if self.changed.elapsed() < pause {
+            return Ok(());
+        }
+        (self.changed, self.changes) = (Instant::now(), self.changes + 1);
+        match self.action {
+            FaultAction::Flap(_) if self.changes.is_multiple_of(2) => self.action.inject(self.hosts).await,
+            FaultAction::Flap(_) => self.action.heal(self.hosts).await,
+            _ => self.action.turn(self.hosts),
+        }
+    }
+}
+
+impl fmt::Display for ActiveFault<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.turn.name(), self.action)
+    }
+}
