@@ -1,4 +1,4 @@
-//! Who turns the clocks.
+//! Control of a host's clock.
 
 use std::{
     fmt,
@@ -12,12 +12,12 @@ use std::{
 
 use crate::face::{Face, Hands};
 
-/// The library for the processes of hosts; empty where there is none.
+/// The preload library; empty on unsupported targets.
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/clock.so"));
-/// Names the file to a process; `preload.rs` looks for it.
+/// Environment variable with the path of the clock file; `preload.rs` reads it.
 const VARIABLE: &str = "XEBEC_CLOCK";
 
-// Where things lie in the file.
+// Field offsets in the file.
 const TURN_AT: u64 = offset_of!(Face, turn) as u64;
 const FOLLOWED_AT: u64 = offset_of!(Face, followed) as u64;
 const HANDS_AT: [u64; 2] = [offset_of!(Face, hands) as u64, (offset_of!(Face, hands) + size_of::<Hands>()) as u64];
@@ -32,13 +32,13 @@ pub fn is_possible() -> bool {
 /// # Errors
 /// It cannot be written.
 pub fn install(library: &Path) -> io::Result<()> {
-    // A process that has the former one in memory keeps it.
+    // A running process keeps the old library mapped.
     let staged = library.with_extension("new");
     fs::write(&staged, LIBRARY)?;
     fs::rename(&staged, library)
 }
 
-/// A time that is not the true one.
+/// A clock's offset and drift.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Time {
     /// Seconds that a clock is ahead; behind, if negative.
@@ -58,7 +58,7 @@ impl fmt::Display for Time {
     }
 }
 
-/// The wall clock of a host: a file. Its processes follow it at once.
+/// The wall clock of a host, as a file. Changes apply to its processes at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clock(PathBuf);
 
@@ -68,7 +68,7 @@ impl Clock {
         Self(file)
     }
 
-    /// Makes the file, unless it is there; a new clock goes right.
+    /// Creates the file with the correct time, unless it exists.
     ///
     /// # Errors
     /// It cannot be written.
@@ -76,7 +76,7 @@ impl Clock {
         if self.exists() {
             return Ok(());
         }
-        // Never seen half: processes have all of it in memory.
+        // Atomically, because processes map the whole file.
         let staged = self.0.with_extension("new");
         fs::write(&staged, [0; size_of::<Face>()])?;
         fs::rename(&staged, &self.0)
@@ -113,7 +113,7 @@ impl Clock {
         file.write_all_at(&[next], TURN_AT)
     }
 
-    /// Whether a process goes by this clock, or did.
+    /// Whether any process has read this clock.
     ///
     /// # Errors
     /// The file cannot be read.

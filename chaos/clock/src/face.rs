@@ -1,11 +1,11 @@
-//! What a host's wall clock shows, in a file: who turns the clock writes it, the host's processes have it in memory.
+//! The layout of a clock file: the controller writes it, and the host's processes map it.
 
 use core::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
 /// Parts of drift that make a whole.
 const MILLION: i128 = 1_000_000;
 
-/// How far a clock is off.
+/// A clock's offset and drift.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hands {
     /// Nanoseconds since 1970 by the machine's clock, when this began.
@@ -24,13 +24,13 @@ impl Hands {
     }
 }
 
-/// The file. Hands are written first, those that do not count; then `turn`, in one step, makes them count.
+/// The file, double-buffered: the inactive entry of `hands` is written first, then `turn` switches to it atomically.
 #[repr(C)]
 #[derive(Debug, Default)]
 pub struct Face {
-    /// Its last bit says which hands count.
+    /// The lowest bit selects the active entry of `hands`.
     pub turn: AtomicU8,
-    /// Not 0 once a process goes by this clock.
+    /// Nonzero once a process uses this clock.
     pub followed: AtomicU8,
     /// Those before, and those now: [`Hands`]' fields in their order.
     pub hands: [[AtomicI64; 3]; 2],
@@ -47,7 +47,7 @@ impl Face {
                 ahead: ahead.load(Ordering::Acquire),
                 drift: drift.load(Ordering::Acquire),
             };
-            // Else these hands may have been turned halfway.
+            // Otherwise the entry may have been partly rewritten.
             if self.turn.load(Ordering::Relaxed) == turn {
                 return hands.show(now);
             }

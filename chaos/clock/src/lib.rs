@@ -1,7 +1,8 @@
-//! A wall clock for each host, though hosts share a machine: it jumps and drifts while the host's processes run.
+//! Per-host wall clocks on one machine, which can jump and drift while processes run.
 //!
-//! Linux has one wall clock (time namespaces hold only the monotonic ones). Processes are started with a library of ours before libc,
-//! which answers for the wall clock from a file that they map (`preload.rs`, ADR 17); it is compiled by `build.rs` and carried in here.
+//! Linux has one wall clock; time namespaces cover only the monotonic ones. Processes are therefore started with an
+//! `LD_PRELOAD` library that reads the wall clock's offset from a mapped file (`preload.rs`, ADR 17). `build.rs` compiles
+//! it, and this crate embeds it.
 
 mod clock;
 #[allow(dead_code, reason = "the clock is read by the library, which has this module, too")]

@@ -1,7 +1,8 @@
-//! What the processes of a host ask for the time, in libc's place: the wall clock comes from the host's file, all else from the kernel.
+//! The preload library: replaces libc's time functions. The wall clock comes from the host's file, all others from the
+//! kernel.
 //!
-//! Whoever asks may be an allocator that is about to begin, so that nothing here allocates, locks, or looks up symbols: below are
-//! system calls. Waits until a moment of the wall clock end by the host's clock as well; a kernel would end them when the clock is set.
+//! The caller may be an allocator that is initializing, so nothing here allocates, locks or looks up symbols. Timed waits on
+//! the wall clock follow the host's clock too, as they would if the kernel's clock were set.
 
 #![cfg_attr(not(clippy), no_std)]
 
@@ -20,7 +21,7 @@ use face::Face;
 const VARIABLE: &CStr = c"XEBEC_CLOCK";
 
 const SECOND: i64 = 1_000_000_000;
-/// Nanoseconds after which who waits for a moment looks at the clock again: it may have been set.
+/// Nanoseconds after which a timed wait checks whether the clock was set.
 const LOOK: i64 = SECOND / 10;
 /// Nanoseconds since 1970 that no wall clock is behind, and no monotonic one beyond: the year 2000, or 30 years of uptime.
 const OLDEST: i64 = 946_684_800 * SECOND;
@@ -149,7 +150,7 @@ fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
     give_up()
 }
 
-/// A process with the true time would pass for one whose clock was turned.
+/// Aborts: continuing with the true time would make a clock fault pass unnoticed.
 fn give_up() -> ! {
     let words = b"the host's clock, the file that XEBEC_CLOCK names, cannot be read\n";
     // SAFETY: plain system calls.
@@ -294,7 +295,7 @@ pub unsafe extern "C" fn pthread_cond_timedwait(
         let left = moment.saturating_sub(wall()).clamp(0, LOOK);
         let part = Timespec::new(monotonic() + left);
         match pthread_cond_clockwait(condition, mutex, CLOCK_MONOTONIC, &raw const part) {
-            // Woken without a reason, as all who wait so must expect: a wait that went on here could miss its signal.
+            // Reported as a spurious wakeup, which callers must handle: waiting again here could miss a signal.
             ETIMEDOUT if wall() < moment => 0,
             ended => ended,
         }

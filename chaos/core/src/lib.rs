@@ -1,6 +1,5 @@
-//! What a chaos run saw, and whether it may have seen it: histories of client operations and the checkers that judge
-//! them. Pure: whoever runs clients (the chaos runtime, the store's simulation) records a [`history::History`], the
-//! checkers answer with a [`verdict::Verdict`].
+//! Histories of client operations, their checkers, and the report. Pure: the chaos runner or the store's simulator records a
+//! [`history::History`], and each checker returns a [`verdict::Verdict`].
 
 #![forbid(unsafe_code)]
 

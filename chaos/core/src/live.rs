@@ -1,5 +1,5 @@
-//! Checks while a run goes on: those that need to look at each line once. What they find, the checkers find again in the
-//! end; that a run has gone wrong is known at once.
+//! Streaming checks, which see each event once during a run and report a violation at once. The full checkers find the same
+//! again at the end.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -25,7 +25,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// Looks at a line as it is written; what it shows to be wrong, in a sentence.
+    /// Checks one event; returns a description of the violation, if any.
     pub fn see(&mut self, event: &Event) -> Option<String> {
         let wrong = match event {
             Event::Invoke { process, op, .. } => {
@@ -92,7 +92,7 @@ impl Live {
                     self.lives(event, facts.as_ref()).or_else(|| self.moved(event, facts?))
                 });
                 if first <= told {
-                    return Some(format!("{name} was told {} at {first} after {told}", events[0].key));
+                    return Some(format!("{name} received {} at {first} after {told}", events[0].key));
                 }
                 wrong
             }
@@ -101,13 +101,13 @@ impl Live {
                 None
             }
             WatchStep::Open { from, .. } if *from <= told => {
-                Some(format!("{name} had been told up to {told}, and began again at {from}"))
+                Some(format!("{name} had seen revision {told}, and restarted at {from}"))
             }
             _ => None,
         }
     }
 
-    /// Watchers tell at different times: whatever comes first, nothing is later than a death.
+    /// Watchers report at different times, so either order can reveal a version after the deletion.
     fn lives(&mut self, event: &KeyEvent, facts: Option<&Facts>) -> Option<String> {
         let uid = facts.map(|facts| &facts.uid).or(event.uid.as_ref()).filter(|uid| !uid.is_empty())?;
         let (seen, deleted) = self.lives.entry(uid.clone()).or_default();

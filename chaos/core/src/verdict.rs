@@ -1,4 +1,4 @@
-//! What a checker answers.
+//! The result of a checker.
 
 mod timeline;
 
@@ -13,7 +13,7 @@ use crate::history::Operation;
 /// Violations that one verdict carries; it counts the others.
 pub const VIOLATIONS_MAX: usize = 10;
 
-/// A checker's judgement on a history.
+/// A checker's result for one history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     /// The checker.
@@ -28,7 +28,7 @@ pub struct Verdict {
     pub violations_total: usize,
 }
 
-/// A judgement.
+/// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Judgement {
@@ -42,7 +42,7 @@ pub enum Judgement {
     Violated,
 }
 
-/// Something forbidden, with what it takes to see that.
+/// A violation, with the operations that demonstrate it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// Its name.

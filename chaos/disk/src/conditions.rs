@@ -21,7 +21,7 @@ pub struct Conditions {
     pub sync_fails: bool,
 }
 
-/// The conditions, and those who wait for better ones.
+/// The current conditions, and a way to wait for their change.
 #[derive(Debug, Default)]
 pub(crate) struct Present {
     now: Mutex<(Conditions, u64)>,
@@ -31,14 +31,14 @@ pub(crate) struct Present {
 
 impl Present {
     fn lock(&self) -> MutexGuard<'_, (Conditions, u64)> {
-        self.now.lock().expect("nobody panics with the conditions")
+        self.now.lock().expect("the lock is not poisoned")
     }
 
     pub(crate) fn get(&self) -> Conditions {
         self.lock().0
     }
 
-    /// Whoever waits under the old conditions goes on at once.
+    /// Sets the conditions and wakes all delayed operations.
     pub(crate) fn set(&self, conditions: Conditions) {
         let mut now = self.lock();
         *now = (conditions, now.1 + 1);

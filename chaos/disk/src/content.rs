@@ -95,7 +95,7 @@ impl Content {
         Ok(())
     }
 
-    /// `fsync`: what is, will be.
+    /// `fsync`: makes the current content durable.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if self.shortest < self.synced_size {
             self.synced.set_len(self.shortest)?;
@@ -109,7 +109,7 @@ impl Content {
         Ok(())
     }
 
-    /// A sync that fails, as Linux does it: what it should have saved counts as saved from now on, and is not.
+    /// A failed `fsync`, as on Linux: the dirty data is marked clean but never written.
     pub(crate) fn fail_to_sync(&mut self) {
         self.failed.append(&mut self.pending);
     }

@@ -32,12 +32,12 @@ pub enum Loss {
     /// The same, but of a file's unsynced writes the first few are there, and of the next one whole sectors from its beginning;
     /// how many is up to chance.
     Torn {
-        /// The chance.
+        /// Seed that selects the surviving sectors.
         seed: u64,
     },
 }
 
-/// When a name is saved.
+/// When directory entries become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Names {
     /// When its directory is synced, as POSIX has it.
@@ -123,7 +123,7 @@ impl Disk {
         config.mount_options = vec![MountOption::FSName(SOURCE.to_owned()), MountOption::NoAtime];
         config.n_threads = Some(THREADS);
         let session = fuser::spawn_mount(Layer::new(Arc::clone(&self.state)), &self.mountpoint, &config)?;
-        *self.session.lock().expect("nobody panics with the session") = Some(session);
+        *self.session.lock().expect("the lock is not poisoned") = Some(session);
         Ok(())
     }
 
@@ -131,7 +131,7 @@ impl Disk {
     fn unmount(&self, deadline: Instant) {
         while umount2(&self.mountpoint, MntFlags::empty()) == Err(Errno::EBUSY) {
             if Instant::now() > deadline {
-                // In nobody's way any more, at least.
+                // Lazy unmount as a last resort.
                 return umount2(&self.mountpoint, MntFlags::MNT_DETACH).unwrap_or(());
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -144,7 +144,7 @@ impl Disk {
         let conditions = self.state.present.get();
         self.state.present.set(Conditions { sync_delay: Duration::ZERO, write_delay: Duration::ZERO, ..conditions });
         let thread = {
-            let session = self.session.lock().expect("nobody panics with the session").take();
+            let session = self.session.lock().expect("the lock is not poisoned").take();
             let Some(session) = session else { return Ok(()) };
             self.unmount(deadline);
             // If it could not be unmounted, the rest of the session tries again as it is dropped here. Its thread ends when the kernel

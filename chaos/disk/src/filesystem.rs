@@ -1,4 +1,4 @@
-//! What the kernel asks.
+//! The FUSE request handlers.
 
 use std::{
     collections::HashMap,
@@ -72,7 +72,7 @@ impl Layer {
     fn change(&self, number: u64, end: u64, change: impl FnOnce(&mut Content) -> io::Result<()>) -> Result<(), Errno> {
         let content = self.state.content(number).map_err(code)?;
         {
-            let mut content = content.lock().expect("nobody panics with a content");
+            let mut content = content.lock().expect("the lock is not poisoned");
             if self.state.present.get().full && end > content.allocated() {
                 self.state.present.count_failure();
                 return Err(Errno::ENOSPC);
@@ -103,7 +103,7 @@ fn sync_later(state: &Arc<State>, work: impl FnOnce(&State) -> Result<(), Errno>
     std::thread::spawn(finish);
 }
 
-/// Waits out a slow sync; whether it then fails.
+/// Waits out a slow sync; returns whether it then fails.
 fn endure_sync(state: &State) -> bool {
     let delay = state.present.get().sync_delay;
     if !delay.is_zero() {
@@ -246,7 +246,7 @@ impl Filesystem for Layer {
         reply: ReplyData,
     ) {
         let read = self.state.content(ino.0).map_err(code).and_then(|content| {
-            let content = content.lock().expect("nobody panics with a content");
+            let content = content.lock().expect("the lock is not poisoned");
             content.read(offset, u64::from(size)).map_err(Errno::from)
         });
         match read {
@@ -300,7 +300,7 @@ impl Filesystem for Layer {
         let work = move |state: &State| {
             let content = state.content(ino.0).map_err(code)?;
             if endure_sync(state) {
-                content.lock().expect("nobody panics with a content").fail_to_sync();
+                content.lock().expect("the lock is not poisoned").fail_to_sync();
                 return Err(Errno::EIO);
             }
             state.sync(&content, power).map_err(Errno::from)?;
@@ -323,7 +323,7 @@ impl Filesystem for Layer {
         match listing {
             Ok(listing) => {
                 let handle = self.handles.fetch_add(1, Ordering::Relaxed);
-                self.listings.lock().expect("nobody panics with listings").insert(handle, listing);
+                self.listings.lock().expect("the lock is not poisoned").insert(handle, listing);
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
             Err(error) => reply.error(error),
@@ -331,7 +331,7 @@ impl Filesystem for Layer {
     }
 
     fn readdir(&self, _: &Request, _: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let listings = self.listings.lock().expect("nobody panics with listings");
+        let listings = self.listings.lock().expect("the lock is not poisoned");
         let listing = listings.get(&fh.0).map_or(&[][..], Vec::as_slice);
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         for (index, (number, kind, name)) in listing.iter().enumerate().skip(from) {
@@ -343,7 +343,7 @@ impl Filesystem for Layer {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.listings.lock().expect("nobody panics with listings").remove(&fh.0);
+        self.listings.lock().expect("the lock is not poisoned").remove(&fh.0);
         reply.ok();
     }
 
@@ -413,7 +413,7 @@ impl Filesystem for Layer {
 fn attributes(tree: &Tree, number: u64) -> Result<FileAttr, Errno> {
     let inode = tree.get(number).map_err(code)?;
     let size = match &inode.kind {
-        Kind::File(content) => content.lock().expect("nobody panics with a content").size(),
+        Kind::File(content) => content.lock().expect("the lock is not poisoned").size(),
         Kind::Symlink(target) => target.as_os_str().len() as u64,
         Kind::Directory { .. } => u64::from(IO_BYTES),
     };

@@ -1,9 +1,10 @@
-//! A disk that loses power: a FUSE file system for a member's data directory. What was written lies before it in full; what survives
-//! [`Disk::power_loss`] is what was synced. It can also be slow, full, or fail to sync.
+//! A simulated disk: a FUSE file system for a member's data directory. Reads see every write, but only synced data survives
+//! [`Disk::power_loss`]. It can also be slow, full, or fail to sync.
 //!
-//! With [`Names::Strict`] the strictest reading of POSIX holds: `fsync` of a file saves its bytes and its length, and nothing else; a name is saved by
-//! `fsync` of its directory, and a rename that touches two directories is saved with the first of them, whole. Permissions and
-//! times are kept always. Real file systems keep more than that; a program that survives here survives there.
+//! [`Names::Strict`] is the strictest reading of POSIX: `fsync` of a file persists its bytes and length only; a directory
+//! entry is persisted by `fsync` of its directory; a rename across directories is persisted atomically with the first of
+//! them. Permissions and times always persist. Real file systems guarantee more, so a program that survives here survives
+//! there.
 
 #![forbid(unsafe_code)]
 

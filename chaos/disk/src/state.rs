@@ -45,7 +45,7 @@ impl State {
     }
 
     pub(crate) fn tree(&self) -> MutexGuard<'_, Tree> {
-        self.tree.lock().expect("nobody panics with the tree")
+        self.tree.lock().expect("the lock is not poisoned")
     }
 
     pub(crate) fn folder(&self) -> &std::path::Path {
@@ -69,7 +69,7 @@ impl State {
 
     /// Saves one file, unless the power has failed since `power`.
     pub(crate) fn sync(&self, content: &Mutex<Content>, power: u64) -> io::Result<()> {
-        let mut content = content.lock().expect("nobody panics with a content");
+        let mut content = content.lock().expect("the lock is not poisoned");
         if self.power() != power {
             return Err(nix::errno::Errno::EIO.into());
         }
@@ -95,8 +95,8 @@ impl State {
         let mut tree = self.tree();
         tree.lose_names();
         for (number, content) in tree.contents() {
-            let mut content = content.lock().expect("nobody panics with a content");
-            // Each file has a chance of its own, so that the order of files does not matter.
+            let mut content = content.lock().expect("the lock is not poisoned");
+            // Each file has its own generator, so that the order of files does not matter.
             let mut rng = torn.map(|seed| StdRng::seed_from_u64(seed.wrapping_add(number)));
             content.lose(rng.as_mut())?;
         }

@@ -1,4 +1,4 @@
-//! Names: as they are, and as they would be after a power loss.
+//! The directory tree: current, and as it would be after a power loss.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},

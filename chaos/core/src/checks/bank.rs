@@ -1,4 +1,4 @@
-//! A bank: money is moved, never made or lost.
+//! Bank checker: transfers conserve the total.
 
 use crate::{
     history::{Action, History, Operation},

@@ -80,7 +80,11 @@ fn token_order(name: &str, taken: &[(&Operation, u64)]) -> Vec<Violation> {
     let mut highest: Vec<(u64, &Operation)> = Vec::with_capacity(taken.len());
     for (operation, token) in taken {
         if let Some(other) = tokens.insert(*token, operation) {
-            found.push(Violation::of("token-twice", format!("{name} gave token {token} to two"), &[other, operation]));
+            found.push(Violation::of(
+                "token-twice",
+                format!("{name} gave token {token} to two holders"),
+                &[other, operation],
+            ));
         }
         let before = taken[..highest.len()].partition_point(|(other, _)| other.effective_until() < operation.invoked);
         if let Some((high, other)) = before.checked_sub(1).map(|last| highest[last]).filter(|(high, _)| high > token) {
@@ -129,7 +133,7 @@ fn late_writes(name: &str, holders: &Holders<'_>) -> Vec<Violation> {
         }
         let given = holders.given.iter().find(|(given, of)| of == token && given.effective_until() < write.invoked);
         if let Some((given, _)) = given {
-            let explanation = format!("a write under token {token} of {name} landed though it was given back");
+            let explanation = format!("a write under token {token} of {name} landed after its release");
             found.push(Violation::of("write-after-release", explanation, &[given, write]));
         }
     }

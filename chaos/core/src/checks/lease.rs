@@ -1,4 +1,4 @@
-//! Leases: a key lives as long as its lease allows, and not much longer.
+//! Lease checker: a key lives as long as its lease, and not much longer.
 
 use std::collections::HashMap;
 
@@ -7,11 +7,10 @@ use crate::{
     verdict::{Verdict, Violation},
 };
 
-/// Nanoseconds that a key may outlive its lease's last possible deadline: leases are revoked by a leader, so that an election
-/// may lie between, and etcd gives every lease its whole time again after one (etcd issue 9395). While nobody is served, nobody can
-/// revoke either: that time does not count.
+/// Nanoseconds that a key may outlive its lease's last possible deadline: revocation needs a leader, and etcd restarts every
+/// TTL after an election (etcd issue 9395). Time in which the store is unavailable does not count.
 pub const LATE_MAX: u64 = 15_000_000_000;
-/// Nanoseconds without any answer after which nobody is served.
+/// Nanoseconds without any response after which the store counts as unavailable.
 const SILENCE: u64 = 1_000_000_000;
 
 #[derive(Default)]
@@ -85,7 +84,7 @@ fn too_early(key: &str, lease: &Lease<'_>, attach: &Operation, look: &Operation)
     Some(Violation::of("gone-early", explanation, &[attach, renewal, look]))
 }
 
-/// When somebody was answered, in rising order.
+/// Times of all responses, ascending.
 struct Served(Vec<u64>);
 
 impl Served {
@@ -96,7 +95,7 @@ impl Served {
         Self(times)
     }
 
-    /// Nanoseconds of a time in which somebody was served.
+    /// Nanoseconds of an interval in which the store was available.
     fn between(&self, from: u64, to: u64) -> u64 {
         let inside = self.0.iter().copied().skip_while(|time| *time <= from).take_while(|time| *time < to);
         let (served, last) = inside.fold((0, from), |(sum, before), time| (sum + (time - before).min(SILENCE), time));
@@ -131,7 +130,7 @@ fn too_late(
 }
 
 fn nobody(key: &str, look: &Operation) -> Violation {
-    Violation::of("unwritten", format!("{key} is there though nobody wrote it"), &[look])
+    Violation::of("unwritten", format!("{key} exists though no client wrote it"), &[look])
 }
 
 #[cfg(test)]
@@ -200,7 +199,7 @@ mod tests {
 
     #[test]
     fn nobody_revokes_while_nobody_is_served() {
-        // Everybody was killed, and lost power before they had come back: a run of three quarters of an hour had it.
+        // All members were killed, and lost power before they had restarted.
         holds(check, vec![grant(0), attach(1), look(6, true), look(28, true)]);
     }
 }

@@ -1,12 +1,11 @@
-//! Nothing panics, whatever is broken.
+//! Panic checker.
 
 use crate::{
     history::History,
     verdict::{Bar, Timeline, Verdict, Violation},
 };
 
-/// Whether the processes whose output was read went without a panic. Whoever breaks off in the middle has met what its authors held
-/// to be impossible, be it that the others go on, or that it starts again and all is well.
+/// Checks that no process under test panicked. A panic is a broken invariant, even if the cluster recovers.
 pub fn check(history: &History) -> Verdict {
     let listened = history.outputs.iter().filter(|output| output.panic.is_none()).count();
     let told = history.outputs.iter().filter_map(|output| Some((output, output.panic.as_ref()?)));

@@ -1,21 +1,20 @@
-//! What was healed works again, and goes on to.
+//! Liveness checker: the system serves requests again after each fault.
 
 use crate::{
     history::{Action, FaultPhase, History, Operation},
     verdict::{Verdict, Violation},
 };
 
-/// Nanoseconds within which somebody must be answered while nothing is broken. Elections take one or two seconds on a busy
-/// machine, starts of processes a few more.
+/// Nanoseconds within which some request must succeed while no fault is active. On a busy machine an election takes one or
+/// two seconds, and a process start a few more.
 pub const RECOVERY_MAX: u64 = 10_000_000_000;
-/// Nanoseconds without a request after which clients rest: nobody has to be answered then.
+/// Nanoseconds without a request after which clients count as idle.
 const REST: u64 = 3_000_000_000;
 /// Requests without an answer that are shown.
 const SHOWN_MAX: usize = 3;
 
-/// Whether clients were answered again within [`RECOVERY_MAX`] after each fault that was followed by so long a quiet, and were
-/// never left without an answer for so long before the next one. A system that refuses to serve loses nothing and contradicts
-/// nothing, so that no other check sees it; one that has lost its agreement may answer a few more before it falls silent.
+/// Checks that requests succeeded within [`RECOVERY_MAX`] after each fault that was followed by so long a quiet period, and
+/// kept succeeding until the next one. An unavailable system violates no safety property, so no other checker detects it.
 pub fn check(history: &History) -> Verdict {
     let end = history.operations.iter().map(ended).max().unwrap_or(0);
     let answered = history.operations.iter().filter(|operation| operation.answer().is_some());
@@ -47,7 +46,7 @@ pub fn check(history: &History) -> Verdict {
     Verdict::new("recovery", looked_at, format!("{looked_at} faults with time to recover from"), violations)
 }
 
-/// The requests of clients who asked for [`RECOVERY_MAX`] without a rest, in a time in which nobody was answered.
+/// The requests of an interval of [`RECOVERY_MAX`] in which clients kept trying and none succeeded.
 fn in_vain(history: &History, from: u64, to: u64) -> Option<Vec<&Operation>> {
     // Control loops may take their time.
     let is_asked = |operation: &&Operation| {

@@ -63,7 +63,7 @@ fn real_time(known: &[(&Operation, u64, bool)]) -> Vec<Violation> {
         let (_, highest, by) = ended[before];
         let fits = if *write { *revision > highest } else { *revision >= highest };
         let what = if *write { "written" } else { "answered" };
-        let explanation = format!("{what} at revision {revision} after {highest} had been told to somebody");
+        let explanation = format!("{what} at revision {revision} after a client had seen {highest}");
         (!fits).then(|| Violation::of("revision-falls", explanation, &[by, operation]))
     });
     wrong.collect()

@@ -90,7 +90,7 @@ fn sessions<'history>(history: &'history History, violations: &mut Vec<Violation
     done
 }
 
-/// A watcher that begins anew (a Kubernetes informer lists again) must not see an older state than it had.
+/// A watcher that restarts (a Kubernetes informer relists) must not go back to an older state.
 fn backwards(
     name: &str,
     message: &WatchMessage,
@@ -99,7 +99,7 @@ fn backwards(
     violations: &mut Vec<Violation>,
 ) {
     let Some((to, last)) = told.get(name).filter(|(to, _)| from <= *to) else { return };
-    let explanation = format!("{name} had been told up to {to}, and began again at {from}");
+    let explanation = format!("{name} had seen revision {to}, and restarted at {from}");
     violations.push(violation("watch-backwards", explanation, &[last, message]));
 }
 
@@ -149,7 +149,7 @@ fn truth<'history>(sessions: &[Session<'history>], violations: &mut Vec<Violatio
             && seen.event.create_revision == event.create_revision;
         if !same {
             let explanation =
-                format!("two watchers were told different things of {} at {}", event.key, event.mod_revision);
+                format!("two watchers received different events for {} at {}", event.key, event.mod_revision);
             violations.push(violation("watch-disagreement", explanation, &[seen.message, message]));
         }
     }
@@ -166,7 +166,7 @@ fn missing(session: &Session<'_>, truth: &Truth<'_>, violations: &mut Vec<Violat
     for ((revision, key), seen) in due.filter(|((_, key), _)| key.starts_with(session.prefix)) {
         if !got.contains(&(*revision, *key)) {
             let explanation = format!(
-                "{} was told of nothing at {key} in revision {revision}, though it was told up to {}",
+                "{} missed the event for {key} at revision {revision}, though it had progressed to {}",
                 session.opened.watcher, session.complete_to
             );
             violations.push(violation("watch-lost", explanation, &[session.opened, seen.message, session.last]));
@@ -174,7 +174,7 @@ fn missing(session: &Session<'_>, truth: &Truth<'_>, violations: &mut Vec<Violat
     }
 }
 
-/// A key's versions count up by one from its creation: a gap is an event that nobody was told.
+/// A key's versions count up by one from its creation; a gap is a lost event.
 fn versions(session: &Session<'_>, violations: &mut Vec<Violation>) {
     let mut keys: HashMap<&str, (&KeyEvent, &WatchMessage)> = HashMap::new();
     for (event, message) in &session.events {
@@ -195,7 +195,7 @@ fn versions(session: &Session<'_>, violations: &mut Vec<Violation>) {
         };
         if !fits {
             let explanation = format!(
-                "between {} (version {}) and {} (version {}) of {} something was not told",
+                "between {} (version {}) and {} (version {}) of {} an event is missing",
                 before.mod_revision, before.version, event.mod_revision, event.version, event.key
             );
             violations.push(violation("watch-gap", explanation, &[earlier, message]));

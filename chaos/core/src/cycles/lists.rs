@@ -128,10 +128,10 @@ fn flaws(history: &History, name: &str, list: &List<'_>) -> Vec<Direct> {
         let mut once = HashSet::new();
         for value in read.list {
             if !once.insert(value) {
-                add("duplicate-elements", format!("{value} stands twice in {name}"), vec![read.by]);
+                add("duplicate-elements", format!("{value} occurs twice in {name}"), vec![read.by]);
             }
             match list.appended.get(value) {
-                None => add("unwritten", format!("{value} in {name} was appended by nobody"), vec![read.by]),
+                None => add("unwritten", format!("{value} in {name} was never appended"), vec![read.by]),
                 Some(by) if history.operations[*by].failed() => {
                     let explanation = format!("{value} in {name} was read though its transaction failed");
                     add("G1a", explanation, vec![*by, read.by]);
@@ -147,7 +147,7 @@ fn flaws(history: &History, name: &str, list: &List<'_>) -> Vec<Direct> {
             }
         }
         if let Some(longest) = longest.filter(|longest| !longest.list.starts_with(read.list)) {
-            let explanation = format!("two reads of {name} are not one the beginning of the other");
+            let explanation = format!("two reads of {name} diverge: neither is a prefix of the other");
             add("incompatible-order", explanation, vec![read.by, longest.by]);
         }
     }

@@ -1,4 +1,4 @@
-//! What a client can ask, and what it can be told.
+//! The requests and responses of a history.
 
 use std::collections::BTreeMap;
 

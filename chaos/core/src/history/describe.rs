@@ -1,4 +1,4 @@
-//! Operations in the few words that a timeline has room for.
+//! Short descriptions of operations, for timelines.
 
 use super::{Action, Answer, MicroOperation, Operation, Outcome};
 use crate::verdict::Bar;

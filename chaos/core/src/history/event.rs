@@ -77,7 +77,7 @@ pub enum Event {
         #[serde(default)]
         error: String,
     },
-    /// Nobody knows whether it happened, or will still happen.
+    /// The outcome is unknown: it may have happened, or may still.
     Info {
         /// Nanoseconds.
         time: u64,
@@ -87,9 +87,9 @@ pub enum Event {
         #[serde(default)]
         error: String,
     },
-    /// Something was broken or healed.
+    /// A fault was injected or healed.
     Fault(Fault),
-    /// Somebody observed who leads the store.
+    /// An observation of the store's leader.
     Leader(Leadership),
     /// Something came out of a watch.
     Watch(WatchMessage),
@@ -107,7 +107,7 @@ pub enum Event {
     },
     /// How long something took.
     Measure(Measure),
-    /// The machine itself stood still.
+    /// A stall of the machine itself.
     Standstill(Standstill),
     /// Something about what a process under test prints.
     Output(Output),
@@ -118,14 +118,14 @@ pub enum Event {
 pub struct Output {
     /// Nanoseconds: when it was seen.
     pub time: u64,
-    /// Whose.
+    /// The host's name.
     pub host: String,
     /// What a panic said, and where; absent: it is read from now on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panic: Option<String>,
 }
 
-/// A time in which the run got no processor, whatever the system under test did.
+/// A stall: an interval in which the run got no CPU time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standstill {
     /// Nanoseconds: when it was over.

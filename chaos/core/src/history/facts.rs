@@ -1,4 +1,4 @@
-//! What a Kubernetes object says, as far as checkers ask.
+//! The fields of a Kubernetes object that checkers use.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! Histories: what every client asked and was told, when, and what was broken meanwhile. The format on disk is one
-//! JSON object a line, described in `docs/chaos-history.md`.
+//! Histories: every request and response with its time, and the faults. On disk they are JSON lines, described in
+//! `docs/testing/chaos-history.md`.
 
 mod action;
 mod describe;

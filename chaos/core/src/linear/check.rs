@@ -13,7 +13,7 @@ use crate::{
 /// Bounds of the search.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Places the search may visit for one key before it gives up undecided; each costs some 100 bytes.
+    /// States the search may visit per key before it gives up undecided; each takes about 100 bytes.
     pub states_max: usize,
 }
 
@@ -38,7 +38,7 @@ pub fn check(history: &History, limits: Limits) -> Verdict {
     }
     let mut summary = format!("{operations} operations on {} keys", keys.len());
     if !undecided.is_empty() {
-        summary += &format!("; gave up on {} after {} places each", undecided.join(", "), limits.states_max);
+        summary += &format!("; gave up on {} after {} states each", undecided.join(", "), limits.states_max);
     }
     let mut verdict = Verdict::new("linearizable", operations, summary, violations);
     if verdict.passes() && !undecided.is_empty() {

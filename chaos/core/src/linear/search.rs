@@ -35,7 +35,7 @@ enum Moment {
     Return(u32),
 }
 
-/// A place in the search: how far along the calls and returns, which value, and who of those under way was placed.
+/// A search state: the position among calls and returns, the value, and which pending steps are linearized.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Place {
     moment: u32,

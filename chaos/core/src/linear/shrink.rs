@@ -1,4 +1,4 @@
-//! From a history without an order to the few operations that already have none.
+//! Shrinks a non-linearizable history to a minimal counterexample.
 
 use std::collections::HashSet;
 

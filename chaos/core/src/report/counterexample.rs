@@ -39,7 +39,7 @@ fn picture(violation: &Violation) -> String {
     let shown = bars.len().min(ROWS_MAX);
     let height = ROW * shown as f64;
     let x = positions(bars);
-    let mut out = open(height + 20.0, "The operations that suffice");
+    let mut out = open(height + 20.0, "Minimal counterexample");
     for (row, bar) in bars.iter().take(ROWS_MAX).enumerate() {
         let y = ROW * row as f64;
         let begin = x(bar.begin);

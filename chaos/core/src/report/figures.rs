@@ -85,7 +85,7 @@ pub struct Row {
     pub unknown: usize,
 }
 
-/// A fault and the longest silences around it.
+/// A fault and the longest gaps in service around it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultGap {
     /// Kind of fault.
@@ -100,7 +100,7 @@ pub struct FaultGap {
     pub write_gap: u64,
     /// As `write_gap`, for reads.
     pub read_gap: u64,
-    /// Longest time in which the machine itself stood still meanwhile, in nanoseconds.
+    /// Longest stall of the machine meanwhile, in nanoseconds.
     #[serde(default)]
     pub standstill: u64,
     /// As `write_gap`, for what control loops were waited for: by task, the longest time in which none was done.
@@ -227,7 +227,7 @@ fn fault_gaps(history: &History, duration: u64, reads: &[u64], writes: &[u64]) -
     gaps.collect()
 }
 
-/// The longest time that the machine stood still, of those that touch a span of time; 0 if it never did.
+/// The longest stall of the machine that overlaps an interval; 0 if there is none.
 pub(super) fn longest_standstill(history: &History, from: u64, until: u64) -> u64 {
     let touching =
         history.standstills.iter().filter(|still| still.time >= from && still.time.saturating_sub(still.took) <= until);

@@ -1,4 +1,4 @@
-//! How long nobody could write, for each kind of fault.
+//! Write gaps by kind of fault.
 
 use super::{
     axis::{LEFT, WIDTH, clock, escape, length, write_to},

@@ -68,9 +68,9 @@ pub(super) fn faults(faults: &[FaultGap], time: Time) -> String {
     out + "</svg>"
 }
 
-/// A lane for what befell the machine and not the system under test.
+/// A lane for stalls of the machine.
 pub(super) fn standstills(standstills: &[Standstill], time: Time) -> String {
-    let mut out = open(LANE + 4.0, "Standstills of the machine over time");
+    let mut out = open(LANE + 4.0, "Stalls of the machine over time");
     out += &time.grid(0.0, LANE);
     for still in standstills {
         let begin = still.time.saturating_sub(still.took);

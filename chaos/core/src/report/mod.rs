@@ -1,4 +1,4 @@
-//! A run as one HTML page that a person wants to read: no resources but itself, light and dark, drawn by pure code.
+//! The report: one self-contained HTML page per run.
 
 mod axis;
 mod counterexample;

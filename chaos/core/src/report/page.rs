@@ -20,7 +20,7 @@ pub fn render(history: &History, verdicts: &[Verdict]) -> String {
     let figures = Figures::of(history);
     let time = Time { begin: 0, end: figures.duration };
     let good = verdicts.iter().all(Verdict::passes) && !verdicts.is_empty();
-    let title = if good { "Nothing was lost" } else { "Not everything held" };
+    let title = if good { "Nothing was lost" } else { "Some checks failed" };
     let mut out = format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content=\"width=device-width\">\
          <meta name=color-scheme content=\"light dark\"><title>{title}: Xebec chaos, seed {}</title><style>{STYLE}</style><main>",
@@ -86,7 +86,7 @@ fn head(history: &History, verdicts: &[Verdict], figures: &Figures, good: bool) 
     ];
     let standstill = longest_standstill(history, 0, u64::MAX);
     if standstill > 0 {
-        tiles.push(("machine stood still", length(standstill)));
+        tiles.push(("machine stalled", length(standstill)));
     }
     for (name, value) in tiles {
         write_to(&mut out, format_args!("<div><dt>{name}<dd>{value}</div>"));
@@ -129,12 +129,12 @@ fn over_time(history: &History, figures: &Figures, time: Time) -> String {
     }
     if !history.standstills.is_empty() {
         let lane = lanes::standstills(&history.standstills, time);
-        write_to(&mut out, format_args!("<h3>The machine itself stood still</h3>{lane}"));
+        write_to(&mut out, format_args!("<h3>Stalls of the machine</h3>{lane}"));
     }
     let slice = length(figures.slice);
     write_to(
         &mut out,
-        format_args!("<h3>Answers a second {}</h3>{}", legend(false), panels::throughput(figures, time)),
+        format_args!("<h3>Responses per second {}</h3>{}", legend(false), panels::throughput(figures, time)),
     );
     write_to(&mut out, format_args!("<h3>Latency, by {slice} {}</h3>{}", legend(true), panels::latency(figures, time)));
     if history.leaderships.iter().any(|observation| observation.leader.is_some()) {

@@ -13,14 +13,14 @@ const TOP: f64 = 8.0;
 /// Nanoseconds at the bottom of the latency axis.
 const LATENCY_MIN: f64 = 1e5;
 
-/// Answers a second.
+/// Responses per second.
 pub(super) fn throughput(figures: &Figures, time: Time) -> String {
     let seconds = figures.slice as f64 / 1e9;
     let rate = |values: &Distribution| values.count() as f64 / seconds;
     let highest = figures.slices.iter().flat_map(|slice| [rate(&slice.reads), rate(&slice.writes)]).fold(1.0, f64::max);
     let (top, step) = nice_top(highest);
     let y = |value: f64| TOP + HEIGHT * (1.0 - value / top);
-    let mut out = panel(figures, time, "Answers a second");
+    let mut out = panel(figures, time, "Responses per second");
     let mut mark = 0.0;
     while mark <= top {
         rule(&mut out, y(mark), &whole(mark as usize));

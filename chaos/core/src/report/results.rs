@@ -1,4 +1,4 @@
-//! What a run comes to, and what several come to together.
+//! The results of a run, and the summary of several.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::{
 
 const SECOND: f64 = 1e9;
 
-/// What a run comes to; `verdicts.json` is this.
+/// The results of a run: the content of `verdicts.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Results {
     /// What was run, when and where.
@@ -31,7 +31,7 @@ pub struct Results {
     pub figures: Vec<Spread>,
     /// Faults of the run.
     pub faults: usize,
-    /// Nanoseconds that the machine itself stood still at a time, at most.
+    /// Longest stall of the machine, in nanoseconds.
     #[serde(default)]
     pub standstill: u64,
     /// Everything forbidden that was seen.
@@ -98,8 +98,7 @@ fn figures_table(runs: &[Results]) -> String {
     if columns.is_empty() {
         return String::new();
     }
-    let mut out = "\nSeconds that half of the faults of a kind, 9 of 10, 99 of 100, and all did not exceed; in brackets how many there were.\n\n| fault |"
-        .to_owned();
+    let mut out = "\nSeconds at p50, p90, p99 and maximum; in brackets, the number of faults.\n\n| fault |".to_owned();
     columns.iter().for_each(|column| write_to(&mut out, format_args!(" {column} |")));
     out += "\n|---|";
     out += &"---|".repeat(columns.len());

@@ -1,4 +1,4 @@
-//! Addresses and node ports: nothing is held by two at a time.
+//! Allocation checker: no ClusterIP or node port belongs to two Services at once.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -12,8 +12,8 @@ use crate::{
     verdict::{Verdict, Violation},
 };
 
-/// Nanoseconds after a pod became unready, or ended, by something else than an eviction in which a budget may not have
-/// been counted anew: the disruption controller is told of it like everybody else, and its master may just have died.
+/// Nanoseconds for which a budget may be stale after a pod became unready or ended other than by eviction: the disruption
+/// controller learns of it by watch, and its master may just have failed.
 const COUNTED_MAX: u64 = 20_000_000_000;
 
 /// Whether there never was more than a quota allows, and no eviction left fewer ready pods than a disruption budget
@@ -50,7 +50,7 @@ fn too_many(reaches: &[Reach<'_>], versions: &[Version<'_>], most: usize) -> Opt
         // Between two lists a deletion may have been missed.
         let is_there = |other: &&&Version<'_>| seen_between(reaches, other.object, other.revision, version.revision);
         if there.len() > most && there.values().filter(is_there).count() > most {
-            let explanation = format!("{} objects are there, and the quota has room for {most}", there.len());
+            let explanation = format!("{} objects are there, but the quota allows {most}", there.len());
             let mut seen: Vec<&&Version<'_>> = there.values().collect();
             seen.sort_by_key(|version| version.revision);
             let seen = seen.iter().map(|version| version.bar("there")).collect();

@@ -1,5 +1,4 @@
-//! A uid has one life: it is born once, and what died with it never comes back. Whoever creates the same name again is
-//! somebody else.
+//! UID checker: a UID is created once, and never reappears after its deletion.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,14 +12,14 @@ use crate::{
     verdict::{Bar, Verdict, Violation},
 };
 
-/// One uid's life, as far as it was told.
+/// What was observed of one UID.
 #[derive(Default)]
 struct Life {
-    /// Where it was born, once for each revision.
+    /// Its creations, by revision.
     births: BTreeMap<u64, Bar>,
     /// The first deletion.
     death: Option<(u64, Bar)>,
-    /// The first that was told of it after its death.
+    /// The first observation after its deletion.
     ghost: Option<(u64, Bar)>,
 }
 
@@ -29,7 +28,7 @@ impl Life {
         self.death.get_or_insert_with(|| (version.revision, version.bar(how)));
     }
 
-    /// Something was told of it, at least as late as everything before.
+    /// Records an observation; they arrive in revision order.
     fn seen(&mut self, revision: u64, bar: impl FnOnce() -> Bar) {
         if self.ghost.is_none() && self.death.as_ref().is_some_and(|(death, _)| *death < revision) {
             self.ghost = Some((revision, bar()));
@@ -41,7 +40,7 @@ impl Life {
 /// clients were told of their creations, and what was there in the end.
 pub fn lives(history: &History) -> Verdict {
     let mut lives: BTreeMap<String, Life> = BTreeMap::new();
-    // Whom each name means.
+    // The current UID of each name.
     let mut named: HashMap<&str, String> = HashMap::new();
     for version in versions(history, "") {
         match &version.facts {
@@ -50,7 +49,7 @@ pub fn lives(history: &History) -> Verdict {
                 // A deletion that no watcher was told of, between two lists.
                 let before = named.insert(version.object, facts.uid.clone());
                 if let Some(before) = before.filter(|before| *before != facts.uid) {
-                    lives.entry(before).or_default().died(&version, "is somebody else by now");
+                    lives.entry(before).or_default().died(&version, "has another UID by now");
                 }
                 let life = lives.entry(facts.uid.clone()).or_default();
                 life.seen(version.revision, || version.bar(&facts.uid));

@@ -1,4 +1,4 @@
-//! Control loops: one leads at a time, and what they are asked for gets done.
+//! Control loop checker: one leader at a time, and requested work completes.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -42,7 +42,7 @@ fn term<'a>(version: &'a Version<'_>) -> &'a str {
 }
 
 fn undone(operation: &Operation) -> Violation {
-    let explanation = "a control loop did not do in time what it has to".to_owned();
+    let explanation = "a control loop did not finish its work in time".to_owned();
     Violation::of("not-done", explanation, &[operation])
 }
 

@@ -9,7 +9,7 @@ use crate::{
     verdict::{Timeline, Verdict, Violation},
 };
 
-/// Everything that clients did with one object; what was certainly refused is left out.
+/// All operations on one object, except definite failures.
 #[derive(Default)]
 struct Story<'history> {
     changes: Vec<&'history Operation>,
@@ -126,7 +126,7 @@ fn consistent(object: &str, story: &Story<'_>, get: &Operation) -> Option<Violat
             if story.changes.iter().any(|other| removed_meanwhile(other)) {
                 return None;
             }
-            let explanation = format!("{object} was not found though it had been acknowledged and nobody removed it");
+            let explanation = format!("{object} was not found though it had been acknowledged and never deleted");
             Some(Violation::of("get-lost", explanation, &[change, get]))
         }
     }

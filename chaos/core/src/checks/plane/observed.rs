@@ -64,7 +64,7 @@ pub(super) fn versions<'history>(history: &'history History, prefix: &str) -> Ve
     found.into_iter().filter_map(version).collect()
 }
 
-/// Where some watcher certainly missed nothing.
+/// A range of revisions in which one watcher missed nothing.
 pub(super) struct Reach<'history> {
     prefix: &'history str,
     from: u64,

@@ -1,4 +1,4 @@
-//! The data path: Services answer whatever dies but worker hosts.
+//! Data path checker: Services respond through every fault except the loss of a worker host.
 
 use super::pods::lost;
 use crate::{

@@ -1,4 +1,4 @@
-//! Pods: bound once, and their containers go on whatever dies but their host.
+//! Pod checker: a pod is bound once, and its containers survive every fault except the loss of their host.
 
 use std::collections::{BTreeMap, HashMap};
 
