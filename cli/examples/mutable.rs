@@ -1,5 +1,5 @@
 //! `xebec` with the bug that `XEBEC_PLANTED_BUG` names, for chaos runs to find; without that variable it is `xebec` and nothing
-//! else. `cargo xtask mutations` builds it.
+//! else. `cargo xtask failpoints` builds it.
 
 use xebec_planted::{PlantedBug, VARIABLE, plant};
 

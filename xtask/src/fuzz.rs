@@ -22,10 +22,10 @@ const COVERAGE: [&str; 3] = [
     "-Cllvm-args=-sanitizer-coverage-level=3",
     "-Cllvm-args=-sanitizer-coverage-inline-8bit-counters",
 ];
-/// Crates that are not counted: what runs while others are built, and the fuzzer itself.
+/// Crates without coverage counters: build scripts, and the fuzzer itself.
 const UNCOUNTED: [&str; 2] = ["build_script_build", "xebec_store_fuzz"];
 
-/// Runs the fuzzer with these arguments; what it reached is kept with the build's other files.
+/// Runs the fuzzer with these arguments; its corpus is kept in the target directory.
 pub fn run(arguments: &[String]) -> Result<()> {
     install_missing(Need::Build)?;
     let this = env::current_exe().context("this program's path")?;
@@ -43,7 +43,7 @@ pub fn is_compiler_wrapper() -> bool {
     env::var_os(WRAPPER_VARIABLE).is_some()
 }
 
-/// Becomes the compiler, which is told to count.
+/// Replaces this process with the compiler, adding the coverage flags.
 pub fn compile() -> ! {
     let mut words = env::args_os().skip(1);
     let compiler = words.next().unwrap_or_else(|| "rustc".into());

@@ -1,4 +1,4 @@
-//! The only entrance for developers: brings the reference cluster up and down, runs the tests, keeps the house tidy.
+//! `cargo xtask`: the developer commands that build, test, lint and measure, and run the reference cluster.
 
 #![forbid(unsafe_code)]
 
@@ -6,8 +6,8 @@ mod bench;
 mod build;
 mod chaos;
 mod cluster;
+mod failpoints;
 mod fuzz;
-mod mutations;
 mod profile;
 mod rocksdb;
 mod sim;
@@ -30,20 +30,20 @@ struct Arguments {
 enum Command {
     /// Build `xebec` as it is shipped, and print where it is
     Build,
-    /// Build, and start the reference cluster: three masters and two nodes, each a host of its own
+    /// Build, and start the reference cluster: three masters and two nodes, each in its own network namespace
     #[command(
         after_help = "--hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers"
     )]
-    Up(Words),
-    /// Stop the cluster and remove everything it left on this machine, its data included
-    Down(Words),
+    Up(Forwarded),
+    /// Stop the cluster and delete everything it created on this machine, including its data
+    Down(Forwarded),
     /// Add a worker node to the running cluster
     #[command(after_help = "--token TOKEN: a bootstrap token, as `up` and `xebec token create` print it")]
-    Join(Words),
-    /// Kill or start single hosts of the running cluster
+    Join(Forwarded),
+    /// List, kill or start hosts of the running cluster
     #[command(after_help = "list | kill NAME [--host: a node with its containers] | start NAME")]
-    Host(Words),
-    /// Run every test, real containers included
+    Host(Forwarded),
+    /// Run every test, real containers included, and list those that were skipped
     Test {
         /// Only the tests that need no cluster
         #[arg(long)]
@@ -51,19 +51,20 @@ enum Command {
     },
     /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
     #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --plant BUG --verbose")]
-    Sim(Words),
-    /// Fuzz every decoder of the store that takes bytes from outside, guided by coverage
+    Sim(Forwarded),
+    /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]
-    Fuzz(Words),
-    /// Format, lints, dependency direction, file sizes, no sleeping tests
+    Fuzz(Forwarded),
+    /// Check formatting, lints, dependency directions, file sizes, and that no test sleeps
     Tidy,
-    /// Break a store or a control plane while clients use it, and check that nothing was lost; with --mutation BUG, plant this
-    /// bug in it first (`cargo xtask mutations` knows them): the run should fail
+    /// Inject faults into a store or control plane under load, and check the clients' history; --failpoint BUG enables an
+    /// injected bug, which the run should detect
     #[command(after_help = "--time 5m --seed S --faults NAMES --workload NAMES ...; all of them: -- --help")]
-    Chaos(Words),
-    /// Plant bugs in the store and the API server, and see that simulations and chaos runs find each
-    Mutations {
-        /// Only chaos runs, and of them what takes seconds: as in the tests
+    Chaos(Forwarded),
+    /// Inject each known bug into the store or the API server, and verify that chaos runs and simulations detect it
+    #[command(alias = "mutations")]
+    Failpoints {
+        /// Only the short chaos runs, as in `cargo xtask test`
         #[arg(long)]
         quick: bool,
         /// Only this bug
@@ -72,7 +73,7 @@ enum Command {
     },
     /// Count what `xebec` does under load, for the compiler to optimise `dist` builds by
     Profile,
-    /// Measure
+    /// Run a benchmark
     Bench {
         /// What to measure
         #[command(subcommand)]
@@ -80,10 +81,10 @@ enum Command {
     },
 }
 
-/// What is passed on to the program that does the work. `--help` is answered here: nothing has to be built for it.
+/// Arguments that are forwarded to another program. `--help` is handled here, so that it needs no build.
 #[derive(Args)]
-struct Words {
-    /// Passed on to the program that does the work
+struct Forwarded {
+    /// Arguments for the program that does the work
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
 }
@@ -92,12 +93,12 @@ struct Words {
 enum Bench {
     /// The reference cluster: start-up, idle cost, a Deployment's pods, failover
     Cluster,
-    /// The store: the same work on three members of ours and three of etcd's, as a table of ratios
+    /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
     Store {
-        /// The etcd binary to compare with; without it only ours is measured
+        /// The etcd binary to compare with; without it only Xebec is measured
         #[arg(long, value_name = "PATH_TO_ETCD")]
         against: Option<std::path::PathBuf>,
-        /// What else to pass on: `-- --rows put,list --clients 64 --seconds 5`
+        /// Further arguments for the load generator: `-- --rows put,list --clients 64 --seconds 5`
         #[arg(last = true)]
         options: Vec<String>,
     },
@@ -120,18 +121,18 @@ fn run(arguments: Arguments) -> Result<()> {
             println!("{}", build::xebec(Profile::Dist)?.display());
             Ok(())
         }
-        Command::Up(Words { words }) => cluster::run("up", &words),
-        Command::Down(Words { words }) => cluster::run("down", &words),
-        Command::Join(Words { words }) => cluster::run("join", &words),
-        Command::Host(Words { words }) => cluster::run("host", &words),
+        Command::Up(Forwarded { words }) => cluster::run("up", &words),
+        Command::Down(Forwarded { words }) => cluster::run("down", &words),
+        Command::Join(Forwarded { words }) => cluster::run("join", &words),
+        Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
-        Command::Sim(Words { words }) => sim::run(&words),
-        Command::Fuzz(Words { words }) => fuzz::run(&words),
+        Command::Sim(Forwarded { words }) => sim::run(&words),
+        Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy => tidy::run(),
-        Command::Chaos(Words { words }) => chaos::run(&words),
-        Command::Mutations { quick, only } => {
-            let extent = if quick { mutations::Extent::Quick } else { mutations::Extent::All };
-            mutations::run(extent, only.as_deref())
+        Command::Chaos(Forwarded { words }) => chaos::run(&words),
+        Command::Failpoints { quick, only } => {
+            let extent = if quick { failpoints::Extent::Quick } else { failpoints::Extent::All };
+            failpoints::run(extent, only.as_deref())
         }
         Command::Profile => profile::take(),
         Command::Bench { what: Bench::Cluster } => bench::cluster::run(),

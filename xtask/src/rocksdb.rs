@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::build::{cache_dir, plain_cargo, root};
 
-/// Files that the sources are put together to. Each takes a core and 2 GiB of memory.
+/// Number of unity files. Compiling one takes a core and 2 GiB of memory.
 const PARTS: usize = 8;
 
 /// As the build script of `librocksdb-sys` has them on Linux, with the features that the workspace asks for.
@@ -45,14 +45,14 @@ const FLAGS: [&str; 20] = [
     "-c",
 ];
 
-/// What makes it quicker than that build script does. No other library replaces its functions, so that they may be inlined though the code is
-/// position-independent; and nobody reads the counters that it would keep for each thread, with every comparison of two keys.
+/// Optimizations beyond that build script: functions may be inlined although the code is position-independent, and the
+/// per-thread perf counters, which are updated on every key comparison and never read, are compiled out.
 const TUNING: [&str; 3] = ["-fno-semantic-interposition", "-DNPERF_CONTEXT", "-DNIOSTATS_CONTEXT"];
 
 /// The folder of `librocksdb.a`, which is built first if it is not there.
 pub fn ensure() -> Result<PathBuf> {
     let version = locked_version("librocksdb-sys")?;
-    // Another library has another folder: only by that does cargo notice it.
+    // The flags are part of the directory's name, because cargo notices a changed library only by its path.
     let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING));
     let dir = cache_dir().join(format!("rocksdb-{version}-{flags:016x}"));
     let library = dir.join("librocksdb.a");
@@ -111,7 +111,7 @@ impl Sources {
     fn write_parts(&self, work: &Path) -> Result<Vec<Part>> {
         let list = self.rocksdb.join("rocksdb_lib_sources.txt");
         let list = fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
-        // The package has this one already made, at another place.
+        // The package ships a generated copy of this file elsewhere.
         let names = list.split_whitespace().filter(|name| *name != "util/build_version.cc");
         let mut files: Vec<_> = names.map(|name| self.rocksdb.join("rocksdb").join(name)).collect();
         files.push(self.rocksdb.join("build_version.cc"));

@@ -1,4 +1,4 @@
-//! Every test, in one command.
+//! `cargo xtask test`: every test in one command.
 
 use std::{fs, io::Write as _, path::PathBuf, process::Command};
 
@@ -7,10 +7,10 @@ use xebec_machine::{preflight, skip};
 
 use crate::{
     build::{self, Need, Profile, cargo, run_visibly},
-    mutations,
+    failpoints,
 };
 
-/// `cargo test`. An error that a test returns says by itself where it comes from: its backtrace would only push it out of sight.
+/// `cargo test`, without backtraces for returned errors: they would push the message out of sight.
 fn tests(args: &[&str]) -> Result<Command> {
     let mut command = cargo(&["test"])?;
     command.args(args).env("RUST_LIB_BACKTRACE", "0").env(skip::LOG_VARIABLE, skip_log());
@@ -22,7 +22,7 @@ fn skip_log() -> PathBuf {
     build::target_dir().join("skipped-tests.txt")
 }
 
-/// What is compared with etcd's newest release as well: answers, hashes, and snapshots and data that go from one to the other.
+/// The tests that also run against etcd's newest release: responses, hashes, snapshots and migration.
 const COMPARISONS: [&[&str]; 2] = [
     &["--test", "differential"],
     &[
@@ -87,8 +87,8 @@ fn run_all(quick: bool) -> Result<()> {
     if quick {
         return Ok(());
     }
-    // Apart, since nothing else may be built with it.
-    run_visibly(tests(&["--quiet"])?.args(mutations::FEATURES).args(["--test", "planted_bugs"]))?;
+    // Separately, since nothing else may be built with this feature.
+    run_visibly(tests(&["--quiet"])?.args(failpoints::FEATURES).args(["--test", "planted_bugs"]))?;
     preflight::check_kernel()?;
     let binary = build::xebec(Profile::Dev)?;
     let mut command = tests(&[
@@ -107,7 +107,7 @@ fn run_all(quick: bool) -> Result<()> {
     ])?;
     command.env("XEBEC_BINARY", binary);
     run_visibly(&mut command)?;
-    mutations::run(mutations::Extent::Quick, None)
+    failpoints::run(failpoints::Extent::Quick, None)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::build::{self, Need, Profile};
 
-/// Builds what runs and what measures it for people, and prints a table.
+/// Builds `xebec` and the benchmark, and prints a table.
 pub fn run() -> Result<()> {
     build::install_missing(Need::Tests)?;
     let xebec = build::xebec(Profile::Dist)?;

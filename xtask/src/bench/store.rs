@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::build::{self, Need, Profile};
 
-/// Builds the store and its load generator for people, runs both sides, and prints the table.
+/// Builds the store and its load generator, runs both sides, and prints the table.
 pub fn run(against: Option<&Path>, options: &[String]) -> Result<()> {
     if let Some(etcd) = against.filter(|etcd| !etcd.exists()) {
         bail!("{}: no such file; `apt-get install etcd-server` puts one at /usr/bin/etcd", etcd.display());

@@ -1,12 +1,12 @@
-//! Dependencies point one way: `core/` crates are pure, `api` and `proto` know nobody, and only the store and the API
-//! server know the store.
+//! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no other crate of the workspace, and API
+//! clients depend on neither the store nor the API server.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::build::plain_cargo;
 
-/// What pure crates may not know.
+/// Dependencies that pure crates must not have.
 const EFFECTS: [&str; 16] = [
     "tokio",
     "tonic",
@@ -30,30 +30,30 @@ pub fn check() -> Result<Vec<String>> {
     let output = plain_cargo(&["metadata", "--format-version=1", "--no-deps"]).output().context("cannot run cargo")?;
     let metadata: Value = serde_json::from_slice(&output.stdout).context("cargo metadata")?;
     let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
-            // A null kind is a normal dependency; tests may know whom they like.
+            // A null kind is a normal dependency; dev-dependencies are unrestricted.
             if dependency["kind"].is_null() {
-                breaches.extend(judge(name, dependency["name"].as_str().unwrap_or_default()));
+                violations.extend(violation(name, dependency["name"].as_str().unwrap_or_default()));
             }
         }
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
-fn judge(package: &str, dependency: &str) -> Option<String> {
+fn violation(package: &str, dependency: &str) -> Option<String> {
     let ours = dependency.starts_with("xebec-");
     let pure = package.ends_with("-core") || package == "xebec-api";
     if pure && EFFECTS.contains(&dependency) {
-        return Some(format!("{package} decides, in pure code, and must not depend on {dependency}"));
+        return Some(format!("{package} is pure and must not depend on {dependency}"));
     }
     if pure && ours && !(dependency.ends_with("-core") || dependency == "xebec-api") {
         return Some(format!("{package} is pure and must not depend on the shell crate {dependency}"));
     }
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-planted"].contains(&package) && ours {
-        return Some(format!("{package} knows nobody, but depends on {dependency}"));
+        return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
     let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node"]
         .iter()
@@ -64,7 +64,7 @@ fn judge(package: &str, dependency: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::judge;
+    use super::violation;
 
     #[test]
     fn directions_that_are_forbidden_are_found() {
@@ -78,7 +78,7 @@ mod tests {
             ("xebec-planted", "xebec-store-core"),
             ("xebec-store-core", "xebec-planted"),
         ] {
-            assert!(judge(package, dependency).is_some(), "{package} -> {dependency}");
+            assert!(violation(package, dependency).is_some(), "{package} -> {dependency}");
         }
     }
 
@@ -91,7 +91,7 @@ mod tests {
             ("xebec-apiserver", "xebec-proto"),
             ("xebec-cli", "xebec-store"),
         ] {
-            assert_eq!(judge(package, dependency), None, "{package} -> {dependency}");
+            assert_eq!(violation(package, dependency), None, "{package} -> {dependency}");
         }
     }
 }

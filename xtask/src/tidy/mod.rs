@@ -1,4 +1,4 @@
-//! The house's rules that a machine can check.
+//! `cargo xtask tidy`: the project's rules that can be checked mechanically.
 
 mod dependencies;
 mod sizes;
@@ -8,18 +8,18 @@ use anyhow::{Result, bail};
 
 use crate::build::{self, cargo, run_visibly};
 
-/// Checks every rule and reports every breach.
+/// Checks every rule and reports every violation.
 pub fn run() -> Result<()> {
     build::install_missing(build::Need::Build)?;
-    let mut breaches = Vec::new();
-    breaches.extend(dependencies::check()?);
-    breaches.extend(sizes::check()?);
-    breaches.extend(sources::check()?);
-    for breach in &breaches {
-        eprintln!("tidy: {breach}");
+    let mut violations = Vec::new();
+    violations.extend(dependencies::check()?);
+    violations.extend(sizes::check()?);
+    violations.extend(sources::check()?);
+    for violation in &violations {
+        eprintln!("tidy: {violation}");
     }
-    if !breaches.is_empty() {
-        bail!("{} rules broken", breaches.len());
+    if !violations.is_empty() {
+        bail!("{} rules broken", violations.len());
     }
     run_visibly(&mut cargo(&["fmt", "--all", "--check"])?)?;
     run_visibly(&mut cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])?)?;

@@ -14,16 +14,16 @@ const LINES_MAX: usize = 600;
 pub fn check() -> Result<Vec<String>> {
     let root = build::root();
     let allowances = parse(&fs::read_to_string(root.join("xtask/sizes.txt")).unwrap_or_default());
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for path in rust_files(&root)? {
         let shown = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let lines = lines_without_tests(&fs::read_to_string(&path)?);
-        breaches.extend(judge(&shown, lines, allowances.get(&shown).copied()));
+        violations.extend(violation(&shown, lines, allowances.get(&shown).copied()));
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
-fn judge(path: &str, lines: usize, allowance: Option<usize>) -> Option<String> {
+fn violation(path: &str, lines: usize, allowance: Option<usize>) -> Option<String> {
     match allowance {
         None if lines > LINES_MAX => Some(format!("{path} has {lines} lines (at most {LINES_MAX}): split it")),
         Some(allowed) if lines > allowed => Some(format!("{path} grew from {allowed} to {lines} lines: split it")),
@@ -48,19 +48,19 @@ fn parse(text: &str) -> BTreeMap<String, usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{judge, lines_without_tests};
+    use super::{lines_without_tests, violation};
 
     #[test]
     fn long_files_and_stale_allowances_are_found() {
-        assert!(judge("a.rs", 601, None).is_some());
-        assert!(judge("a.rs", 800, Some(700)).is_some());
-        assert!(judge("a.rs", 650, Some(700)).is_some());
+        assert!(violation("a.rs", 601, None).is_some());
+        assert!(violation("a.rs", 800, Some(700)).is_some());
+        assert!(violation("a.rs", 650, Some(700)).is_some());
     }
 
     #[test]
     fn short_files_and_kept_allowances_pass() {
-        assert_eq!(judge("a.rs", 600, None), None);
-        assert_eq!(judge("a.rs", 700, Some(700)), None);
+        assert_eq!(violation("a.rs", 600, None), None);
+        assert_eq!(violation("a.rs", 700, Some(700)), None);
         assert_eq!(lines_without_tests("a\nb\n#[cfg(test)]\nmod tests {}\n"), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! What sources may not say: clocks and environment in pure crates, sleeping and ignored tests.
+//! Forbidden source patterns: clocks and the environment in pure crates, and sleeping or ignored tests.
 
 use std::{fs, path::Path};
 
@@ -19,32 +19,32 @@ const IMPURE: [&str; 8] = [
 ];
 
 pub fn check() -> Result<Vec<String>> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for path in rust_files(&build::root())? {
         let text = fs::read_to_string(&path)?;
         let shown = path.strip_prefix(build::root()).unwrap_or(&path).display().to_string();
-        breaches.extend(judge(&shown, &text));
+        violations.extend(violations_in(&shown, &text));
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
-fn judge(path: &str, text: &str) -> Vec<String> {
+fn violations_in(path: &str, text: &str) -> Vec<String> {
     let pure = path.contains("/core/src/") || path.starts_with("api/src/");
     let test_file = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("_tests.rs");
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     let mut in_tests = test_file;
     for (number, line) in text.lines().enumerate() {
         in_tests |= line.trim() == "#[cfg(test)]";
         let code = line.split("//").next().unwrap_or_default();
         let at = format!("{path}:{}", number + 1);
         if in_tests && (sleeps(code) || code.trim_start().starts_with("#[ignore")) {
-            breaches.push(format!("{at}: a test must wait for a condition, not sleep, and is never ignored"));
+            violations.push(format!("{at}: a test must wait for a condition, not sleep, and is never ignored"));
         }
         if pure && !in_tests && IMPURE.iter().any(|word| code.contains(word)) {
-            breaches.push(format!("{at}: pure code knows no clock, environment, file or thread"));
+            violations.push(format!("{at}: pure code must not use the clock, the environment, files or threads"));
         }
     }
-    breaches
+    violations
 }
 
 /// Every Rust source of the checkout.
@@ -72,29 +72,29 @@ fn sleeps(code: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::judge;
+    use super::violations_in;
 
-    /// In pieces, since this file is judged too.
+    /// In pieces, since this file is checked too.
     const WAITING: &str = concat!("tokio::time::sle", "ep(d).await;\n");
     const SYSTEM_CALL: &str = concat!("libc::clock_nanosle", "ep(clock, flags, &until, left);\n");
 
     #[test]
     fn clocks_in_pure_code_and_sleeping_tests_are_found() {
-        assert_eq!(judge("store/core/src/a.rs", "let t = Instant::now();\n").len(), 1);
-        assert_eq!(judge("store/server/tests/a.rs", WAITING).len(), 1);
-        assert_eq!(judge("node/core/src/dns_tests.rs", WAITING).len(), 1);
-        assert!(judge("chaos/clock/tests/a.rs", SYSTEM_CALL).is_empty());
-        assert_eq!(judge("node/runtime/src/a.rs", "#[cfg(test)]\nmod tests {\n#[ignore]\n}\n").len(), 1);
+        assert_eq!(violations_in("store/core/src/a.rs", "let t = Instant::now();\n").len(), 1);
+        assert_eq!(violations_in("store/server/tests/a.rs", WAITING).len(), 1);
+        assert_eq!(violations_in("node/core/src/dns_tests.rs", WAITING).len(), 1);
+        assert!(violations_in("chaos/clock/tests/a.rs", SYSTEM_CALL).is_empty());
+        assert_eq!(violations_in("node/runtime/src/a.rs", "#[cfg(test)]\nmod tests {\n#[ignore]\n}\n").len(), 1);
     }
 
     #[test]
     fn shells_may_look_at_the_clock() {
-        assert!(judge("store/server/src/a.rs", &format!("let t = Instant::now();\n{WAITING}")).is_empty());
+        assert!(violations_in("store/server/src/a.rs", &format!("let t = Instant::now();\n{WAITING}")).is_empty());
     }
 
     #[test]
     fn tests_of_pure_code_may_run_programs() {
-        assert!(judge("node/core/src/proxy_tests.rs", "use std::process::Command;\n").is_empty());
-        assert!(judge("api/src/tests.rs", "std::fs::read(path);\n").is_empty());
+        assert!(violations_in("node/core/src/proxy_tests.rs", "use std::process::Command;\n").is_empty());
+        assert!(violations_in("api/src/tests.rs", "std::fs::read(path);\n").is_empty());
     }
 }

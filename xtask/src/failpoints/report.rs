@@ -1,4 +1,4 @@
-//! Finds one bug after the other, and prints the table for the docs.
+//! Runs the detection of each bug, and prints a table.
 
 use std::time::Instant;
 
@@ -7,15 +7,15 @@ use xebec_planted::PlantedBug;
 
 use super::{
     build,
-    hunt::{Found, Hunt, simulate},
-    table::{CLEAN, CLEAN_QUICK, MUTATIONS, Mutation, System},
+    detection::{Detector, Found, simulate},
+    table::{CASES, CLEAN, CLEAN_QUICK, Case, System},
 };
 use crate::build::{Need, Profile, install_missing, xebec};
 
-/// How much is shown.
+/// Which runs to make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// What takes seconds in real processes: part of the tests. Simulations are, too, by themselves.
+    /// The short chaos runs, which are part of the tests. The simulations have a test of their own.
     Quick,
     /// Every run and every simulation.
     All,
@@ -24,37 +24,37 @@ pub enum Extent {
 /// Shows that the bugs are found: prints the table for the docs. `only` names a single bug.
 ///
 /// # Errors
-/// A bug is not found, or something is without a bug.
+/// A bug is not detected, or a run without a bug fails.
 pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     install_missing(Need::Build)?;
-    let wanted = |mutation: &&Mutation| match only {
-        Some(name) => mutation.bug.name() == name,
-        None => extent == Extent::All || mutation.is_quick,
+    let wanted = |case: &&Case| match only {
+        Some(name) => case.bug.name() == name,
+        None => extent == Extent::All || case.is_quick,
     };
-    let chosen: Vec<&Mutation> = MUTATIONS.iter().filter(wanted).collect();
+    let chosen: Vec<&Case> = CASES.iter().filter(wanted).collect();
     let names = PlantedBug::ALL.map(PlantedBug::name).join(", ");
-    ensure!(!chosen.is_empty(), "there is no bug of that name: {names}");
-    let hunt = Hunt::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
+    ensure!(!chosen.is_empty(), "unknown bug; the bugs are {names}");
+    let detector = Detector::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
     if only.is_none() {
         for clean in if extent == Extent::All { CLEAN } else { CLEAN_QUICK } {
-            let found = told(&format!("no bug, {}", clean.workloads), || hunt.run(None, &clean, 1))?;
+            let found = timed(&format!("no bug, {}", clean.workloads), || detector.run(None, &clean, 1))?;
             ensure!(found.is_none(), "without any bug, {} is violated", found.map_or(String::new(), |found| found.by));
         }
     }
     let mut lines = Vec::new();
     let mut missed = Vec::new();
-    for mutation in &chosen {
-        let found = told(mutation.bug.name(), || hunt.find(mutation))?;
+    for case in &chosen {
+        let found = timed(case.bug.name(), || detector.find(case))?;
         if found.is_none() {
-            missed.push(mutation.bug.name());
+            missed.push(case.bug.name());
         }
-        lines.push(line(mutation, found.as_ref()));
+        lines.push(line(case, found.as_ref()));
     }
     if extent == Extent::All {
         let simulator = build::simulator()?;
-        for (mutation, line) in chosen.iter().zip(&mut lines) {
-            let work = || simulate(&simulator, mutation.bug);
-            let simulated = mutation.is_simulated.then(|| told(mutation.bug.name(), work));
+        for (case, line) in chosen.iter().zip(&mut lines) {
+            let work = || simulate(&simulator, case.bug);
+            let simulated = case.is_simulated.then(|| timed(case.bug.name(), work));
             *line += &format!(" {} |", simulated.transpose()?.unwrap_or_default());
         }
     }
@@ -63,13 +63,13 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     println!("|---|---|---|---|---|{}", more[1]);
     lines.iter().for_each(|line| println!("{line}"));
     if !missed.is_empty() {
-        bail!("not found: {}", missed.join(", "));
+        bail!("not detected: {}", missed.join(", "));
     }
     Ok(())
 }
 
-/// Does it, and says how long it took.
-fn told<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+/// Runs `work`, and prints how long it took.
+fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     eprint!("{what}: ");
     let begun = Instant::now();
     let done = work();
@@ -78,8 +78,8 @@ fn told<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 /// A row of the table, up to what simulations say.
-fn line(mutation: &Mutation, found: Option<&Found>) -> String {
-    let Mutation { bug, about, run, .. } = mutation;
+fn line(case: &Case, found: Option<&Found>) -> String {
+    let Case { bug, about, run, .. } = case;
     let on = if run.system == System::Plane { "control plane: " } else { "" };
     let (by, seconds) = match found {
         Some(found) => (found.by.as_str(), format!("{:.1}", found.seconds)),

@@ -26,7 +26,7 @@ pub struct Run {
 
 /// A bug, and what finds it.
 #[derive(Debug)]
-pub struct Mutation {
+pub struct Case {
     /// The bug.
     pub bug: PlantedBug,
     /// In one line.
@@ -61,99 +61,99 @@ pub const CLEAN_QUICK: [Run; 2] = [
 ];
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 14] = [
-    Mutation {
+pub const CASES: [Case; 14] = [
+    Case {
         bug: PlantedBug::AcknowledgeBeforeQuorum,
-        about: "answers before a majority has it on disk",
+        about: "acknowledges a write before a quorum has it on disk",
         run: store("register,set,append", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::SkipFsync,
         about: "reports entries as flushed without an fsync",
         run: store("register,set,append", "power-loss-all", 20),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::IgnoreFence,
-        about: "takes a fence in a transaction for true",
+        about: "treats a transaction's fencing comparison as true",
         run: store("lock,election", "none", 25),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::DropWatchEvent,
-        about: "keeps an event in fifty from watchers",
+        about: "drops one watch event in fifty",
         run: store("register,watch", "none", 12),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::ReuseRevision,
-        about: "gives the last revision away again after a restart",
+        about: "reuses the last revision after a restart",
         run: store("register,set,watch", "kill-leader", 30),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::VoteForStaleLogs,
-        about: "votes for whoever asks, whatever its log, whoever leads",
+        about: "votes for any candidate, whatever its log",
         run: store("register,set,append", "left-behind", 40),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::StaleRead,
-        about: "serves reads as if it had an endless lease on leading",
+        about: "serves reads without confirming its leadership",
         run: store("register", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::ForgetLease,
         about: "a new leader overlooks a lease",
         run: store("lease", "kill-leader", 75),
         is_quick: false,
         is_simulated: true,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::ForgetBindingPrecondition,
-        about: "the API server binds a pod that somebody may have bound since it looked",
+        about: "the API server binds a pod without checking that it is still unbound",
         run: plane("bindings", 20),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::IgnoreFencingToken,
         about: "the API server leaves the fence out of a leader's write",
         run: plane("leadership", 25),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::DropCacheEvent,
-        about: "the watch cache passes a change of a ConfigMap in twenty over",
+        about: "the watch cache drops one ConfigMap event in twenty",
         run: plane("objects", 20),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::ShareQuota,
-        about: "the API server charges a quota that somebody may have charged since it was read",
+        about: "the API server charges a quota without comparing its revision",
         run: plane("quotas", 60),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::ForgetDisruption,
-        about: "evictions take nothing from the disruption budget that allowed them",
+        about: "evictions are not charged to their disruption budget",
         run: plane("evictions", 20),
         is_quick: true,
         is_simulated: false,
     },
-    Mutation {
+    Case {
         bug: PlantedBug::StaleCacheRead,
         about: "consistent reads come from a cache that may be behind",
         run: plane("api-register,objects", 20),
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn every_bug_has_a_run_that_finds_it() {
         for bug in PlantedBug::ALL {
-            assert_eq!(MUTATIONS.iter().filter(|mutation| mutation.bug == bug).count(), 1, "{}", bug.name());
+            assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{}", bug.name());
         }
     }
 }

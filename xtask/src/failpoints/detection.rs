@@ -1,4 +1,4 @@
-//! One bug and the runs that look for it.
+//! Detection of one injected bug, by chaos runs or by simulation.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 use xebec_planted::{PlantedBug, VARIABLE};
 
-use super::table::{Mutation, Run, System};
+use super::table::{Case, Run, System};
 use crate::build;
 
 /// Chaos seeds that are tried until one finds a bug: most do with the first, but on a busy machine a run has far fewer faults.
@@ -32,29 +32,29 @@ pub struct Found {
 }
 
 /// Chaos runs of one program, which can have bugs.
-pub struct Hunt {
-    /// The `xebec` without bugs, which breaks things and judges.
-    judge: PathBuf,
+pub struct Detector {
+    /// The `xebec` without bugs, which injects the faults and checks the history.
+    runner: PathBuf,
     binary: PathBuf,
     folder: PathBuf,
-    /// Whether the moment at which a history shows a bug is looked for.
+    /// Whether to search for the shortest prefix of the history that shows the bug.
     is_exact: bool,
 }
 
-impl Hunt {
-    /// Runs of `binary`, made and judged by `judge`.
-    pub fn new(judge: PathBuf, binary: PathBuf, is_exact: bool) -> Self {
-        Self { judge, binary, folder: build::root().join("chaos-runs/mutations"), is_exact }
+impl Detector {
+    /// Runs of `binary`, driven and checked by `runner`.
+    pub fn new(runner: PathBuf, binary: PathBuf, is_exact: bool) -> Self {
+        Self { runner, binary, folder: build::root().join("chaos-runs/failpoints"), is_exact }
     }
 
     /// Tries seeds until a run finds the bug.
-    pub fn find(&self, mutation: &Mutation) -> Result<Option<Found>> {
+    pub fn find(&self, case: &Case) -> Result<Option<Found>> {
         let mut before = 0.0;
         for seed in SEEDS {
-            if let Some(found) = self.run(Some(mutation.bug), &mutation.run, seed)? {
+            if let Some(found) = self.run(Some(case.bug), &case.run, seed)? {
                 return Ok(Some(Found { seconds: before + found.seconds, ..found }));
             }
-            before += mutation.run.seconds as f64;
+            before += case.run.seconds as f64;
         }
         Ok(None)
     }
@@ -65,8 +65,8 @@ impl Hunt {
         if folder.exists() {
             fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
         }
-        // The bug is told to the processes by their environment, which they have from the run's.
-        let mut command = Command::new(&self.judge);
+        // The processes under test inherit the variable from the run.
+        let mut command = Command::new(&self.runner);
         command.arg("chaos").arg("--binary").arg(&self.binary).arg("--out").arg(folder).arg("--until-violated");
         command.args(["--time", &format!("{}s", run.seconds), "--seed", &seed.to_string()]);
         command.args(["--workload", run.workloads, "--faults", run.faults]);
@@ -90,7 +90,7 @@ impl Hunt {
         Ok(Some(Found { by: violated.join(", "), seconds }))
     }
 
-    /// After how many seconds the history of a run that violates something already did.
+    /// The length in seconds of the shortest prefix of a failed run's history that still fails.
     fn narrow_down(&self, run: &Path, lines: &[(f64, String)]) -> Result<f64> {
         let (mut low, mut high) = (0.0, end(lines));
         let part = run.join("part");
@@ -99,7 +99,7 @@ impl Hunt {
             fs::create_dir_all(&part)?;
             let kept: Vec<&str> = lines.iter().filter(|(at, _)| *at <= middle).map(|(_, line)| line.as_str()).collect();
             fs::write(part.join("history.jsonl"), kept.join("\n") + "\n")?;
-            let output = Command::new(&self.judge).args(["chaos", "--judge"]).arg(&part).output()?;
+            let output = Command::new(&self.runner).args(["chaos", "--check"]).arg(&part).output()?;
             match output.status.success() || violated(&part)?.is_empty() {
                 true => low = middle,
                 false => high = middle,
@@ -109,7 +109,7 @@ impl Hunt {
     }
 }
 
-/// The checks that a judged run violates.
+/// The checks that a checked run violates.
 fn violated(run: &Path) -> Result<Vec<String>> {
     let path = run.join("verdicts.json");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
