@@ -6,6 +6,7 @@ mod bench;
 mod build;
 mod chaos;
 mod cluster;
+mod conformance;
 mod failpoints;
 mod fuzz;
 mod profile;
@@ -48,6 +49,14 @@ enum Command {
         /// Only the tests that need no cluster
         #[arg(long)]
         quick: bool,
+    },
+    /// Run Kubernetes' conformance specs against a reference cluster of their own
+    Conformance(conformance::Flags),
+    /// Serve the stand-in images; `conformance` starts this on each node
+    #[command(hide = true)]
+    ConformanceRegistry {
+        /// The directory of images
+        images: std::path::PathBuf,
     },
     /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
     #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --plant BUG --verbose")]
@@ -126,6 +135,8 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Join(Forwarded { words }) => cluster::run("join", &words),
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
+        Command::Conformance(flags) => conformance::run(&flags),
+        Command::ConformanceRegistry { images } => conformance::registry::serve(&images),
         Command::Sim(Forwarded { words }) => sim::run(&words),
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy => tidy::run(),

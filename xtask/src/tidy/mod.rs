@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: the project's rules that can be checked mechanically.
 
 mod dependencies;
+mod go;
 mod sizes;
 mod sources;
 
@@ -13,6 +14,7 @@ pub fn run() -> Result<()> {
     build::install_missing(build::Need::Build)?;
     let mut violations = Vec::new();
     violations.extend(dependencies::check()?);
+    violations.extend(go::check()?);
     violations.extend(sizes::check()?);
     violations.extend(sources::check()?);
     for violation in &violations {

@@ -49,15 +49,20 @@ fn violations_in(path: &str, text: &str) -> Vec<String> {
 
 /// Every Rust source of the checkout.
 pub fn rust_files(dir: &Path) -> Result<Vec<std::path::PathBuf>> {
+    files_with_extension(dir, "rs")
+}
+
+/// Every file of the checkout with this extension.
+pub fn files_with_extension(dir: &Path, wanted: &str) -> Result<Vec<std::path::PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let (path, name) = (entry.path(), entry.file_name());
         if entry.file_type()?.is_dir() {
             if !["target", ".git"].contains(&name.to_string_lossy().as_ref()) {
-                found.extend(rust_files(&path)?);
+                found.extend(files_with_extension(&path, wanted)?);
             }
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == wanted) {
             found.push(path);
         }
     }

@@ -1,0 +1,106 @@
+//! The reference cluster inside a network namespace without a default route, so that no spec reaches the outside.
+
+use std::{
+    env,
+    fs::File,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use xebec_machine::shell;
+
+use super::registry;
+
+/// The namespace that holds the cluster's bridge and load balancer, and the specs.
+const NAMESPACE: &str = "conformance";
+/// Where `xebec cluster up` keeps the cluster, its kubeconfig, and the namespaces of its nodes.
+const CLUSTER_DIR: &str = "/var/lib/xebec/cluster";
+pub const KUBECONFIG: &str = "/var/lib/xebec/cluster/kubeconfig";
+const NODE_NAMESPACES: [&str; 2] = ["xebec-n1", "xebec-n2"];
+
+pub struct IsolatedCluster {
+    xebec: PathBuf,
+}
+
+/// A registry process, killed when this is dropped.
+pub struct Registry(Child);
+
+impl IsolatedCluster {
+    pub fn new(xebec: PathBuf) -> Self {
+        Self { xebec }
+    }
+
+    /// Fails if a reference cluster exists that no conformance run started: the run would delete its data.
+    pub fn check_no_other() -> Result<()> {
+        ensure!(
+            namespace_path(NAMESPACE).exists() || !Path::new(CLUSTER_DIR).exists(),
+            "a reference cluster exists under {CLUSTER_DIR}; the specs need their own, so remove it first: cargo xtask down"
+        );
+        Ok(())
+    }
+
+    /// A command that runs where the cluster's API is reachable.
+    pub fn command(program: &Path) -> Command {
+        in_namespace(NAMESPACE, program)
+    }
+
+    pub fn up(&self) -> Result<()> {
+        if namespace_path(NAMESPACE).exists() {
+            eprintln!("reusing the cluster of an earlier run; its running processes keep their binary");
+        } else {
+            Self::check_no_other()?;
+            shell::run("ip", &["netns", "add", NAMESPACE])?;
+        }
+        shell::run("ip", &["-n", NAMESPACE, "link", "set", "lo", "up"])?;
+        self.cluster("up")
+    }
+
+    pub fn down(&self) -> Result<()> {
+        if namespace_path(NAMESPACE).exists() {
+            self.cluster("down")?;
+            shell::run("ip", &["netns", "del", NAMESPACE])?;
+        }
+        Ok(())
+    }
+
+    /// Starts a registry on each node's loopback address, from which containerd pulls without TLS.
+    pub fn start_registries(&self, images: &Path, logs: &Path) -> Result<Vec<Registry>> {
+        let xtask = env::current_exe().context("failed to find this program")?;
+        let start = |namespace: &&str| {
+            let log_path = logs.join(format!("registry-{namespace}.log"));
+            let mut command = in_namespace(namespace, &xtask);
+            command.arg("conformance-registry").arg(images).stdout(Stdio::piped()).stderr(File::create(&log_path)?);
+            let mut registry = Registry(command.spawn().context("failed to start a registry")?);
+            let output = registry.0.stdout.take().context("the registry's output is not piped")?;
+            ensure!(registry::wait_until_ready(output)?, "a registry failed to start; see {}", log_path.display());
+            Ok(registry)
+        };
+        NODE_NAMESPACES.iter().map(start).collect()
+    }
+
+    fn cluster(&self, verb: &str) -> Result<()> {
+        let status = Self::command(&self.xebec).args(["cluster", verb]).stdout(Stdio::null()).status();
+        ensure!(status.context("failed to run nsenter")?.success(), "`xebec cluster {verb}` failed");
+        Ok(())
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
+            eprintln!("failed to stop a registry: {error}");
+        }
+    }
+}
+
+fn namespace_path(namespace: &str) -> PathBuf {
+    Path::new("/run/netns").join(namespace)
+}
+
+/// `nsenter` rather than `ip netns exec`, which would hide the cluster's mounts in a mount namespace of its own.
+fn in_namespace(namespace: &str, program: &Path) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net={}", namespace_path(namespace).display())).arg(program).stdin(Stdio::null());
+    command
+}

@@ -1,0 +1,142 @@
+//! Stand-ins for the images that the specs run, under the same names and tags, built from this machine's programs.
+
+use std::{
+    fs,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use serde_json::json;
+use xebec_machine::{preflight::BUSYBOX, shell};
+
+use super::oci::{Layer, Store, Tree};
+use crate::build;
+
+/// The programs that the images are built from or with, and the Debian package of each.
+const PROGRAMS: [(&str, &str); 12] = [
+    ("bash", "bash"),
+    ("cc", "gcc"),
+    ("curl", "curl"),
+    ("dig", "bind9-dnsutils"),
+    ("etcd", "etcd-server"),
+    ("getent", "libc-bin"),
+    ("ip", "iproute2"),
+    ("nc.openbsd", "netcat-openbsd"),
+    ("nginx", "nginx-light"),
+    ("nslookup", "bind9-dnsutils"),
+    ("openssl", "openssl"),
+    ("ss", "iproute2"),
+];
+
+const PAUSE_C: &str = "#include <signal.h>\n#include <unistd.h>\nvoid end(int s) { _exit(0); }\n\
+    int main() { signal(SIGTERM, end); signal(SIGINT, end); for (;;) pause(); }\n";
+const EUID_C: &str =
+    "#include <stdio.h>\n#include <unistd.h>\nint main() { printf(\"Effective uid: %d\\n\", geteuid()); }\n";
+const NGINX_CONF: &str =
+    "user nobody nobody; pid /tmp/nginx.pid; events {}\nhttp { server { listen 80; root /usr/share/nginx/html; } }\n";
+const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n\
+    user-defined-in-image:x:1000:1000::/:/bin/sh\n";
+const GROUP: &str = "root:x:0:\nnobody:x:65534:\nuser-defined-in-image:x:1000:\n\
+    group-defined-in-image:x:50000:user-defined-in-image\n";
+
+/// Returns `dir/images`, built first if it is missing or was built by another version of this code. `dir` holds `agnhost`
+/// and `sample-apiserver`.
+pub fn ensure(dir: &Path) -> Result<PathBuf> {
+    let (images, staged) = (dir.join("images"), dir.join("images.new"));
+    let sources = (include_str!("images.rs"), include_str!("oci.rs"));
+    let version = format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(sources));
+    if fs::read_to_string(images.join("version")).is_ok_and(|built| built == version) {
+        return Ok(images);
+    }
+    let missing = PROGRAMS.iter().filter(|(program, _)| shell::find_program(program).is_none());
+    build::install(&missing.map(|(_, package)| *package).collect::<Vec<_>>())?;
+    eprintln!("building the stand-in images");
+    remove_if_present(&staged)?;
+    write_all(&Store::create(&staged)?, dir)?;
+    fs::write(staged.join("version"), version)?;
+    remove_if_present(&images)?;
+    fs::rename(&staged, &images)?;
+    Ok(images)
+}
+
+fn write_all(store: &Store, programs: &Path) -> Result<()> {
+    let base = store.layer(base)?;
+    let tools = store.layer(network_tools)?;
+    store.image("busybox:1.37.0-1", &[&base], json!({"Cmd": ["sh"]}))?;
+    store.image("nonroot:1.4", &[&base], json!({"Cmd": ["sh"], "User": "1234"}))?;
+    store.image("jessie-dnsutils:1.7", &[&base, &tools], json!({"Cmd": ["bash"]}))?;
+    write_agnhost_images(store, programs, [&base, &tools])?;
+
+    let pause = store.layer(|tree| tree.compile(PAUSE_C, "/pause", 0o755))?;
+    store.image("pause:3.10.1", &[&pause], json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
+    let setuid = store.layer(|tree| tree.compile(EUID_C, "/usr/local/bin/nnp", 0o4755))?;
+    store.image("nonewprivs:1.3", &[&base, &setuid], json!({"Cmd": ["/usr/local/bin/nnp"]}))?;
+    let nginx = store.layer(|tree| {
+        tree.program(&installed("nginx")?, "/usr/sbin/nginx")?;
+        tree.file("/etc/nginx/nginx.conf", NGINX_CONF)?;
+        tree.file("/usr/share/nginx/html/index.html", "Welcome to nginx!\n")
+    })?;
+    for reference in ["nginx:1.14-4", "nginx:1.15-4"] {
+        store.image(reference, &[&base, &nginx], json!({"Cmd": ["nginx", "-g", "daemon off;"]}))?;
+    }
+    let etcd = store.layer(|tree| tree.program(&installed("etcd")?, "/usr/local/bin/etcd"))?;
+    store.image("etcd:3.6.6-0", &[&base, &etcd], json!({"Cmd": ["etcd"]}))?;
+    let sample = store.layer(|tree| tree.program(&programs.join("sample-apiserver"), "/sample-apiserver"))?;
+    store.image("sample-apiserver:1.29.2", &[&base, &sample], json!({"Entrypoint": ["/sample-apiserver"]}))
+}
+
+fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 2]) -> Result<()> {
+    let agnhost = store.layer(|tree| {
+        tree.program(&programs.join("agnhost"), "/agnhost")?;
+        tree.link("/agnhost-2", "agnhost")?;
+        let (key, certificate) = (tree.at("/localhost.key")?, tree.at("/localhost.crt")?);
+        let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
+        let request = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-days", "3650"];
+        shell::run("openssl", &[&request[..], &["-keyout", &key, "-out", &certificate]].concat())?;
+        // A test key, which containers must read as any user.
+        tree.set_mode("/localhost.key", 0o644)
+    })?;
+    for reference in ["agnhost:2.55", "agnhost:2.59"] {
+        store.image(reference, &[base, tools, &agnhost], json!({"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}))?;
+    }
+    for name in ["kitten", "nautilus"] {
+        let page = store.layer(|tree| tree.file("/data.json", &json!({"image": format!("{name}.jpg")}).to_string()))?;
+        let config = json!({"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]});
+        store.image(&format!("{name}:1.7"), &[base, tools, &agnhost, &page], config)?;
+    }
+    Ok(())
+}
+
+fn base(tree: &Tree) -> Result<()> {
+    tree.program(Path::new(BUSYBOX), "/bin/busybox")?;
+    for applet in shell::run(BUSYBOX, &["--list"])?.lines().filter(|applet| !["busybox", "sh"].contains(applet)) {
+        tree.link(&format!("/bin/{applet}"), "busybox")?;
+    }
+    // Debian's busybox shell drops variables such as `data-1` and prefers its own applets to PATH; the specs expect neither.
+    tree.program(&installed("bash")?, "/bin/bash")?;
+    tree.link("/bin/sh", "bash")?;
+    tree.file("/etc/passwd", PASSWD)?;
+    tree.file("/etc/group", GROUP)?;
+    ["/tmp", "/root", "/uploads", "/var/log/nginx", "/var/lib/nginx"]
+        .iter()
+        .try_for_each(|dir| tree.directory(dir, 0o1777))
+}
+
+fn network_tools(tree: &Tree) -> Result<()> {
+    for name in ["dig", "nslookup", "curl", "ip", "ss", "getent"] {
+        tree.program(&installed(name)?, &format!("/usr/bin/{name}"))?;
+    }
+    tree.program(&installed("nc.openbsd")?, "/usr/bin/nc")
+}
+
+fn installed(program: &str) -> Result<PathBuf> {
+    shell::find_program(program).with_context(|| format!("{program} is not on PATH"))
+}
+
+fn remove_if_present(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).with_context(|| format!("failed to remove {}", dir.display()))?;
+    }
+    Ok(())
+}

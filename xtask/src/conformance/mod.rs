@@ -1,0 +1,118 @@
+//! `cargo xtask conformance`: Kubernetes' conformance specs against the reference cluster. See `docs/testing/conformance.md`.
+
+mod cluster;
+mod images;
+mod oci;
+mod programs;
+pub mod registry;
+mod tally;
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use xebec_machine::preflight;
+
+use crate::build::{self, Need, Profile};
+use cluster::{IsolatedCluster, KUBECONFIG};
+use tally::Tally;
+
+/// The registries that the specs know by name (`test/utils/image/manifest.go`); all are redirected to ours.
+const REGISTRIES: [&str; 8] =
+    ["promoterE2e", "buildImage", "gcEtcd", "gc", "sigStorage", "private", "dockerLibrary", "cloudProviderGcp"];
+/// Ginkgo's machine-readable report, in the output directory.
+const REPORT: &str = "report.json";
+
+/// Flags of `cargo xtask conformance`.
+#[derive(Args)]
+pub struct Flags {
+    /// Run only the specs whose name matches this regular expression; repeatable
+    #[arg(long, value_name = "REGEX")]
+    focus: Vec<String>,
+    /// Leave out the specs whose name matches this regular expression; repeatable
+    #[arg(long, value_name = "REGEX")]
+    skip: Vec<String>,
+    /// Ginkgo label filter that selects the specs
+    #[arg(long, default_value = "Conformance")]
+    labels: String,
+    /// Number of specs that run in parallel
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..))]
+    procs: u16,
+    /// Time limit of the whole run, such as 30m
+    #[arg(long, default_value = "100m")]
+    timeout: String,
+    /// Directory for the log and the report [default: $XEBEC_CACHE/conformance/out]
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// kubectl for the specs that run it [default: installed from conda-forge]
+    #[arg(long, value_name = "PATH")]
+    kubectl: Option<PathBuf>,
+    /// Leave the cluster running; the next run uses it
+    #[arg(long)]
+    keep: bool,
+    /// Remove the cluster that --keep or an interrupted run left, and run nothing
+    #[arg(long, exclusive = true)]
+    down: bool,
+    /// Further flags for Ginkgo
+    #[arg(last = true)]
+    ginkgo: Vec<String>,
+}
+
+/// Installs what is missing, starts a cluster, runs the specs and prints the result.
+pub fn run(flags: &Flags) -> Result<()> {
+    ensure!(preflight::is_root(), "the conformance specs run real containers, which needs root");
+    build::install_missing(Need::Cluster)?;
+    if flags.down {
+        return IsolatedCluster::new(build::xebec(Profile::Release)?).down();
+    }
+    IsolatedCluster::check_no_other()?;
+    let dir = std::path::absolute(build::cache_dir().join("conformance"))?;
+    let kubectl = flags.kubectl.as_ref().map_or_else(programs::kubectl, |path| Ok(std::path::absolute(path)?))?;
+    programs::ensure_suite(&dir)?;
+    let images = images::ensure(&dir)?;
+    let out = std::path::absolute(flags.out.clone().unwrap_or_else(|| dir.join("out")))?;
+    fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
+
+    let cluster = IsolatedCluster::new(build::xebec(Profile::Release)?);
+    let result = cluster.up().and_then(|()| {
+        let _registries = cluster.start_registries(&images, &out)?;
+        run_specs(flags, &dir, &kubectl, &out)
+    });
+    if flags.keep {
+        eprintln!("the cluster is still running; `cargo xtask conformance --down` removes it");
+        return result;
+    }
+    let removed = cluster.down();
+    result.and(removed)
+}
+
+fn run_specs(flags: &Flags, dir: &Path, kubectl: &Path, out: &Path) -> Result<()> {
+    let (registries, report, log_path) = (out.join("registries.yaml"), out.join(REPORT), out.join("suite.log"));
+    let mut list: String =
+        REGISTRIES.iter().map(|name| format!("{name}Registry: localhost:{}\n", registry::PORT)).collect();
+    // A spec expects pulls from this one to fail; nothing listens on the port.
+    list += &format!("invalidRegistry: localhost:{}/invalid\n", registry::PORT + 1);
+    fs::write(&registries, list)?;
+    if report.exists() {
+        fs::remove_file(&report)?;
+    }
+    let log = File::create(&log_path).with_context(|| format!("failed to write {}", log_path.display()))?;
+    let mut ginkgo = IsolatedCluster::command(&dir.join("ginkgo"));
+    ginkgo.current_dir(out).env("KUBE_TEST_REPO_LIST", &registries).stdout(log.try_clone()?).stderr(log);
+    ginkgo.args(["--no-color", "--procs", &flags.procs.to_string(), "--timeout", &flags.timeout]);
+    ginkgo.args(["--label-filter", &flags.labels, "--json-report", REPORT, "--output-dir"]).arg(out);
+    ginkgo.args(flags.focus.iter().map(|regex| format!("--focus={regex}")));
+    ginkgo.args(flags.skip.iter().map(|regex| format!("--skip={regex}")));
+    ginkgo.args(&flags.ginkgo).arg(dir.join("suite.test"));
+    ginkgo.args(["--", "--kubeconfig", KUBECONFIG, "--provider", "skeleton", "--kubectl-path"]).arg(kubectl);
+    eprintln!("running the specs; their output goes to {}", log_path.display());
+    let status = ginkgo.status().context("failed to run ginkgo")?;
+    let text = fs::read(&report).with_context(|| format!("ginkgo wrote no report; see {}", log_path.display()))?;
+    let tally = Tally::of(&serde_json::from_slice(&text).context("failed to parse ginkgo's report")?);
+    print!("{tally}");
+    ensure!(tally.all_passed() && status.success(), "the run did not pass; see {}", log_path.display());
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! The programs of a conformance run: the specs, Ginkgo, the servers in the images, and kubectl.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use xebec_machine::shell;
+
+use crate::build;
+
+/// The Go module that links the specs into one test binary, relative to the checkout.
+const MODULE: &str = "xtask/conformance-suite";
+/// The binaries of the module's `tool` directives.
+const TOOLS: [&str; 3] = ["ginkgo", "agnhost", "sample-apiserver"];
+/// Without debug information the build needs much less time and memory.
+const STRIPPED: [&str; 2] = ["-ldflags=-s -w", "-gcflags=all=-dwarf=false"];
+/// The conda-forge package of kubectl; a client may be one minor version behind its server.
+const KUBECTL_PACKAGE: &str = "kubernetes-client=1.34.3";
+
+/// Builds `suite.test` and the [`TOOLS`] in `dir`, unless they are there.
+pub fn ensure_suite(dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
+    if !dir.join("suite.test").exists() {
+        eprintln!("building the conformance specs; this is done once, and takes long");
+        succeed(go()?.args(["test", "-c", "-vet=off"]).args(STRIPPED).arg("-o").arg(dir.join("suite.test")).arg("."))?;
+    }
+    if !TOOLS.iter().all(|tool| dir.join(tool).exists()) {
+        eprintln!("building {}", TOOLS.join(", "));
+        // With the trailing slash, `-o` names a directory.
+        succeed(go()?.arg("build").args(STRIPPED).arg("-o").arg(dir.join("")).arg("tool"))?;
+    }
+    Ok(())
+}
+
+/// A recent kubectl; Debian's is too old for the specs.
+pub fn kubectl() -> Result<PathBuf> {
+    from_conda_forge("kubernetes", KUBECTL_PACKAGE, "kubectl")
+        .context("no kubectl for the specs; name one with --kubectl")
+}
+
+fn go() -> Result<Command> {
+    let go = shell::find_program("go").map_or_else(|| from_conda_forge("go", "go", "go"), Ok);
+    let mut command = Command::new(go.context("building the specs needs Go 1.25 or later")?);
+    command.current_dir(build::root().join(MODULE)).env("CGO_ENABLED", "0");
+    Ok(command)
+}
+
+/// Returns a program of the conda environment `name` in the cache, installing `package` there first if it is missing.
+fn from_conda_forge(name: &str, package: &str, program: &str) -> Result<PathBuf> {
+    let prefix = std::path::absolute(build::cache_dir().join(name))?;
+    let path = prefix.join("bin").join(program);
+    if !path.exists() {
+        let micromamba = shell::find_program("micromamba").context("micromamba is not installed")?;
+        let verb = if prefix.join("conda-meta").exists() { "install" } else { "create" };
+        eprintln!("installing {package} from conda-forge");
+        succeed(Command::new(micromamba).args([verb, "-y", "-q", "-c", "conda-forge", package, "-p"]).arg(prefix))?;
+    }
+    Ok(path)
+}
+
+fn succeed(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("failed to run {command:?}"))?;
+    ensure!(status.success(), "{command:?} failed ({status})");
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! Go sources must parse, and be formatted and simplified as `gofmt -s` does.
+
+use anyhow::Result;
+use xebec_machine::{shell, skip};
+
+use super::sources::files_with_extension;
+use crate::build;
+
+pub fn check() -> Result<Vec<String>> {
+    if shell::find_program("gofmt").is_none() {
+        if std::env::var_os(skip::NO_SKIP_VARIABLE).is_some_and(|value| !value.is_empty()) {
+            return Ok(vec!["gofmt is not installed, so the Go sources cannot be checked".to_owned()]);
+        }
+        eprintln!("tidy: skipped the Go sources: gofmt is not installed");
+        return Ok(Vec::new());
+    }
+    let mut violations = Vec::new();
+    for path in files_with_extension(&build::root(), "go")? {
+        if !shell::run("gofmt", &["-e", "-s", "-l", &path.to_string_lossy()])?.is_empty() {
+            violations.push(format!("{0} is not formatted: gofmt -s -w {0}", path.display()));
+        }
+    }
+    Ok(violations)
+}
