@@ -124,8 +124,13 @@ impl Authority {
     /// # Errors
     /// [`Error::File`] names the file that could not be written.
     pub fn write(&self, dir: &Path) -> Result<(), Error> {
-        write_private(&dir.join("ca.key"), &self.issuer.key().serialize_pem())?;
-        write_file(&dir.join("ca.crt"), &self.certificate_pem, 0o644)
+        self.write_as(dir, "ca")
+    }
+
+    /// Writes `<stem>.key`, then `<stem>.crt`: a certificate that exists has its key.
+    pub(crate) fn write_as(&self, dir: &Path, stem: &str) -> Result<(), Error> {
+        write_private(&dir.join(format!("{stem}.key")), &self.issuer.key().serialize_pem())?;
+        write_file(&dir.join(format!("{stem}.crt")), &self.certificate_pem, 0o644)
     }
 
     /// The CA certificate.

@@ -1,4 +1,4 @@
-//! The certificates of a cluster's masters, laid out as ARCHITECTURE.md's contract says.
+//! The certificates of a cluster's masters, with kubeadm's file names (`docs/configuration.md`).
 
 use std::{
     fs,
@@ -16,14 +16,20 @@ use crate::{
     tls::read_certificates,
 };
 
-/// Component certificates are good for a year, as kubeadm's are; `ClusterAuthorities::write_master` renews them.
+/// Component certificates are valid for a year, as kubeadm's are. `ClusterAuthorities::write_master` issues a deleted one again.
 const COMPONENT_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+/// File stem and common name of the CA that aggregated API servers trust. It is separate from the cluster CA, so that no
+/// ordinary client certificate can assert another user in request headers.
+const FRONT_PROXY_CA: &str = "front-proxy-ca";
+/// File stem and common name of the API server's client certificate for aggregated API servers.
+const FRONT_PROXY_CLIENT: &str = "front-proxy-client";
 
-/// What makes a cluster a cluster: its two authorities and its ServiceAccount signing key.
+/// A cluster's three CAs and its ServiceAccount signing key.
 pub struct ClusterAuthorities {
     dir: PathBuf,
     cluster: Authority,
     etcd: Authority,
+    front_proxy: Authority,
 }
 
 /// The names by which one master is known.
@@ -40,29 +46,30 @@ pub struct MasterNames {
 }
 
 impl ClusterAuthorities {
-    /// Loads the authorities kept in `dir`, or makes them there the first time.
+    /// Loads the CAs in `dir`, and creates those that are missing.
     ///
     /// # Errors
     /// The file that cannot be read or written, or is not what its name says.
     pub fn load_or_create(dir: &Path) -> Result<Self, Error> {
         let etcd_dir = dir.join("etcd");
         fs::create_dir_all(&etcd_dir).map_err(|e| Error::file(&etcd_dir, e))?;
-        let cluster = load_or_create(dir, "kubernetes")?;
-        let etcd = load_or_create(&etcd_dir, "etcd-ca")?;
+        let cluster = load_or_create(dir, "ca", "kubernetes")?;
+        let etcd = load_or_create(&etcd_dir, "ca", "etcd-ca")?;
+        let front_proxy = load_or_create(dir, FRONT_PROXY_CA, FRONT_PROXY_CA)?;
         if !dir.join("sa.pub").exists() {
             let key = KeyPair::generate()?;
             write_private(&dir.join("sa.key"), &key.serialize_pem())?;
             write_file(&dir.join("sa.pub"), &key.public_key_pem(), 0o644)?;
         }
-        Ok(Self { dir: dir.to_owned(), cluster, etcd })
+        Ok(Self { dir: dir.to_owned(), cluster, etcd, front_proxy })
     }
 
-    /// The cluster authority's certificate.
+    /// The cluster CA's certificate.
     pub fn ca_pem(&self) -> &str {
         self.cluster.certificate_pem()
     }
 
-    /// The pin that a joining node checks: `sha256:` and the hash of the authority's public key in hex.
+    /// The pin that a joining node checks: `sha256:` and the hash of the CA's public key in hex.
     ///
     /// # Errors
     /// `ca.crt` cannot be read.
@@ -72,7 +79,7 @@ impl ClusterAuthorities {
         Ok(hash.iter().fold(String::from("sha256:"), |text, byte| format!("{text}{byte:02x}")))
     }
 
-    /// Issues a client certificate of the cluster authority.
+    /// Issues a client certificate of the cluster CA.
     ///
     /// # Errors
     /// [`Error::Issue`] if a name is not valid in a certificate.
@@ -89,6 +96,8 @@ impl ClusterAuthorities {
         fs::create_dir_all(&etcd_dir).map_err(|e| Error::file(&etcd_dir, e))?;
         self.cluster.write(dir)?;
         self.etcd.write(&etcd_dir)?;
+        self.front_proxy.write_as(dir, FRONT_PROXY_CA)?;
+        issue_once(&self.front_proxy, dir, FRONT_PROXY_CLIENT, &client(FRONT_PROXY_CLIENT, None))?;
         for name in ["sa.key", "sa.pub"] {
             let from = self.dir.join(name);
             let text = fs::read_to_string(&from).map_err(|e| Error::file(&from, e))?;
@@ -127,13 +136,13 @@ impl ClusterAuthorities {
     }
 }
 
-fn load_or_create(dir: &Path, common_name: &str) -> Result<Authority, Error> {
-    let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
+fn load_or_create(dir: &Path, stem: &str, common_name: &str) -> Result<Authority, Error> {
+    let (certificate, key) = (dir.join(format!("{stem}.crt")), dir.join(format!("{stem}.key")));
     if certificate.exists() {
         return Authority::load(&certificate, &key);
     }
     let authority = Authority::create(common_name)?;
-    authority.write(dir)?;
+    authority.write_as(dir, stem)?;
     Ok(authority)
 }
 
@@ -156,5 +165,37 @@ fn server(common_name: &str, usages: Vec<Usage>) -> CertificateRequest {
         addresses: Vec::new(),
         usages,
         validity: COMPONENT_VALIDITY,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Identity;
+
+    #[test]
+    fn an_existing_cluster_gains_front_proxy_certificates_and_keeps_all_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let (pki, certs) = (dir.path().join("pki"), dir.path().join("certs"));
+        let names =
+            MasterNames { host: "m1".into(), addresses: vec![], api_addresses: vec![], cluster_domain: "local".into() };
+        let set_up = || ClusterAuthorities::load_or_create(&pki).unwrap().write_master(&names, &certs).unwrap();
+        let read = |name: &str| fs::read(certs.join(name)).unwrap();
+        let others = || ["ca.crt", "ca.key", "etcd/ca.crt", "apiserver.crt", "sa.key"].map(read);
+        set_up();
+        let before = others();
+        for (dir, stem) in [(&pki, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CLIENT)] {
+            fs::remove_file(dir.join(format!("{stem}.crt"))).unwrap();
+            fs::remove_file(dir.join(format!("{stem}.key"))).unwrap();
+        }
+        set_up();
+        assert_eq!(others(), before);
+        let chain = read_certificates(&certs.join("front-proxy-client.crt")).unwrap();
+        let identity = Identity::from_der(&chain[0]).unwrap();
+        assert_eq!((identity.common_name.as_str(), identity.organizations.len()), ("front-proxy-client", 0));
+        assert_eq!(chain[1..], read_certificates(&certs.join("front-proxy-ca.crt")).unwrap());
+        let ca = read("front-proxy-ca.crt");
+        set_up();
+        assert!(read("front-proxy-ca.crt") == ca && ca != read("ca.crt"));
     }
 }
