@@ -19,10 +19,12 @@ pub mod eviction;
 mod expression;
 pub mod failure_detector;
 pub mod fields;
+pub mod flow_control;
 pub mod limits;
 pub mod openapi;
 pub mod patch;
 pub mod rbac;
+mod recorder;
 pub mod registry;
 pub mod request;
 pub mod service;
@@ -33,3 +35,4 @@ pub mod validate;
 pub use context::{RequestContext, SYSTEM_MASTERS, User};
 #[allow(deprecated)]
 pub use deprecated::vigil;
+pub use recorder::Recorder;

@@ -1,8 +1,10 @@
 //! What every request needs, in one place.
 
+use crate::admission::WebhookConfigurations;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
 use crate::egress::Egress;
+use crate::filters::Fairness;
 use crate::http::Metrics;
 use crate::objects::Objects;
 use crate::store_health::StoreHealth;
@@ -11,36 +13,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, watch};
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_api::Status;
 
-/// Namespaces whose charged writes may be under way at once.
+/// Locks that namespaces share for writes that are charged to a quota.
 const QUOTA_LOCKS: usize = 64;
-
-/// Requests in flight, by what they do; watches and streams do not count.
-pub struct Inflight {
-    reading: Arc<Semaphore>,
-    writing: Arc<Semaphore>,
-}
-
-impl Inflight {
-    /// Bounds by number of requests.
-    pub fn new(reading: usize, writing: usize) -> Self {
-        Self { reading: Arc::new(Semaphore::new(reading.max(1))), writing: Arc::new(Semaphore::new(writing.max(1))) }
-    }
-
-    /// A place for a request.
-    ///
-    /// # Errors
-    /// 429 if there is none.
-    pub fn enter(&self, reads: bool) -> Result<tokio::sync::OwnedSemaphorePermit, Status> {
-        let places = if reads { &self.reading } else { &self.writing };
-        Arc::clone(places)
-            .try_acquire_owned()
-            .map_err(|_| Status::too_many_requests("Too many requests, please try again later.", 1))
-    }
-}
 
 /// Settings that handlers look at.
 pub struct Settings {
@@ -54,6 +31,8 @@ pub struct Settings {
     pub node_ports: RangeInclusive<u16>,
     /// Lower bound of a watch's lifetime in seconds.
     pub min_watch_seconds: u64,
+    /// Deadline of a request that is not long-running.
+    pub request_timeout: Duration,
     /// Longest lifetime of a ServiceAccount token in seconds; 0: no bound.
     pub max_token_seconds: u64,
     /// PEM of the client CA, published for extension API servers.
@@ -64,9 +43,9 @@ pub struct Settings {
 pub struct App {
     /// Objects in store and cache.
     pub objects: Arc<Objects>,
-    /// Who.
+    /// Authentication.
     pub authenticator: Authenticator,
-    /// May they.
+    /// Authorization.
     pub authorizer: Arc<Authorizer>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
@@ -74,13 +53,15 @@ pub struct App {
     pub egress: Egress,
     /// Settings.
     pub settings: Settings,
-    /// Counters.
+    /// The admission webhooks.
+    pub webhooks: WebhookConfigurations,
+    /// What `/metrics` shows.
     pub metrics: Metrics,
-    /// Bounds.
-    pub inflight: Inflight,
+    /// Priority and fairness.
+    pub fairness: Fairness,
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
-    /// Whether the store answers.
+    /// Whether the store is reachable.
     pub store_health: StoreHealth,
     bootstrapped: watch::Sender<bool>,
     node_ports: Arc<Mutex<()>>,
@@ -90,7 +71,7 @@ pub struct App {
 impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
-        let AppParts { objects, authenticator, authorizer, signing_key, egress, settings, inflight, stop } = parts;
+        let AppParts { objects, authenticator, authorizer, signing_key, egress, settings, fairness, stop } = parts;
         Self {
             objects,
             authenticator,
@@ -98,8 +79,9 @@ impl App {
             signing_key,
             egress,
             settings,
+            webhooks: WebhookConfigurations::default(),
             metrics: Metrics::new(),
-            inflight,
+            fairness,
             store_health: StoreHealth::new(stop.clone()),
             stop,
             bootstrapped: watch::Sender::new(false),
@@ -108,13 +90,12 @@ impl App {
         }
     }
 
-    /// The turn of a write that changes the claimed node ports; it ends with the guard.
+    /// Serializes this server's writes to the node port allocation.
     pub async fn lock_node_ports(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.node_ports).lock_owned().await
     }
 
-    /// The turn of a write that is charged to the quotas of a namespace; it ends with the guard. Who needs the node ports'
-    /// turn, too, takes this one first.
+    /// Serializes this server's writes that are charged to a namespace's quotas. Taken before the node ports' lock.
     pub async fn lock_quotas(&self, namespace: &str) -> OwnedMutexGuard<()> {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
@@ -144,9 +125,9 @@ impl App {
 pub struct AppParts {
     /// Objects in store and cache.
     pub objects: Arc<Objects>,
-    /// Who.
+    /// Authentication.
     pub authenticator: Authenticator,
-    /// May they.
+    /// Authorization.
     pub authorizer: Arc<Authorizer>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
@@ -154,8 +135,8 @@ pub struct AppParts {
     pub egress: Egress,
     /// Settings.
     pub settings: Settings,
-    /// Bounds.
-    pub inflight: Inflight,
+    /// Priority and fairness.
+    pub fairness: Fairness,
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
 }

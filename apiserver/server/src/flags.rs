@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Flags of the API server. Names and meanings are kube-apiserver's; authentication and authorization cannot be
 /// switched off.
@@ -70,12 +71,15 @@ pub struct Flags {
     /// Authority of the kubelets' serving certificates (default: the client CA).
     #[arg(long)]
     pub kubelet_certificate_authority: Option<PathBuf>,
-    /// Reading requests served at once, beyond which 429 is answered (watches and upgrades do not count).
+    /// Added to --max-mutating-requests-inflight, the requests executed at once; priority levels share them.
     #[arg(long, default_value_t = 400)]
     pub max_requests_inflight: usize,
-    /// Changing requests served at once, beyond which 429 is answered.
+    /// Added to --max-requests-inflight, the requests executed at once; priority levels share them.
     #[arg(long, default_value_t = 200)]
     pub max_mutating_requests_inflight: usize,
+    /// Deadline of a request other than watch, logs, exec, attach, port forwarding and proxy, such as 1m0s.
+    #[arg(long, default_value = "1m0s", value_parser = duration)]
+    pub request_timeout: Duration,
     /// Lower bound of a watch's lifetime in seconds when the client names none; the upper is twice that.
     #[arg(long, default_value_t = 1800)]
     pub min_request_timeout: u64,
@@ -85,4 +89,11 @@ pub struct Flags {
     /// Time for requests in flight to finish at shutdown, in seconds.
     #[arg(long, default_value_t = 5)]
     pub shutdown_grace_seconds: u64,
+}
+
+/// Parses a positive duration in Go's syntax.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let nanos = xebec_api::time::parse_duration(text).map_err(|error| error.to_string())?;
+    let nanos = u64::try_from(nanos).ok().filter(|nanos| *nanos > 0);
+    nanos.map(Duration::from_nanos).ok_or_else(|| "the duration must be positive".into())
 }

@@ -5,6 +5,7 @@
 #![allow(clippy::result_large_err)]
 #![forbid(unsafe_code)]
 
+mod admission;
 mod api_resource;
 mod app;
 mod authn;
@@ -13,6 +14,7 @@ mod cache;
 mod crd_registry;
 mod egress;
 mod error;
+mod filters;
 mod flags;
 mod handlers;
 mod http;

@@ -89,14 +89,19 @@ impl ServedResource {
         if self.descriptor.namespaced && !namespace.is_empty() { format!("{namespace}/") } else { String::new() }
     }
 
+    /// An object of the version served, in the storage version.
+    pub fn in_storage_version(&self, mut object: Value) -> Value {
+        match &self.descriptor.custom {
+            Some(kind) => kind.store(&mut object),
+            None => self.conversion().store(&mut object),
+        }
+        meta::set_gvk(&mut object, &self.storage);
+        object
+    }
+
     /// The object as it is stored: in the storage version, without what the store itself knows.
     pub fn encode(&self, object: &Value) -> Result<Bytes, Status> {
-        let mut stored = object.clone();
-        match &self.descriptor.custom {
-            Some(kind) => kind.store(&mut stored),
-            None => self.conversion().store(&mut stored),
-        }
-        meta::set_gvk(&mut stored, &self.storage);
+        let mut stored = self.in_storage_version(object.clone());
         let metadata = meta::metadata_mut(&mut stored);
         metadata.remove("resourceVersion");
         metadata.remove("selfLink");

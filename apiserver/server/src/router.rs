@@ -1,50 +1,43 @@
-//! The way of every request: identify, authenticate, authorize, bound, dispatch, count.
+//! The two ends of a request: its attributes are parsed, and behind the filters it goes to its handler; every outcome,
+//! a panic too, becomes a response and is counted.
 
 use crate::app::App;
+use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
 use crate::http::{Peer, Reply, status_reply, status_reply_to};
-use crate::{authn, nonresource};
-use ::http::header::ACCEPT;
+use crate::nonresource;
+use ::http::header::{ACCEPT, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tracing::Instrument as _;
 use xebec_api::Status;
-use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
-use xebec_apiserver_core::{SYSTEM_MASTERS, User};
+use xebec_apiserver_core::User;
+use xebec_apiserver_core::request::{Query, RequestInfo};
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// Longest audit id taken over from a client, in bytes.
 const AUDIT_ID_BYTES_MAX: usize = 64;
-/// Paths that answer anybody, so that probes work before the policy is there (upstream's `--authorization-always-allow-paths`).
-const OPEN_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 
-/// Longest wait of a request for the roles to be read.
-const POLICY_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// Answers one request, whatever happens.
+/// Responds to one request, whatever happens.
 pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
     let started = Instant::now();
-    let audit_id = audit_id(&request);
     let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
     let query = Query::parse(request.uri().query().unwrap_or_default());
-    let path = decoded(request.uri().path());
-    let info = RequestInfo::new(request.method().as_str(), &path, &query);
-    let verb = if info.is_resource { info.verb.as_str() } else { "" };
-    let resource = if info.subresource.is_empty() {
-        info.resource.clone()
-    } else {
-        format!("{}/{}", info.resource, info.subresource)
-    };
-    let span = tracing::debug_span!("request", method = %request.method(), path, audit_id, peer = %peer.address);
-    let answered = AssertUnwindSafe(answer(Arc::clone(&app), peer, request, info, query)).catch_unwind();
-    let mut reply = match answered.instrument(span.clone()).await {
+    let info = RequestInfo::new(request.method().as_str(), &decoded(request.uri().path()), &query);
+    let exchange = Exchange { app, peer, info, query, audit_id: audit_id(&request), recorder: Arc::default() };
+    let Exchange { app, peer, info, audit_id, recorder, .. } = &exchange;
+    let span = tracing::debug_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
+    // Boxed: the future holds every handler's state, too much for the stack of an unoptimised build.
+    let handled = AssertUnwindSafe(Box::pin(filters::run(&exchange, request))).catch_unwind();
+    let mut reply = match handled.instrument(span.clone()).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(status)) => {
-            span.in_scope(|| tracing::debug!(code = status.code, message = status.message, "refused"));
+            // Not the message: it may quote the object.
+            span.in_scope(|| tracing::debug!(code = status.code, reason = status.reason, "request rejected"));
             status_reply_to(&status, &accept)
         }
         Err(_) => {
@@ -52,65 +45,40 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
             status_reply(&Status::internal_error("the request could not be handled"))
         }
     };
-    if let Ok(value) = HeaderValue::from_str(&audit_id) {
+    if let Ok(value) = HeaderValue::from_str(audit_id) {
         reply.headers_mut().insert(AUDIT_ID, value);
     }
+    for warning in recorder.warnings() {
+        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
+            reply.headers_mut().append(WARNING, value);
+        }
+    }
     let code = reply.status().as_u16();
-    // Unknown resources must not grow the metrics.
-    let counted = if code == 404 && verb.is_empty() { "" } else { resource.as_str() };
-    app.metrics.observe(verb, counted, code, started.elapsed());
-    span.in_scope(|| tracing::debug!(code, took = ?started.elapsed(), "answered"));
+    app.metrics.observe(info.verb.as_str(), &resource_label(app, info), code, started.elapsed());
+    span.in_scope(|| tracing::debug!(code, took = ?started.elapsed(), "request finished"));
     reply
 }
 
-async fn answer(
-    app: Arc<App>,
-    peer: Arc<Peer>,
-    request: Request<Incoming>,
-    info: RequestInfo,
-    query: Query,
-) -> Result<Reply, Status> {
-    if OPEN_PATHS
-        .iter()
-        .any(|open| info.path == *open || info.path.strip_prefix(open).is_some_and(|rest| rest.starts_with('/')))
-    {
-        return Ok(nonresource::health(&app, &info.path, &query).await);
-    }
-    let user = app.authenticator.authenticate(&peer, request.headers()).await?;
-    until_policy_is_known(&app, &user).await?;
-    let user = authn::impersonate(user, request.headers(), &app.authorizer)?;
-    if let Some(election) = nonresource::election_of(&info.path) {
-        // Elections are authorized as what they stand for: changing the mirror Lease.
-        return nonresource::leadership(&app, &user, request.method(), election, &query);
-    }
-    app.authorizer.check(&user, &info, &query)?;
-    let long_running = long_running(&info, &query);
-    let reads = matches!(info.verb, Verb::Get | Verb::List | Verb::Watch) || !info.is_resource;
-    let _place = if long_running { None } else { Some(app.inflight.enter(reads)?) };
+/// Passes an authorized request to its handler.
+pub async fn route(exchange: &Exchange, user: User, request: Request<Incoming>) -> Result<Reply, Status> {
+    let Exchange { app, info, .. } = exchange;
     if !info.is_resource {
-        return nonresource::serve(&app, &request, &info).await;
+        return nonresource::serve(app, &request, info).await;
     }
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
-    handlers::dispatch(ResourceRequest::new(app, user, info, query, served, &request)?, request).await
+    handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await
 }
 
-/// While the server starts it has not read the roles yet, and would refuse everybody who may. Upstream does
-/// (`plugin/pkg/auth/authorizer/rbac`, whose listers are empty then); controllers take it for an answer and back off.
-async fn until_policy_is_known(app: &App, user: &User) -> Result<(), Status> {
-    if app.bootstrapped() || user.groups.iter().any(|group| group == SYSTEM_MASTERS) {
-        return Ok(());
+/// The resource in metrics: empty unless it is served, so that made-up paths cannot add series.
+fn resource_label(app: &App, info: &RequestInfo) -> String {
+    let (group, version, plural) = (&info.api_group, &info.api_version, &info.resource);
+    let built_in = app.objects.registry.find(group, version, plural).cloned();
+    match built_in.or_else(|| app.objects.crd_registry().find(group, version, plural).cloned()) {
+        Some(_) if info.subresource.is_empty() => plural.clone(),
+        Some(served) if served.api.subresource(&info.subresource).is_some() => format!("{plural}/{}", info.subresource),
+        _ => String::new(),
     }
-    let _place = app.inflight.enter(true)?;
-    if app.until_bootstrapped(POLICY_WAIT_MAX).await {
-        return Ok(());
-    }
-    Err(Status::service_unavailable("the server is starting and has not read its roles yet: is the store available?"))
-}
-
-fn long_running(info: &RequestInfo, query: &Query) -> bool {
-    info.verb == Verb::Watch
-        || matches!(info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy")
-        || (info.subresource == "log" && query.flag("follow"))
 }
 
 fn audit_id(request: &Request<Incoming>) -> String {

@@ -1,10 +1,11 @@
 //! Starting and stopping.
 
-use crate::app::{App, AppParts, Inflight, Settings};
+use crate::app::{App, AppParts, Settings};
 use crate::authn::{Authenticator, SigningKey, read_verifying_keys};
 use crate::authz::Authorizer;
 use crate::cache::Caches;
 use crate::egress::Egress;
+use crate::filters::Fairness;
 use crate::http::serve;
 use crate::objects::Objects;
 use crate::registry::Registry;
@@ -68,6 +69,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
+    tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
     let present = tokio::spawn(post_start::present(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
     let monitored = Arc::clone(&app);
@@ -125,6 +127,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         })?,
         node_ports: port_range(&flags.service_node_port_range)?,
         min_watch_seconds: flags.min_request_timeout,
+        request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
         client_ca_pem: read(&flags.client_ca_file)?,
     };
@@ -135,7 +138,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         signing_key,
         egress,
         settings,
-        inflight: Inflight::new(flags.max_requests_inflight, flags.max_mutating_requests_inflight),
+        fairness: Fairness::new(flags.max_requests_inflight + flags.max_mutating_requests_inflight),
         stop: streams.clone(),
     }))
 }

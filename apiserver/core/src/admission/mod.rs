@@ -1,9 +1,13 @@
-//! The built-in admission plugins, pure, in upstream's order (kubernetes `pkg/kubeapiserver/options/plugins.go`).
+//! Admission, pure: the built-in plugins in upstream's order (kubernetes `pkg/kubeapiserver/options/plugins.go`), and
+//! what webhooks and policies match, are sent and respond.
 //!
-//! [`mutate`] runs before defaulting ends, [`validate`] after the strategy has validated. What a plugin looks up it asks
-//! of a [`Snapshot`].
+//! [`run_mutating`] runs before defaulting ends, [`run_validating`] after the strategy has validated. Plugins look
+//! objects up in a [`Snapshot`].
 
+mod attributes;
+mod connect;
 mod limits;
+pub mod matching;
 mod namespace;
 mod node;
 mod node_pods;
@@ -11,6 +15,7 @@ mod permissions;
 mod pod;
 pub mod quota;
 mod service_account;
+pub mod webhook;
 
 use std::sync::Arc;
 
@@ -19,6 +24,8 @@ use xebec_api::{GroupResource, Status};
 
 #[allow(deprecated)]
 pub use crate::deprecated::{Right, required_rights};
+pub use attributes::{Attributes, Options, Target};
+pub use connect::connect_options;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
 
@@ -37,8 +44,8 @@ pub enum Operation {
     Connect,
 }
 
-/// Objects as the server's caches have them now. The server must look at the store itself before it says that a
-/// namespace or service account does not exist.
+/// The objects of any built-in resource. The server runs the plugins again if one of them asked for something that it
+/// had to fetch first, so a plugin must have no effect but on its object and the recorder.
 pub trait Snapshot {
     /// One object; `namespace` is empty for cluster-scoped resources.
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>>;
@@ -78,6 +85,23 @@ impl Request<'_> {
     }
 }
 
+/// The mutating phase of the built-in plugins. `object` is `Null` for a delete. It runs again after a webhook has
+/// changed the object, and so must be idempotent.
+///
+/// # Errors
+/// The Status that rejects the request.
+pub fn run_mutating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, object: &mut Value) -> Result<(), Status> {
+    mutate(snapshot, &attributes.request, object)
+}
+
+/// The validating phase of the built-in plugins. `object` is `Null` for a delete.
+///
+/// # Errors
+/// The Status that rejects the request.
+pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
+    validate(snapshot, &attributes.request, object)
+}
+
 /// Runs the plugins that may change the object (`Null` for deletes).
 ///
 /// # Errors
@@ -106,6 +130,20 @@ pub fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) 
 pub(crate) mod test_world {
     use super::*;
     use std::collections::BTreeMap;
+
+    /// Calls `check` with the attributes of a request for `resource[/subresource]` of the core group, named `p` in `ns`.
+    pub fn with_attributes<T>(operation: Operation, path: &str, check: impl FnOnce(&Attributes<'_>) -> T) -> T {
+        let (name, subresource) = path.split_once('/').unwrap_or((path, ""));
+        let target = Target {
+            resource: xebec_api::GroupVersionResource::new("", "v1", name),
+            kind: xebec_api::GroupVersionKind::new("", "v1", "Kind"),
+        };
+        let (resource, ctx) = (GroupResource::new("", name), crate::context::test_context(crate::User::default()));
+        let request =
+            Request { operation, resource: &resource, subresource, namespace: "ns", name: "p", old: None, ctx: &ctx };
+        let (options, recorder) = (crate::request::WriteOptions::default(), crate::Recorder::default());
+        check(&Attributes::new(request, &target, Options::Write(&options), &recorder))
+    }
 
     /// Objects by `group/resource/namespace/name`.
     #[derive(Default)]

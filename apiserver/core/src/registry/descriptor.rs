@@ -197,7 +197,11 @@ impl ResourceDescriptor {
         Err(Status::invalid(&kind, meta::name(object), errors))
     }
 
-    fn check_namespace(&self, object: &mut Value, namespace: &str) -> Result<(), Status> {
+    /// Gives an object the namespace of its URL, or none if its resource is cluster-scoped.
+    ///
+    /// # Errors
+    /// 400 if it names another namespace.
+    pub fn check_namespace(&self, object: &mut Value, namespace: &str) -> Result<(), Status> {
         if !self.namespaced {
             meta::metadata_mut(object).remove("namespace");
             return Ok(());

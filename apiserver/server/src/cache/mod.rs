@@ -97,6 +97,11 @@ impl Cache {
         }
     }
 
+    /// Whether everything up to `revision` is in the cache (1: whether it is filled).
+    pub fn has_reached(&self, revision: i64) -> bool {
+        *self.revision.borrow() >= revision.max(1)
+    }
+
     /// Whether a reader can wait for any revision, changes of other resources included. Where the store cannot say how
     /// far a watch is, consistent reads have to go to the store.
     pub fn is_exact(&self) -> bool {

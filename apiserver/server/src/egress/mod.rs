@@ -5,10 +5,12 @@
 //! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
 
 mod connection;
-mod tls;
+pub mod tls;
+mod webhook_client;
 
 pub use connection::{Connection, EgressError};
 pub use tls::Tls;
+pub use webhook_client::WebhookClient;
 
 use crate::objects::Objects;
 use connection::{Tunnel, dial};

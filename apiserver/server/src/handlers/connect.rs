@@ -1,6 +1,7 @@
 //! Requests that are carried to kubelets, pods and Services: logs, exec, attach, port forwarding and proxy.
 
 use super::ResourceRequest;
+use crate::admission::Admission;
 use crate::egress::Tls;
 use crate::http::Reply;
 use crate::proxy::{Target, forward, stream_path};
@@ -8,10 +9,14 @@ use http::{HeaderMap, Request};
 use hyper::body::Incoming;
 use serde_json::Value;
 use xebec_api::{Status, meta};
+use xebec_apiserver_core::admission::{Operation, Options, connect_options};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
 
 /// Serves log, exec, attach, portforward and proxy.
 pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
+    if request.info.is_connect() {
+        admit(request).await?;
+    }
     let target = match request.info.subresource.as_str() {
         "proxy" => proxy_target(request, http_request.uri().query().unwrap_or_default()).await?,
         subresource => stream_target(request, subresource).await?,
@@ -19,10 +24,15 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
     forward(http_request, target).await
 }
 
-async fn stream_target(request: &ResourceRequest, subresource: &str) -> Result<Target, Status> {
-    if subresource != "log" {
+async fn admit(request: &ResourceRequest) -> Result<(), Status> {
+    if request.info.subresource != "proxy" {
         request.authorize_create()?;
     }
+    let admission = Admission::new(request, Operation::Connect, Options::Connect, None);
+    admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await
+}
+
+async fn stream_target(request: &ResourceRequest, subresource: &str) -> Result<Target, Status> {
     let pod = object(request, "pods", &request.info.name).await?;
     let path = stream_path(&pod, subresource, &request.query)?;
     let node = meta::str_at(&pod, &["spec", "nodeName"]);

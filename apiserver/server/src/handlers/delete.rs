@@ -8,7 +8,7 @@ use crate::storage::{Deleted, delete_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
-use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions};
+use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions, Verb};
 
 /// DELETE of one object.
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
@@ -71,15 +71,7 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
     for entry in &listed.entries {
         let object = entry.value();
-        let mut one = super::ResourceRequest::internal(
-            &request.app,
-            &request.served,
-            xebec_apiserver_core::request::Verb::Delete,
-            meta::namespace(&object),
-            meta::name(&object),
-        );
-        one.ctx = request.ctx.clone();
-        one.fence.clone_from(&request.fence);
+        let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
         match delete_object(&one, meta::name(&object), &options).await {
             Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(object),
             // Somebody else was faster.

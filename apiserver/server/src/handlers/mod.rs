@@ -1,6 +1,5 @@
-//! The one pipeline of all resources and verbs, and the few subresources with a life of their own.
+//! The handlers of resource requests: they decode, call `storage` or the watch cache, and encode the response.
 
-pub mod admit;
 mod body;
 mod components;
 mod connect;
@@ -19,8 +18,10 @@ mod update;
 mod watch;
 mod yaml;
 
+use crate::admission::{Freshness, Scope};
 use crate::app::App;
 use crate::cache::Entry;
+use crate::filters::Exchange;
 use crate::http::Reply;
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
@@ -36,12 +37,12 @@ use xebec_apiserver_core::request::{
     ListOptions, MediaType, NegotiationError, OptionsError, Query, RequestInfo, Transform, Verb, Wanted, WriteOptions,
     negotiate_output,
 };
-use xebec_apiserver_core::{RequestContext, User};
+use xebec_apiserver_core::{Recorder, RequestContext, User};
 
 /// Which objects of a collection are meant.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
 
-/// Owner of fields that somebody without a User-Agent writes.
+/// Field manager of a client without a User-Agent.
 const UNKNOWN_MANAGER: &str = "unknown";
 const FENCE_HEADER: &str = "x-xebec-fence";
 
@@ -53,7 +54,7 @@ pub struct ResourceRequest {
     pub info: RequestInfo,
     /// Its parameters.
     pub query: Query,
-    /// Who, when, and fresh randomness.
+    /// User, time and fresh randomness.
     pub ctx: RequestContext,
     /// The resource.
     pub served: Arc<ServedResource>,
@@ -65,18 +66,23 @@ pub struct ResourceRequest {
     pub accepts_json: bool,
     /// Its headers.
     pub headers: HeaderMap,
+    /// Takes warnings and audit annotations.
+    pub recorder: Arc<Recorder>,
+    /// Which parts of the admission chain see it.
+    pub admission: Scope,
+    /// How far the caches must be for its admission.
+    pub freshness: Arc<Freshness>,
 }
 
 impl ResourceRequest {
     /// Reads a request; the body stays where it is.
     pub fn new(
-        app: Arc<App>,
+        exchange: &Exchange,
         user: User,
-        info: RequestInfo,
-        query: Query,
         served: Arc<ServedResource>,
         http_request: &Request<Incoming>,
     ) -> Result<Self, Status> {
+        let (info, query) = (exchange.info.clone(), exchange.query.clone());
         info.check_route(served.descriptor.namespaced)?;
         let text =
             |name: &str| http_request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -104,11 +110,23 @@ impl ResourceRequest {
             user,
             field_manager: manager.or(agent).unwrap_or(UNKNOWN_MANAGER).to_owned(),
         };
-        let headers = http_request.headers().clone();
-        Ok(Self { app, info, query, ctx, served, fence, wanted, accepts_json, headers })
+        Ok(Self {
+            app: Arc::clone(&exchange.app),
+            info,
+            query,
+            ctx,
+            served,
+            fence,
+            wanted,
+            accepts_json,
+            headers: http_request.headers().clone(),
+            recorder: Arc::clone(&exchange.recorder),
+            admission: Scope::Full,
+            freshness: Arc::default(),
+        })
     }
 
-    /// A call that the server makes itself, as system:apiserver.
+    /// A request that the server makes itself, as system:apiserver.
     pub fn internal(app: &Arc<App>, served: &Arc<ServedResource>, verb: Verb, namespace: &str, name: &str) -> Self {
         let resource = &served.descriptor.resource;
         let root = if resource.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", resource.group) };
@@ -141,17 +159,28 @@ impl ResourceRequest {
             wanted: Wanted { media: MediaType::Json, transform: Transform::None, stream_watch: false, pretty: false },
             accepts_json: true,
             headers: HeaderMap::new(),
+            recorder: Arc::default(),
+            admission: Scope::BuiltIn,
+            freshness: Arc::default(),
         }
     }
 
-    /// The same caller's call of another resource in the same namespace.
+    /// A write to another resource in the same namespace that carries out this request, which is admitted already.
     pub fn of_other(&self, group: &str, resource: &str, verb: Verb, name: &str) -> Result<Self, Status> {
-        let registry = &self.app.objects.registry;
-        let served = registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
-        let mut request = Self::internal(&self.app, served, verb, &self.info.namespace, name);
-        request.ctx = self.ctx.clone();
-        request.fence.clone_from(&self.fence);
-        Ok(request)
+        let served = self.app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
+        Ok(Self { admission: Scope::Admitted, ..self.derived(served, verb, &self.info.namespace, name) })
+    }
+
+    /// A request of the same caller, under the same leadership, for one object.
+    pub fn derived(&self, served: &Arc<ServedResource>, verb: Verb, namespace: &str, name: &str) -> Self {
+        Self {
+            ctx: self.ctx.clone(),
+            fence: self.fence.clone(),
+            recorder: Arc::clone(&self.recorder),
+            admission: self.admission,
+            freshness: Arc::clone(&self.freshness),
+            ..Self::internal(&self.app, served, verb, namespace, name)
+        }
     }
 
     /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
@@ -161,7 +190,7 @@ impl ResourceRequest {
         self.app.authorizer.check_attributes(&asked)
     }
 
-    /// Options of a write; `kind` names them in refusals.
+    /// Options of a write; `kind` names them in errors.
     pub fn write_options(&self, kind: &'static str) -> Result<WriteOptions, Status> {
         WriteOptions::parse(&self.query, kind).map_err(options_status)
     }
@@ -197,21 +226,15 @@ impl ResourceRequest {
     }
 }
 
-/// Answers a request for a resource.
+/// Handles a request for a resource.
 pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
     known_verb(&request)?;
     if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
         return connect::serve(&request, http_request).await;
     }
     let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
-    let payload = if reads { None } else { Some(body::Payload::read(http_request).await?) };
-    let mut reply = match payload {
-        None => read(&request).await,
-        Some(payload) => change(&request, &payload).await,
-    }?;
-    let warning = request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone());
-    respond::warn(&mut reply, warning.as_slice());
-    Ok(reply)
+    request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
+    if reads { read(&request).await } else { change(&request, &body::Payload::read(http_request).await?).await }
 }
 
 async fn read(request: &ResourceRequest) -> Result<Reply, Status> {

@@ -16,17 +16,16 @@ use xebec_apiserver_core::request::WriteOptions;
 pub async fn patch(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("PatchOptions")?;
     let mut body = PatchBody::read(request, &request.served.descriptor.gvk, payload, &options)?;
-    let warnings = std::mem::take(&mut body.warnings);
-    let mut patch = Patch { request, body, options: options.clone(), warnings };
+    request.recorder.warn_all(std::mem::take(&mut body.warnings));
+    let mut patch = Patch { request, body, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut patch).await?;
-    respond::written(request, &written, &patch.warnings)
+    respond::written(request, &written)
 }
 
 struct Patch<'a> {
     request: &'a ResourceRequest,
     body: PatchBody,
     options: WriteOptions,
-    warnings: Vec<String>,
 }
 
 impl Patch<'_> {
@@ -57,7 +56,9 @@ impl Patch<'_> {
         let validation = self.options.field_validation;
         let decoded = descriptor.decode(&patched).map_err(|error| invalid_patch(&error))?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
-        self.warnings = strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?;
+        self.request
+            .recorder
+            .warn_all(strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?);
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
         let mut new = of_subresource(self.request, stored, new)?;

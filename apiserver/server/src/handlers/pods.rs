@@ -2,11 +2,13 @@
 
 use super::body::Payload;
 use super::{ResourceRequest, respond};
+use crate::admission::Admission;
 use crate::http::Reply;
 use crate::storage::{ObjectUpdater, delete_object, update_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::eviction::{self, Permit};
 use xebec_apiserver_core::registry::check_resource_version;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, Verb, WriteOptions};
@@ -20,7 +22,9 @@ const EVICTION_ATTEMPTS_MAX: usize = 16;
 pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("", "v1", "Binding");
-    let (binding, _) = payload.object_of(&gvk, options.field_validation)?;
+    let (mut binding, warnings) = payload.object_of(&gvk, options.field_validation)?;
+    request.recorder.warn_all(warnings);
+    Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut binding).await?;
     let name = if request.info.resource == "pods" { request.info.name.as_str() } else { meta::name(&binding) };
     if meta::name(&binding) != name {
         return Err(Status::bad_request(format!(
@@ -28,11 +32,8 @@ pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply,
             meta::name(&binding)
         )));
     }
-    let pods = request.of_other("", "pods", Verb::Update, name)?;
-    let pods = ResourceRequest {
-        info: xebec_apiserver_core::request::RequestInfo { subresource: "binding".into(), ..pods.info.clone() },
-        ..pods
-    };
+    let mut pods = request.of_other("", "pods", Verb::Update, name)?;
+    pods.info.subresource = "binding".into();
     update_object(&pods, name, &options, &mut Bind { request, binding: binding.clone() }).await?;
     let mut success = Status::success().to_value();
     success["code"] = json!(201);
@@ -57,7 +58,10 @@ impl ObjectUpdater for Bind<'_> {
 /// POST of an Eviction: a delete that respects PodDisruptionBudgets.
 pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let gvk = GroupVersionKind::new("policy", "v1", "Eviction");
-    let (eviction, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
+    let (mut eviction, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
+    let mut create = request.write_options("CreateOptions")?;
+    create.dry_run |= !meta::list_at(&eviction, &["deleteOptions", "dryRun"]).is_empty();
+    Admission::new(request, Operation::Create, Options::Write(&create), None).admit(&mut eviction).await?;
     let name = request.info.name.as_str();
     if !meta::name(&eviction).is_empty() && meta::name(&eviction) != name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
@@ -65,7 +69,7 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
     let null = Value::Null;
     let body = eviction.get("deleteOptions").unwrap_or(&null);
     let mut options = DeleteOptions::from_body(body).map_err(super::options_status)?;
-    options.dry_run |= request.write_options("CreateOptions")?.dry_run;
+    options.dry_run |= create.dry_run;
     for _ in 0..EVICTION_ATTEMPTS_MAX {
         if try_evict(request, &options).await? {
             let mut success = Status::success().to_value();

@@ -8,7 +8,7 @@ use crate::registry::ServedResource;
 use crate::storage::Written;
 use crate::watch::{FrameEncoder, Framing};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,23 +36,9 @@ pub fn object(request: &ResourceRequest, code: StatusCode, object: &Value) -> Re
     }
 }
 
-/// What a write answers.
-pub fn written(request: &ResourceRequest, written: &Written, warnings: &[String]) -> Result<Reply, Status> {
-    let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
-    let mut reply = object(request, code, &written.object)?;
-    warn(&mut reply, warnings);
-    warn(&mut reply, &written.warnings);
-    Ok(reply)
-}
-
-/// Adds warnings (RFC 9111 code 299, as upstream).
-pub fn warn(reply: &mut Reply, warnings: &[String]) {
-    for warning in warnings {
-        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-            reply.headers_mut().append(http::header::WARNING, value);
-        }
-    }
+/// The response to a write.
+pub fn written(request: &ResourceRequest, written: &Written) -> Result<Reply, Status> {
+    object(request, if written.created { StatusCode::CREATED } else { StatusCode::OK }, &written.object)
 }
 
 /// A value of whatever kind in the wanted encoding.

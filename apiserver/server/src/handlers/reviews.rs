@@ -36,9 +36,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         }
         _ => return Err(Status::method_not_supported(&request.served.descriptor.resource, "create")),
     }
-    let mut reply = respond::value(request, StatusCode::CREATED, &review)?;
-    respond::warn(&mut reply, &warnings);
-    Ok(reply)
+    request.recorder.warn_all(warnings);
+    respond::value(request, StatusCode::CREATED, &review)
 }
 
 async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(), Status> {

@@ -45,12 +45,10 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     } else {
         Sent::Whole(payload.object_of(&scale_gvk(), options.field_validation)?)
     };
-    let mut change = Scale { request, sent, options: options.clone(), warnings: Vec::new() };
+    let mut change = Scale { request, sent, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut change).await?;
     let scale = scale_of(request, &written.object)?;
-    let mut reply = respond::object(request, StatusCode::OK, &scale)?;
-    respond::warn(&mut reply, &change.warnings);
-    Ok(reply)
+    respond::object(request, StatusCode::OK, &scale)
 }
 
 enum Sent {
@@ -63,7 +61,6 @@ struct Scale<'a> {
     request: &'a ResourceRequest,
     sent: Sent,
     options: WriteOptions,
-    warnings: Vec<String>,
 }
 
 impl Scale<'_> {
@@ -93,7 +90,7 @@ impl ObjectUpdater for Scale<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let current = scale_of(self.request, stored)?;
         let (wanted, warnings) = self.wanted(&current)?;
-        self.warnings = warnings;
+        self.request.recorder.warn_all(warnings);
         let (descriptor, ctx, writer) = (&self.request.served.descriptor, &self.request.ctx, writer(self.request));
         let place = descriptor.replicas_path();
         let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;

@@ -1,12 +1,14 @@
 //! `serviceaccounts/token`: TokenRequest (kubernetes `pkg/registry/core/serviceaccount/storage/token.go`).
 
 use super::body::Payload;
-use super::{ResourceRequest, admit, respond};
+use super::{ResourceRequest, respond};
+use crate::admission::Admission;
 use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupResource, GroupVersionKind, Status, meta, time};
+use xebec_apiserver_core::admission::{Operation, Options};
 
 /// Shortest lifetime of a token, in seconds.
 const LIFETIME_SECONDS_MIN: i64 = 600;
@@ -22,8 +24,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let (mut token_request, warnings) = payload.object_of(&gvk, options.field_validation)?;
     let (namespace, name) = (request.info.namespace.as_str(), request.info.name.as_str());
     meta::set_name(&mut token_request, name);
-    admit::mutate(request, &mut token_request, None).await?;
-    admit::validate(request, &token_request, None).await?;
+    Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut token_request).await?;
     let objects = &request.app.objects;
     let account = objects.live("", "serviceaccounts", namespace, name).await?;
     let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
@@ -61,9 +62,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     meta::set(&mut token_request, &["spec", "audiences"], json!(audiences));
     meta::set(&mut token_request, &["spec", "expirationSeconds"], json!(lifetime));
     token_request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
-    let mut reply = respond::value(request, StatusCode::CREATED, &token_request)?;
-    respond::warn(&mut reply, &warnings);
-    Ok(reply)
+    request.recorder.warn_all(warnings);
+    respond::value(request, StatusCode::CREATED, &token_request)
 }
 
 fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Status> {

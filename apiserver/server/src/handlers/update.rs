@@ -16,15 +16,17 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     }
     let options = request.write_options("CreateOptions")?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
+    request.recorder.warn_all(warnings);
     track_update(&request.served.descriptor, &mut object, None, writer(request), &request.ctx);
     let written = create_object(request, object, &options).await?;
-    respond::written(request, &written, &warnings)
+    respond::written(request, &written)
 }
 
 /// PUT of an object or of a subresource that has the object's shape.
 pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("UpdateOptions")?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
+    request.recorder.warn_all(warnings);
     let name = request.info.name.as_str();
     match meta::name(&object) {
         "" => meta::set_name(&mut object, name),
@@ -36,7 +38,7 @@ pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     }
     let mut change = Replace { request, object };
     let written = update_object(request, name, &options, &mut change).await?;
-    respond::written(request, &written, &warnings)
+    respond::written(request, &written)
 }
 
 /// Under whose name fields are owned.

@@ -30,12 +30,19 @@ struct CacheLabels {
     prefix: String,
 }
 
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct LevelLabels {
+    priority_level: String,
+}
+
 /// Counters of an API server.
 pub struct Metrics {
     registry: Mutex<Registry>,
     requests: Family<RequestLabels, Counter>,
     durations: Family<VerbLabels, Histogram, fn() -> Histogram>,
     cached: Family<CacheLabels, Gauge>,
+    executing: Family<LevelLabels, Gauge>,
+    queued: Family<LevelLabels, Gauge>,
     /// Watches being served.
     pub watches: Gauge,
 }
@@ -53,7 +60,23 @@ impl Metrics {
         registry.register("apiserver_request_duration_seconds", "Durations of requests but watches", durations.clone());
         registry.register("apiserver_longrunning_watches", "Watches being served", watches.clone());
         registry.register("apiserver_storage_objects", "Objects in each running watch cache", cached.clone());
-        Self { registry: Mutex::new(registry), requests, durations, cached, watches }
+        let (executing, queued) = (Family::default(), Family::default());
+        let help = "Requests that hold a seat, by priority level";
+        registry.register("apiserver_flowcontrol_current_executing_requests", help, executing.clone());
+        let help = "Requests that wait for a seat, by priority level";
+        registry.register("apiserver_flowcontrol_current_inqueue_requests", help, queued.clone());
+        Self { registry: Mutex::new(registry), requests, durations, cached, executing, queued, watches }
+    }
+
+    /// Sets the requests executing and waiting, by priority level.
+    pub fn set_flow_control(&self, usage: Vec<(String, usize, usize)>) {
+        self.executing.clear();
+        self.queued.clear();
+        for (priority_level, executing, queued) in usage {
+            let labels = LevelLabels { priority_level };
+            self.executing.get_or_create(&labels).set(i64::try_from(executing).unwrap_or(i64::MAX));
+            self.queued.get_or_create(&labels).set(i64::try_from(queued).unwrap_or(i64::MAX));
+        }
     }
 
     /// Counts a request.

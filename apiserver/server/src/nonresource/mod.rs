@@ -81,6 +81,7 @@ fn version() -> Reply {
 }
 
 fn metrics(app: &App) -> Result<Reply, Status> {
+    app.metrics.set_flow_control(app.fairness.usage());
     let text =
         app.metrics.render(app.objects.caches.sizes()).map_err(|error| Status::internal_error(&error.to_string()))?;
     Ok(text_reply(StatusCode::OK, text))

@@ -5,11 +5,13 @@ mod bootstrap;
 mod compaction;
 mod crd;
 mod endpoints;
+mod flow_control;
 
 pub use bootstrap::bootstrap;
 pub use compaction::compact;
 pub use crd::run_crd_controller;
 pub use endpoints::present;
+pub use flow_control::run_flow_control;
 
 use crate::app::App;
 use crate::handlers::ResourceRequest;
@@ -44,6 +46,27 @@ async fn reconcile(
     object: &Value,
     wanted: impl Fn(&Value) -> Option<Value> + Send + Sync,
 ) -> Result<(), Status> {
+    ensure(app, group, resource, object).await?;
+    update(app, (group, resource, ""), object, wanted).await
+}
+
+/// Makes an object's status the way `wanted` makes it out of what is stored.
+async fn update_status(
+    app: &Arc<App>,
+    group: &str,
+    resource: &str,
+    object: &Value,
+    wanted: impl Fn(&Value) -> Option<Value> + Send + Sync,
+) -> Result<(), Status> {
+    update(app, (group, resource, "status"), object, wanted).await
+}
+
+async fn update(
+    app: &Arc<App>,
+    (group, resource, subresource): (&str, &str, &str),
+    object: &Value,
+    wanted: impl Fn(&Value) -> Option<Value> + Send + Sync,
+) -> Result<(), Status> {
     struct Reconcile<'a, F>(&'a F);
     impl<F: Fn(&Value) -> Option<Value> + Send + Sync> crate::storage::ObjectUpdater for Reconcile<'_, F> {
         fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
@@ -53,9 +76,9 @@ async fn reconcile(
             true
         }
     }
-    ensure(app, group, resource, object).await?;
     let served = app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
-    let request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));
+    let mut request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));
+    request.info.subresource = subresource.to_owned();
     let mut change = Reconcile(&wanted);
     crate::storage::update_object(&request, meta::name(object), &WriteOptions::default(), &mut change).await.map(drop)
 }

@@ -1,12 +1,14 @@
 //! Delete and deletecollection.
 
 use super::commit::{Commit, commit};
-use crate::handlers::{ResourceRequest, admit};
+use crate::admission::{Admission, announce_change};
+use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, meta};
+use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::deletion::{self, Deletion};
 use xebec_apiserver_core::request::DeleteOptions;
 
@@ -25,9 +27,11 @@ pub enum Deleted {
 pub async fn delete_object(request: &ResourceRequest, name: &str, options: &DeleteOptions) -> Result<Deleted, Status> {
     let descriptor = &request.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
-        let stored = request.app.objects.get(&request.served, &request.info.namespace, name).await?;
+        let stored = super::read_for_write(request, name).await?;
         let Some(stored) = stored else { return Err(Status::not_found(&descriptor.resource, name)) };
-        admit::validate_delete(request, &stored.object).await?;
+        Admission::new(request, Operation::Delete, Options::Delete(options), Some(&stored.object))
+            .admit(&mut Value::Null)
+            .await?;
         if let Some(deleted) = try_delete(request, stored, options).await? {
             return Ok(deleted);
         }
@@ -65,6 +69,7 @@ async fn try_delete(
         }
     };
     if !options.dry_run {
+        announce_change(&request.served, &mut txn);
         match commit(&request.app, txn, request.fence.as_ref()).await? {
             Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
             Commit::Refused(_) => return Ok(None),

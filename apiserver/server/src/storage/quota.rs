@@ -1,12 +1,12 @@
 //! The ResourceQuotas that a write is charged to, in the write's own transaction.
 
-use crate::handlers::{ResourceRequest, admit};
+use crate::handlers::ResourceRequest;
 use crate::store::{Compare, Txn};
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::admission::quota;
+use xebec_apiserver_core::admission::{Attributes, quota};
 use xebec_planted::{PlantedBug, is_planted};
 
 /// A quota as the write leaves it.
@@ -25,19 +25,21 @@ pub struct Charges {
 }
 
 impl Charges {
-    /// Charges what `object` uses beyond `old`.
-    pub async fn of(request: &ResourceRequest, object: &Value, old: Option<&Value>) -> Result<Self, Status> {
-        let admitted = admit::plugin_request(request, admit::operation(old), meta::name(object), old);
-        if !quota::is_charged(&admitted) {
+    /// Charges what `object` uses beyond the stored object.
+    pub async fn of(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<Self, Status> {
+        let admitted = &attributes.request;
+        if !quota::is_charged(admitted) {
             return Ok(Self::default());
         }
         let (objects, namespace) = (&request.app.objects, request.info.namespace.as_str());
+        let served = objects.registry.preferred("", "resourcequotas").expect("quotas are built in");
+        request.freshness.cache(objects, served).await?;
         let mut known = objects.all_cached("", "resourcequotas", namespace).await?;
         // The others need not be read, nor waited for.
         known.retain(|quota| quota::may_limit(quota, &request.served.descriptor.resource));
-        let Some(served) = objects.registry.preferred("", "resourcequotas").filter(|_| !known.is_empty()) else {
+        if known.is_empty() {
             return Ok(Self::default());
-        };
+        }
         let turn = request.app.lock_quotas(namespace).await;
         let (mut found, mut revisions) = (Vec::new(), Vec::new());
         for name in known.iter().map(meta::name) {
@@ -47,7 +49,7 @@ impl Charges {
             }
         }
         let mut quotas = Vec::new();
-        for charged in quota::charge(&admitted, object, &found)? {
+        for charged in quota::charge(admitted, object, &found)? {
             let of_it = |(name, ..): &&(String, String, i64)| name == meta::name(&charged);
             let Some((_, key, revision)) = revisions.iter().find(of_it) else { continue };
             quotas.push(Charged { key: key.clone(), revision: *revision, value: served.encode(&charged)? });

@@ -1,0 +1,61 @@
+//! Runs the built-in plugins, and the checks of permissions that depend on the object.
+
+use super::lookups::with_snapshot;
+use crate::handlers::ResourceRequest;
+use serde_json::Value;
+use xebec_api::Status;
+use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
+use xebec_apiserver_core::rbac;
+
+/// The mutating phase; returns whether it changed the object.
+pub async fn mutate(
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &mut Value,
+) -> Result<bool, Status> {
+    let mutated = with_snapshot(request, |snapshot| {
+        let mut mutated = object.clone();
+        admission::run_mutating(snapshot, attributes, &mut mutated).map(|()| mutated)
+    });
+    let mutated = mutated.await??;
+    let is_changed = mutated != *object;
+    *object = mutated;
+    Ok(is_changed)
+}
+
+/// The validating phase.
+pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
+    let admitted = &attributes.request;
+    let audience = with_snapshot(request, |snapshot| {
+        admission::run_validating(snapshot, attributes, object)?;
+        Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
+    });
+    let (user, authorizer) = (&request.ctx.user, &request.app.authorizer);
+    let forbidden = |why: &str| Status::forbidden(admitted.resource, admitted.name, why);
+    if let Some(audience) = audience.await?? {
+        let verb = "request-serviceaccounts-token-audience";
+        let asked = rbac::Attributes::of_resource(user, verb, "", &audience, admitted.namespace, admitted.name);
+        if !authorizer.decide(&asked).is_allowed() {
+            return Err(forbidden(&format!(
+                "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
+                user.name
+            )));
+        }
+    }
+    if !matches!(admitted.operation, Operation::Create | Operation::Update) {
+        return Ok(());
+    }
+    for needed in required_permissions(admitted, object) {
+        let is_held = needed.names.iter().any(|name| {
+            let asked = rbac::Attributes::of_resource(user, needed.verb, needed.api_group, needed.resource, "", name);
+            authorizer.decide(&asked).is_allowed()
+        });
+        if !is_held {
+            return Err(forbidden(&needed.refusal));
+        }
+    }
+    if admitted.resource.group == "rbac.authorization.k8s.io" {
+        authorizer.escalation(user, object, admitted.old).map_err(|why| forbidden(&why))?;
+    }
+    Ok(())
+}

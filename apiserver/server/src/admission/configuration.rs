@@ -1,0 +1,90 @@
+//! The webhook configurations in effect, prepared once for each revision.
+
+use super::conditions::MatchConditions;
+use crate::egress::{Egress, WebhookClient};
+use crate::handlers::ResourceRequest;
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::sync::Arc;
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::admission::matching::Selectors;
+use xebec_apiserver_core::admission::webhook::Webhook;
+
+/// One webhook, ready to be matched and called.
+pub struct PreparedWebhook {
+    /// Name of its configuration.
+    pub configuration: Arc<str>,
+    /// Its settings.
+    pub webhook: Webhook,
+    /// Its rules.
+    pub rules: Vec<Value>,
+    /// `Exact` or `Equivalent`.
+    pub match_policy: String,
+    /// Its selectors, or what is wrong with them.
+    pub selectors: Result<Selectors, String>,
+    /// Its match conditions.
+    pub conditions: MatchConditions,
+    /// Its connection pool, or what is wrong with its `clientConfig`.
+    pub client: Result<WebhookClient, String>,
+    revision: i64,
+}
+
+/// Webhooks in the order in which they are called: by configuration name, then as listed.
+pub type Webhooks = Arc<[Arc<PreparedWebhook>]>;
+
+#[derive(Default)]
+struct Prepared {
+    /// The state of the cache that they were prepared from.
+    number: Option<u64>,
+    webhooks: Webhooks,
+}
+
+/// The mutating and the validating webhooks.
+#[derive(Default)]
+pub struct WebhookConfigurations {
+    mutating: Mutex<Prepared>,
+    validating: Mutex<Prepared>,
+}
+
+impl WebhookConfigurations {
+    /// The webhooks of one phase that were configured before the request began.
+    pub async fn current(&self, request: &ResourceRequest, is_mutating: bool) -> Result<Webhooks, Status> {
+        let (resource, prepared) = match is_mutating {
+            true => ("mutatingwebhookconfigurations", &self.mutating),
+            false => ("validatingwebhookconfigurations", &self.validating),
+        };
+        let objects = &request.app.objects;
+        let served = objects.registry.preferred("admissionregistration.k8s.io", resource);
+        let cache = request.freshness.cache(objects, served.expect("webhook configurations are built in")).await?;
+        let mut prepared = prepared.lock();
+        if let Some((snapshot, number)) = cache.changed_since(prepared.number) {
+            let mut webhooks = Vec::new();
+            for (name, entry) in &snapshot {
+                // An unchanged configuration keeps its connections.
+                let before = webhooks.len();
+                let is_same =
+                    |one: &&Arc<PreparedWebhook>| one.configuration == *name && one.revision == entry.revision;
+                webhooks.extend(prepared.webhooks.iter().filter(is_same).cloned());
+                if webhooks.len() == before {
+                    let each = |one| Arc::new(prepare(&request.app.egress, name, entry.revision, one, is_mutating));
+                    webhooks.extend(meta::list_at(&entry.value(), &["webhooks"]).iter().map(each));
+                }
+            }
+            *prepared = Prepared { number: Some(number), webhooks: webhooks.into() };
+        }
+        Ok(Arc::clone(&prepared.webhooks))
+    }
+}
+
+fn prepare(egress: &Egress, name: &Arc<str>, revision: i64, webhook: &Value, is_mutating: bool) -> PreparedWebhook {
+    PreparedWebhook {
+        configuration: Arc::clone(name),
+        webhook: Webhook::parse(webhook, is_mutating),
+        rules: meta::list_at(webhook, &["rules"]).to_vec(),
+        match_policy: meta::str_at(webhook, &["matchPolicy"]).to_owned(),
+        selectors: Selectors::parse(webhook),
+        conditions: MatchConditions::compile(webhook),
+        client: WebhookClient::from_client_config(egress, &webhook["clientConfig"]),
+        revision,
+    }
+}

@@ -1,0 +1,143 @@
+//! HTTPS requests to one configured server, over pooled connections, bounded in time and size.
+
+use super::{Connection, Egress, EgressError, ServiceReference, Tls, tls};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
+use http::{Request, Response, Uri};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::ClientConfig;
+use serde_json::Value;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use xebec_api::meta;
+use xebec_apiserver_core::egress::Endpoint;
+use xebec_apiserver_core::limits::BODY_BYTES_MAX;
+
+/// Largest response to [`WebhookClient::post`], in bytes: a patch in base64 that replaces the largest object.
+const RESPONSE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
+/// Time after which an idle connection is closed, so that new endpoints of a Service get requests.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Idle connections kept to one server.
+const IDLE_CONNECTIONS_MAX: usize = 16;
+
+#[derive(Clone)]
+struct Connector {
+    egress: Egress,
+    /// `None`: the host of the URL is dialled.
+    service: Option<ServiceReference>,
+    config: Arc<ClientConfig>,
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<Connection>;
+    type Error = EgressError;
+    type Future = BoxFuture<'static, Result<Self::Response, EgressError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), EgressError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Self { egress, service, config } = self.clone();
+        Box::pin(async move {
+            let endpoint = Endpoint::direct(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+            let tls = Tls::new(config, &endpoint.host);
+            let connection = match &service {
+                Some(service) => egress.service(service, &tls).await?,
+                None => egress.connect(&endpoint, Some(&tls)).await?,
+            };
+            Ok(TokioIo::new(connection))
+        })
+    }
+}
+
+/// A client of one webhook. It follows no redirect.
+#[derive(Clone)]
+pub struct WebhookClient {
+    client: Client<Connector, Full<Bytes>>,
+    url: String,
+}
+
+impl WebhookClient {
+    /// A client of `url`, reached through `service` if there is one. `config` verifies the URL's host, and holds the
+    /// client certificate if the purpose needs one.
+    pub fn new(egress: &Egress, url: String, service: Option<ServiceReference>, config: Arc<ClientConfig>) -> Self {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+        Self { client: builder.build(Connector { egress: egress.clone(), service, config }), url }
+    }
+
+    /// A client of a `WebhookClientConfig`: `url` or `service`, and `caBundle`. It presents no client certificate.
+    ///
+    /// # Errors
+    /// What is wrong with the configuration.
+    pub fn from_client_config(egress: &Egress, client_config: &Value) -> Result<Self, String> {
+        let bundle = STANDARD.decode(meta::str_at(client_config, &["caBundle"]));
+        let config = Arc::new(tls::verifying(&bundle.map_err(|error| format!("caBundle: {error}"))?)?);
+        let Some(reference) = client_config.get("service").filter(|service| service.is_object()) else {
+            let url = meta::str_at(client_config, &["url"]);
+            let is_https = url.starts_with("https://");
+            let client = is_https.then(|| Self::new(egress, url.to_owned(), None, config));
+            return client.ok_or_else(|| format!("the URL {url:?} is not https"));
+        };
+        let service = ServiceReference::from_value(reference);
+        let path = meta::str_at(reference, &["path"]).trim_start_matches('/');
+        let url = format!("https://{}:{}/{path}", service.server_name(), service.port);
+        Ok(Self::new(egress, url, Some(service), config))
+    }
+
+    /// Posts JSON, and returns the JSON of a successful response.
+    pub async fn post(&self, body: &Value, timeout: Duration) -> Result<Value, EgressError> {
+        let url = format!("{}?timeout={}s", self.url, timeout.as_secs().max(1));
+        let request = Request::post(&url)
+            .header(CONTENT_TYPE, "application/json")
+            .header(ACCEPT, "application/json, */*")
+            .header(USER_AGENT, "kube-apiserver-admission")
+            .body(Bytes::from(body.to_string()));
+        let failed = |why: &dyn std::fmt::Display| EgressError::Failed(format!("Post {url:?}: {why}"));
+        let response = self.send(request.map_err(|error| failed(&error))?, timeout, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| failed(&error))?;
+        // Neither message quotes the body: the author of a configuration must not read what any URL responds.
+        if !response.status().is_success() {
+            return Err(failed(&format!("the server responded with {}", response.status())));
+        }
+        let parsed = serde_json::from_slice(response.body());
+        parsed.map_err(|error| {
+            failed(&format!("the response is not JSON (line {}, column {})", error.line(), error.column()))
+        })
+    }
+
+    /// Sends a request with an absolute URL, and reads the whole response.
+    pub async fn send(
+        &self,
+        request: Request<Bytes>,
+        timeout: Duration,
+        response_bytes_max: usize,
+    ) -> Result<Response<Bytes>, EgressError> {
+        let exchange = async {
+            let response = self.client.request(request.map(Full::new)).await;
+            let (head, body) = response.map_err(|error| EgressError::of(error_or_cause(&error)))?.into_parts();
+            let body = Limited::new(body, response_bytes_max).collect().await.map_err(|error| {
+                EgressError::Failed(format!("failed to read a response of at most {response_bytes_max} bytes: {error}"))
+            })?;
+            Ok(Response::from_parts(head, body.to_bytes()))
+        };
+        // Go's words, which clients match.
+        let timed_out = |_| Err(EgressError::Failed("context deadline exceeded".into()));
+        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(timed_out)
+    }
+}
+
+/// The pool's own message says only "client error".
+fn error_or_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
+    error.source().unwrap_or(error)
+}

@@ -1,0 +1,126 @@
+//! API Priority and Fairness: a request waits here for a seat of its priority level.
+
+use super::Exchange;
+use arc_swap::ArcSwap;
+use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::User;
+use xebec_apiserver_core::flow_control::{Admitted, Configuration, Dispatcher, Seat};
+use xebec_apiserver_core::rbac::Attributes;
+
+/// Longest wait for a seat: a quarter of the default request timeout, as upstream.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15);
+
+type Waiter = oneshot::Sender<Occupied>;
+type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
+
+/// The server's seats and queues.
+pub struct Fairness {
+    configuration: ArcSwap<Configuration>,
+    dispatcher: Shared,
+}
+
+/// A seat, which is released when this is dropped, also if the request was cancelled meanwhile.
+struct Occupied(Option<Seat>, Shared);
+
+/// A request's permission to execute.
+pub struct Permit {
+    _seat: Option<Occupied>,
+    /// The uids of its FlowSchema and PriorityLevelConfiguration.
+    uids: [Option<HeaderValue>; 2],
+}
+
+impl Fairness {
+    /// The default configuration, for a server that executes `seats` requests at once.
+    pub fn new(seats: usize) -> Self {
+        let configuration = Configuration::new(Vec::new(), Vec::new());
+        let mut dispatcher = Dispatcher::new(seats.max(1));
+        dispatcher.configure(configuration.levels());
+        Self { configuration: ArcSwap::from_pointee(configuration), dispatcher: Arc::new(Mutex::new(dispatcher)) }
+    }
+
+    /// Puts another configuration into effect.
+    pub fn configure(&self, configuration: Configuration) {
+        let mut dispatcher = self.dispatcher.lock();
+        let seated = dispatcher.configure(configuration.levels());
+        self.configuration.store(Arc::new(configuration));
+        drop(dispatcher);
+        hand_over(&self.dispatcher, seated);
+    }
+
+    /// Requests executing and waiting, by priority level.
+    pub fn usage(&self) -> Vec<(String, usize, usize)> {
+        self.dispatcher
+            .lock()
+            .usage()
+            .map(|(level, executing, waiting)| (level.to_owned(), executing, waiting))
+            .collect()
+    }
+
+    /// Waits for a seat. Proxied requests take none: they may last for hours and cost the server little.
+    ///
+    /// # Errors
+    /// 429 if the level's queue is full, or no seat becomes free in time.
+    pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
+        if exchange.is_proxied() {
+            return Ok(Permit { _seat: None, uids: [None, None] });
+        }
+        let configuration = self.configuration.load_full();
+        let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
+        let uid = |object| HeaderValue::from_str(meta::uid(object)).ok().filter(|uid| !uid.is_empty());
+        let mut receiver = None;
+        let waiter = || {
+            let (sender, seat) = oneshot::channel();
+            receiver = Some(seat);
+            sender
+        };
+        let admitted =
+            self.dispatcher.lock().arrive(meta::name(class.level), class.flow, waiter, |one| !one.is_closed());
+        let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
+        let seat = match (admitted, receiver) {
+            (Admitted::Exempt, _) => None,
+            (Admitted::Seated(seat), _) => Some(Occupied(Some(seat), Arc::clone(&self.dispatcher))),
+            (Admitted::Queued, Some(receiver)) => {
+                let seat = tokio::time::timeout(QUEUE_WAIT_MAX, receiver).await;
+                Some(seat.ok().and_then(Result::ok).ok_or_else(rejected)?)
+            }
+            _ => return Err(rejected()),
+        };
+        Ok(Permit { _seat: seat, uids: [uid(class.schema), uid(class.level)] })
+    }
+}
+
+impl Permit {
+    /// Adds upstream's headers that say how the request was classified, and releases the seat.
+    pub fn describe(self, headers: &mut HeaderMap) {
+        let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
+        for (name, uid) in names.into_iter().zip(self.uids) {
+            uid.map(|uid| headers.insert(name, uid));
+        }
+    }
+}
+
+impl Drop for Occupied {
+    fn drop(&mut self) {
+        if let Some(seat) = self.0.take() {
+            let seated = self.1.lock().release(seat);
+            hand_over(&self.1, seated);
+        }
+    }
+}
+
+/// Gives waiters their seats. The seat of one that gave up goes to the next, in a loop and not by recursion through
+/// `drop`: thousands may have given up.
+fn hand_over(dispatcher: &Shared, mut seated: Vec<(Waiter, Seat)>) {
+    while let Some((waiter, seat)) = seated.pop() {
+        if let Err(mut unwanted) = waiter.send(Occupied(Some(seat), Arc::clone(dispatcher)))
+            && let Some(seat) = unwanted.0.take()
+        {
+            seated.extend(dispatcher.lock().release(seat));
+        }
+    }
+}

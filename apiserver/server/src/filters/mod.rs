@@ -1,0 +1,96 @@
+//! The filters that every request passes, in order: deadline, authentication, impersonation, priority and fairness,
+//! authorization. Behind them the router picks a handler.
+
+mod deadline;
+mod fairness;
+
+pub use fairness::Fairness;
+
+use crate::app::App;
+use crate::http::{Peer, Reply};
+use crate::{authn, nonresource, router};
+use http::Request;
+use hyper::body::Incoming;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use xebec_api::Status;
+use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
+use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
+
+/// Paths that need no credentials, so that probes work before the RBAC policy is read.
+const HEALTH_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
+/// Longest wait of a request for the RBAC policy to be read.
+const POLICY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Requests that wait for the RBAC policy at once, in this process.
+static POLICY_WAITERS: Semaphore = Semaphore::const_new(1024);
+
+/// One request and what is known about it before authentication. Its attributes are parsed once: what is authorized is
+/// what the handler does.
+pub struct Exchange {
+    /// The server.
+    pub app: Arc<App>,
+    /// The client's end of the connection.
+    pub peer: Arc<Peer>,
+    /// Verb, resource and name, or the path.
+    pub info: RequestInfo,
+    /// The query parameters.
+    pub query: Query,
+    /// Names the request in logs, the audit log and the response.
+    pub audit_id: String,
+    /// Takes warnings and audit annotations.
+    pub recorder: Arc<Recorder>,
+}
+
+impl Exchange {
+    /// Whether the request has no deadline, since its response is a stream.
+    pub fn is_long_running(&self) -> bool {
+        self.info.verb == Verb::Watch || self.is_proxied()
+    }
+
+    /// Whether the response comes from a backend that may take any time to send it.
+    fn is_proxied(&self) -> bool {
+        matches!(self.info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy" | "log")
+    }
+}
+
+/// Passes a request through all filters to its handler.
+pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Reply, Status> {
+    let Exchange { app, info, query, .. } = exchange;
+    let is_below =
+        |path: &str| info.path.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    if HEALTH_PATHS.into_iter().any(is_below) {
+        return Ok(nonresource::health(app, &info.path, query).await);
+    }
+    deadline::enforce(exchange, authenticated(exchange, request)).await
+}
+
+async fn authenticated(exchange: &Exchange, request: Request<Incoming>) -> Result<Reply, Status> {
+    let Exchange { app, peer, info, query, .. } = exchange;
+    let user = app.authenticator.authenticate(peer, request.headers()).await?;
+    until_policy_is_read(app, &user).await?;
+    let user = authn::impersonate(user, request.headers(), &app.authorizer)?;
+    if let Some(election) = nonresource::election_of(&info.path) {
+        // An election is authorized as an update of the Lease that mirrors it.
+        return nonresource::leadership(app, &user, request.method(), election, query);
+    }
+    // A watch holds its seat until its stream begins.
+    let seat = app.fairness.admit(exchange, &user).await?;
+    app.authorizer.check(&user, info, query)?;
+    let mut reply = router::route(exchange, user, request).await?;
+    seat.describe(reply.headers_mut());
+    Ok(reply)
+}
+
+/// A starting server would forbid everything until it has read the roles, and controllers would back off for long.
+async fn until_policy_is_read(app: &App, user: &User) -> Result<(), Status> {
+    if app.bootstrapped() || user.in_group(SYSTEM_MASTERS) {
+        return Ok(());
+    }
+    if let Ok(_waiting) = POLICY_WAITERS.try_acquire()
+        && app.until_bootstrapped(POLICY_WAIT_MAX).await
+    {
+        return Ok(());
+    }
+    Err(Status::service_unavailable("the server is starting and has not read its roles yet: is the store available?"))
+}

@@ -1,0 +1,119 @@
+//! Create: default, mutating admission, validate, validating admission, commit if the key does not exist.
+
+use super::Written;
+use super::commit::{Commit, commit};
+use super::quota::Charges;
+use crate::admission::{Admission, announce_change};
+use crate::handlers::ResourceRequest;
+use crate::services::Allocations;
+use crate::store::{Compare, Txn};
+use serde_json::Value;
+use xebec_api::{GroupKind, Status, field, meta};
+use xebec_apiserver_core::admission::{Operation, Options};
+use xebec_apiserver_core::limits;
+use xebec_apiserver_core::request::WriteOptions;
+
+/// Attempts at a generated name.
+const NAME_ATTEMPTS_MAX: u64 = 8;
+/// Attempts to commit while other API servers allocate the same addresses or charge the same quotas.
+const COMMIT_ATTEMPTS_MAX: usize = 64;
+
+/// Stores a new object. Mutating admission runs once, however often the commit is retried.
+pub async fn create_object(
+    request: &ResourceRequest,
+    mut object: Value,
+    options: &WriteOptions,
+) -> Result<Written, Status> {
+    let (descriptor, namespace) = (&request.served.descriptor, request.info.namespace.as_str());
+    let crd_exists = crd_exists(request, meta::name(&object))?;
+    descriptor.check_namespace(&mut object, namespace)?;
+    descriptor.default(&mut object);
+    limits::check_object(&object, None)?;
+    let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
+    admission.mutate(&mut object).await?;
+    check_name(request, &object)?;
+    for attempt in 0..NAME_ATTEMPTS_MAX {
+        let mut new = object.clone();
+        descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
+        request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
+        admission.validate(&new).await?;
+        match insert(request, &admission, &new, options, crd_exists.as_ref()).await? {
+            Some(object) => return Ok(Written { object, created: true }),
+            None if meta::name(&object).is_empty() => {}
+            None => return Err(Status::already_exists(&descriptor.resource, meta::name(&new))),
+        }
+    }
+    Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
+}
+
+/// Commits an admitted object with its allocations and quota charges; `None` if its name is taken.
+async fn insert(
+    request: &ResourceRequest,
+    admission: &Admission<'_>,
+    admitted: &Value,
+    options: &WriteOptions,
+    crd_exists: Option<&Compare>,
+) -> Result<Option<Value>, Status> {
+    let (objects, served) = (&request.app.objects, &request.served);
+    let (namespace, name) = (meta::namespace(admitted), meta::name(admitted));
+    for _ in 0..COMMIT_ATTEMPTS_MAX {
+        let mut new = admitted.clone();
+        let charges = Charges::of(request, &admission.attributes(name), &new).await?;
+        let allocations = Allocations::for_create(request, &mut new).await?;
+        if options.dry_run {
+            return Ok(objects.get(served, namespace, name).await?.is_none().then_some(new));
+        }
+        let key = objects.key(served, namespace, name);
+        let mut txn = Txn {
+            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
+            puts: vec![(key, served.encode(&new)?)],
+            ..Txn::default()
+        };
+        allocations.join(&mut txn)?;
+        charges.join(&mut txn);
+        announce_change(served, &mut txn);
+        txn.checks.extend(crd_exists.cloned());
+        let last = txn.checks.len() - 1;
+        match commit(&request.app, txn, request.fence.as_ref()).await? {
+            Commit::Done(revision) => {
+                meta::set_resource_version(&mut new, revision.unsigned_abs());
+                return Ok(Some(new));
+            }
+            Commit::Refused(index) if crd_exists.is_some() && index == last => return Err(Status::path_not_found()),
+            Commit::Refused(0) => return Ok(None),
+            // The next attempt reads the allocations and quotas again.
+            Commit::Refused(index) => allocations.refused(request, name, index)?,
+        }
+    }
+    Err(Status::server_timeout(&served.descriptor.resource, "create", 1))
+}
+
+/// For a custom resource, the compare that its CRD still exists: another API server may have finished deleting it.
+///
+/// # Errors
+/// 403 while the CRD is being deleted.
+fn crd_exists(request: &ResourceRequest, name: &str) -> Result<Option<Compare>, Status> {
+    let descriptor = &request.served.descriptor;
+    let Some(kind) = &descriptor.custom else { return Ok(None) };
+    if kind.is_terminating {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(&descriptor.resource, name, why));
+    }
+    let objects = &request.app.objects;
+    Ok(Some(Compare::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
+}
+
+/// Checked after mutating admission, which may give an object its name, but not another one than the URL's.
+fn check_name(request: &ResourceRequest, object: &Value) -> Result<(), Status> {
+    let (name, in_url) = (meta::name(object), request.info.name.as_str());
+    if !in_url.is_empty() && name != in_url {
+        let message = format!("the name of the object ({name}) does not match the name on the URL ({in_url})");
+        return Err(Status::bad_request(message));
+    }
+    if name.is_empty() && meta::generate_name(object).is_empty() {
+        let error = field::Error::required(&field::Path::new("metadata.name"), "name or generateName is required");
+        let gvk = &request.served.descriptor.gvk;
+        return Err(Status::invalid(&GroupKind::new(&*gvk.group, &*gvk.kind), "", &[error]));
+    }
+    Ok(())
+}
