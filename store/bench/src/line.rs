@@ -17,7 +17,7 @@ use http::{HeaderMap, Request, Uri, header};
 use prost::Message;
 use tokio::{net::TcpStream, sync::Mutex};
 use tonic::{Code, Status};
-use xebec_store_gathering::Gathering;
+use xebec_store_write_coalescing::CoalescingStream;
 
 /// Bytes of answers under way for one request, and for one connection: enough for a list, so that neither side waits for
 /// the other's leave to send.
@@ -131,7 +131,7 @@ impl Place {
         let (sender, connection) = Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .handshake(Gathering::new(socket))
+            .handshake(CoalescingStream::new(socket))
             .await?;
         // Whoever waits for an answer on it hears of its end.
         tokio::spawn(connection);

@@ -22,7 +22,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 use xebec_pki::Identity;
-use xebec_store_gathering::Gathering;
+use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{
     auth::CommonName,
@@ -288,7 +288,7 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .keep_alive_interval(limits.probe_after)
         .keep_alive_timeout(limits.probe_timeout);
     builder.http1().timer(TokioTimer::new());
-    let stream = Mending::new(Gathering::new(stream));
+    let stream = Mending::new(CoalescingStream::new(stream));
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), door);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {

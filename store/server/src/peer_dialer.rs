@@ -19,8 +19,8 @@ use tokio::{sync::Semaphore, time::timeout};
 use tonic::transport::Endpoint;
 use tower::Service;
 use xebec_pki::{ClientTls, TlsConnector, TlsIo};
-use xebec_store_gathering::Gathering;
 use xebec_store_raft::{Dialer, PeerTransport, transport};
+use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{
     Flags,
@@ -115,7 +115,7 @@ impl Ways {
 
     /// Fails if the last URL is refused. If it keeps silent the endpoint's own limit ends the attempt, and the failure is another:
     /// silence is no sign that the member's process is gone (`xebec_proto::was_not_sent`, ADR 0019).
-    async fn connect(self) -> io::Result<TokioIo<Gathering<TlsIo>>> {
+    async fn connect(self) -> io::Result<TokioIo<CoalescingStream<TlsIo>>> {
         let mut failures = Vec::new();
         for left in (0..self.ways.len()).rev() {
             let Way { uri, connector } = &self.ways[self.next.fetch_add(1, Ordering::Relaxed) % self.ways.len()];
@@ -125,7 +125,7 @@ impl Ways {
                 _ => timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(|late| Err(late.into())),
             };
             match connected {
-                Ok(connection) => return Ok(TokioIo::new(Gathering::new(connection.into_inner()))),
+                Ok(connection) => return Ok(TokioIo::new(CoalescingStream::new(connection.into_inner()))),
                 Err(error) => failures.push(format!("{uri}: {error}")),
             }
         }
@@ -134,7 +134,7 @@ impl Ways {
 }
 
 impl Service<Uri> for Ways {
-    type Response = TokioIo<Gathering<TlsIo>>;
+    type Response = TokioIo<CoalescingStream<TlsIo>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 

@@ -212,7 +212,7 @@ mod tests {
     };
     use tokio_util::sync::CancellationToken;
     use xebec_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-    use xebec_store_gathering::Gathering;
+    use xebec_store_write_coalescing::CoalescingStream;
 
     use super::*;
 
@@ -242,7 +242,7 @@ mod tests {
             let (mut head, ()) = http::Request::new(()).into_parts();
             head.headers = headers;
             // As a port has it.
-            converse(&gateway, &method, head, Gathering::new(there)).await;
+            converse(&gateway, &method, head, CoalescingStream::new(there)).await;
         });
         (WebSocketStream::from_raw_socket(here, Role::Client, None).await, stopped, conversation)
     }

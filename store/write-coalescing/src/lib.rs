@@ -23,94 +23,94 @@ use tokio::{
 };
 
 /// Bytes that wait at most.
-const GATHERED_BYTES_MAX: usize = 16 << 10;
+const BUFFER_BYTES_MAX: usize = 16 << 10;
 /// What is so long is not copied to wait, but goes out at once, behind what does.
-const LONG_BYTES_MIN: usize = 4 << 10;
+const WRITE_THROUGH_BYTES_MIN: usize = 4 << 10;
 
 /// A stream whose flushes wait for the tasks that are ready; see the crate's documentation.
-pub struct Gathering<S> {
+pub struct CoalescingStream<S> {
     stream: S,
-    gathered: BytesMut,
+    buffer: BytesMut,
     /// Whom a flush waits for.
-    others: Option<Arc<Others>>,
+    ready_tasks: Option<Arc<ReadyTasks>>,
 }
 
 /// The tasks that were ready when a flush was asked for.
 ///
 /// Whoever writes to the connection wakes it up, too: that it is polled again does not mean that they are through.
 #[derive(Default)]
-struct Others {
-    are_through: AtomicBool,
+struct ReadyTasks {
+    have_run: AtomicBool,
     connection: AtomicWaker,
 }
 
-impl Wake for Others {
+impl Wake for ReadyTasks {
     fn wake(self: Arc<Self>) {
-        self.are_through.store(true, Ordering::Release);
+        self.have_run.store(true, Ordering::Release);
         self.connection.wake();
     }
 }
 
-impl Others {
+impl ReadyTasks {
     /// Gives them their turn.
     fn begin() -> Arc<Self> {
-        let others = Arc::new(Self::default());
-        let waker = Waker::from(others.clone());
+        let ready_tasks = Arc::new(Self::default());
+        let waker = Waker::from(ready_tasks.clone());
         // It is asked once, and need not be kept: the runtime has the waker.
         if pin!(yield_now()).poll(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
         }
-        others
+        ready_tasks
     }
 
-    fn poll_through(&self, cx: &Context<'_>) -> Poll<()> {
+    fn poll_have_run(&self, cx: &Context<'_>) -> Poll<()> {
         self.connection.register(cx.waker());
-        if self.are_through.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        if self.have_run.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathering<S> {
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     /// Gathers what is written to `stream`. Reads pass through.
     pub fn new(stream: S) -> Self {
-        Self { stream, gathered: BytesMut::new(), others: None }
+        Self { stream, buffer: BytesMut::new(), ready_tasks: None }
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.gathered.is_empty() {
-            let sent = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.gathered))?;
+        while !self.buffer.is_empty() {
+            let sent = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.buffer))?;
             if sent == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
-            self.gathered.advance(sent);
+            self.buffer.advance(sent);
         }
         // Thousands of idle connections hold no buffers.
-        self.gathered = BytesMut::new();
-        self.others = None;
+        self.buffer = BytesMut::new();
+        self.ready_tasks = None;
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if bytes.len() < LONG_BYTES_MIN {
-            if this.gathered.len() + bytes.len() > GATHERED_BYTES_MAX {
+        if bytes.len() < WRITE_THROUGH_BYTES_MIN {
+            if this.buffer.len() + bytes.len() > BUFFER_BYTES_MAX {
                 ready!(this.poll_send(cx))?;
             }
-            this.gathered.extend_from_slice(bytes);
+            this.buffer.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
         loop {
-            let waiting = this.gathered.len();
-            let parts = [IoSlice::new(&this.gathered), IoSlice::new(bytes)];
+            let waiting = this.buffer.len();
+            let parts = [IoSlice::new(&this.buffer), IoSlice::new(bytes)];
             let sent = ready!(Pin::new(&mut this.stream).poll_write_vectored(cx, &parts))?;
             if sent == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
-            this.gathered.advance(sent.min(waiting));
+            this.buffer.advance(sent.min(waiting));
             if sent > waiting {
-                this.gathered = BytesMut::new();
-                this.others = None;
+                this.buffer = BytesMut::new();
+                this.ready_tasks = None;
                 return Poll::Ready(Ok(sent - waiting));
             }
         }
@@ -123,8 +123,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if !this.gathered.is_empty() {
-            ready!(this.others.get_or_insert_with(Others::begin).poll_through(cx));
+        if !this.buffer.is_empty() {
+            ready!(this.ready_tasks.get_or_insert_with(ReadyTasks::begin).poll_have_run(cx));
             ready!(this.poll_send(cx))?;
         }
         Pin::new(&mut this.stream).poll_flush(cx)
@@ -137,7 +137,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().stream).poll_read(cx, into)
     }
@@ -184,7 +184,7 @@ mod tests {
     #[tokio::test]
     async fn what_other_tasks_write_meanwhile_goes_out_with_a_flush() {
         let noted = Noted::new(usize::MAX);
-        let connection = Arc::new(Mutex::new(Gathering::new(noted.clone())));
+        let connection = Arc::new(Mutex::new(CoalescingStream::new(noted.clone())));
         let write = |bytes: &'static [u8]| {
             let connection = connection.clone();
             async move { std::future::poll_fn(|cx| Pin::new(&mut *connection.lock().unwrap()).poll_write(cx, bytes)).await }
@@ -199,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn who_writes_while_a_flush_waits_does_not_end_it() {
         let noted = Noted::new(usize::MAX);
-        let mut connection = Gathering::new(noted.clone());
+        let mut connection = CoalescingStream::new(noted.clone());
         for part in [b"first", b"other", b"third"] {
             connection.write_all(part).await.unwrap();
             // What is written wakes the connection's task, which flushes again.
@@ -212,15 +212,15 @@ mod tests {
     #[tokio::test]
     async fn everything_arrives_in_order_and_what_is_long_is_not_copied() {
         let noted = Noted::new(10_000);
-        let mut connection = Gathering::new(noted.clone());
+        let mut connection = CoalescingStream::new(noted.clone());
         connection.write_all(&[1; 20]).await.unwrap();
-        connection.write_all(&[2; GATHERED_BYTES_MAX + 1]).await.unwrap();
+        connection.write_all(&[2; BUFFER_BYTES_MAX + 1]).await.unwrap();
         connection.write_all(&[3; 30]).await.unwrap();
         // Also without a flush.
         connection.shutdown().await.unwrap();
         let writes = noted.writes.lock().unwrap().clone();
         assert_eq!(writes.first(), Some(&20), "what came first goes first");
-        assert_eq!(writes.iter().sum::<usize>(), 20 + GATHERED_BYTES_MAX + 1 + 30);
-        assert_eq!(connection.gathered.capacity(), 0);
+        assert_eq!(writes.iter().sum::<usize>(), 20 + BUFFER_BYTES_MAX + 1 + 30);
+        assert_eq!(connection.buffer.capacity(), 0);
     }
 }
