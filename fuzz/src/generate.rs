@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 /// How deep messages stand in each other.
 const DEPTH_MAX: usize = 4;
@@ -61,52 +61,52 @@ pub fn pool() -> DescriptorPool {
 
 /// The bytes of some message of this type.
 #[must_use]
-pub fn message(descriptor: &MessageDescriptor, dice: &mut Dice) -> Vec<u8> {
-    build(descriptor, dice, 0).encode_to_vec()
+pub fn message(descriptor: &MessageDescriptor, rng: &mut SeededRng) -> Vec<u8> {
+    build(descriptor, rng, 0).encode_to_vec()
 }
 
-fn build(descriptor: &MessageDescriptor, dice: &mut Dice, depth: usize) -> DynamicMessage {
+fn build(descriptor: &MessageDescriptor, rng: &mut SeededRng, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
     for field in descriptor.fields() {
         let is_required = field.name() == "key" || field.containing_oneof().is_some();
-        if !dice.one_in(if is_required { 1 } else { 2 }) {
+        if !rng.one_in(if is_required { 1 } else { 2 }) {
             continue;
         }
         if field.is_map() {
             continue;
         }
         let value = if field.is_list() {
-            let count = if depth >= DEPTH_MAX { 0 } else { dice.below(ELEMENTS_MAX) };
-            Value::List((0..count).map(|_| single(&field, dice, depth)).collect())
+            let count = if depth >= DEPTH_MAX { 0 } else { rng.below(ELEMENTS_MAX) };
+            Value::List((0..count).map(|_| single(&field, rng, depth)).collect())
         } else if depth >= DEPTH_MAX && matches!(field.kind(), Kind::Message(_)) {
             continue;
-        } else if field.containing_oneof().is_some() && dice.one_in(2) && message.fields().next().is_some() {
+        } else if field.containing_oneof().is_some() && rng.one_in(2) && message.fields().next().is_some() {
             // The last member of a oneof wins: not always the same one shall.
             continue;
         } else {
-            single(&field, dice, depth)
+            single(&field, rng, depth)
         };
         message.set_field(&field, value);
     }
     message
 }
 
-fn single(field: &FieldDescriptor, dice: &mut Dice, depth: usize) -> Value {
-    let number = *dice.pick(&NUMBERS);
+fn single(field: &FieldDescriptor, rng: &mut SeededRng, depth: usize) -> Value {
+    let number = *rng.pick(&NUMBERS);
     match field.kind() {
-        Kind::Bool => Value::Bool(dice.one_in(2)),
+        Kind::Bool => Value::Bool(rng.one_in(2)),
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(number as i32),
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(number),
         Kind::Uint32 | Kind::Fixed32 => Value::U32(number as u32),
         Kind::Uint64 | Kind::Fixed64 => Value::U64(number as u64),
         Kind::Float => Value::F32(number as f32),
         Kind::Double => Value::F64(number as f64),
-        Kind::String => Value::String(String::from_utf8_lossy(dice.word(&WORDS)).into_owned()),
-        Kind::Bytes => Value::Bytes(Bytes::from_static(dice.word(&WORDS))),
-        Kind::Message(nested) => Value::Message(build(&nested, dice, depth + 1)),
+        Kind::String => Value::String(String::from_utf8_lossy(rng.word(&WORDS)).into_owned()),
+        Kind::Bytes => Value::Bytes(Bytes::from_static(rng.word(&WORDS))),
+        Kind::Message(nested) => Value::Message(build(&nested, rng, depth + 1)),
         Kind::Enum(values) => {
             let known: Vec<i32> = values.values().map(|value| value.number()).collect();
-            Value::EnumNumber(if dice.one_in(12) { number as i32 } else { *dice.pick(&known) })
+            Value::EnumNumber(if rng.one_in(12) { number as i32 } else { *rng.pick(&known) })
         }
     }
 }
@@ -120,16 +120,16 @@ mod tests {
     #[test]
     fn every_message_of_the_contracts_can_be_made_and_is_sound() {
         let pool = pool();
-        let mut dice = Dice::new(1);
+        let mut rng = SeededRng::new(1);
         for descriptor in pool.all_messages() {
             for _ in 0..3 {
-                let bytes = message(&descriptor, &mut dice);
+                let bytes = message(&descriptor, &mut rng);
                 DynamicMessage::decode(descriptor.clone(), bytes.as_slice()).unwrap();
             }
         }
         let txn = pool.get_message_by_name("etcdserverpb.TxnRequest").unwrap();
         let nested = (0..200).any(|_| {
-            let made = pb::TxnRequest::decode(message(&txn, &mut dice).as_slice()).unwrap();
+            let made = pb::TxnRequest::decode(message(&txn, &mut rng).as_slice()).unwrap();
             made.success.iter().any(|op| matches!(op.request, Some(pb::request_op::Request::RequestTxn(_))))
         });
         assert!(nested, "no transaction stands in another");

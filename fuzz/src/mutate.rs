@@ -1,6 +1,6 @@
 //! How an input becomes another.
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     generate::NUMBERS,
@@ -18,53 +18,53 @@ const REPETITIONS_LOG_MAX: usize = 14;
 const NESTING_LEVELS: usize = 300;
 
 /// Changes an input; `others` are inputs whose parts may be taken over, `words` what texts of the target's kind consist of.
-pub fn mutate(input: &mut Input, others: &[Input], words: &[&[u8]], dice: &mut Dice) {
-    for _ in 0..=dice.below(CHANGES_MAX) {
-        match dice.below(10) {
-            0 => change_parts(input, others, dice),
-            1..=4 => with_part(input, dice, change_fields),
-            5 if !words.is_empty() => with_part(input, dice, |bytes, dice| {
-                let word = dice.word(words);
-                insert(bytes, word, dice);
+pub fn mutate(input: &mut Input, others: &[Input], words: &[&[u8]], rng: &mut SeededRng) {
+    for _ in 0..=rng.below(CHANGES_MAX) {
+        match rng.below(10) {
+            0 => change_parts(input, others, rng),
+            1..=4 => with_part(input, rng, change_fields),
+            5 if !words.is_empty() => with_part(input, rng, |bytes, rng| {
+                let word = rng.word(words);
+                insert(bytes, word, rng);
             }),
-            _ => with_part(input, dice, change_bytes),
+            _ => with_part(input, rng, change_bytes),
         }
     }
     input.limit();
 }
 
-fn with_part(input: &mut Input, dice: &mut Dice, change: impl FnOnce(&mut Vec<u8>, &mut Dice)) {
+fn with_part(input: &mut Input, rng: &mut SeededRng, change: impl FnOnce(&mut Vec<u8>, &mut SeededRng)) {
     if input.parts.is_empty() {
         input.parts.push(Part::default());
     }
-    let place = dice.below(input.parts.len());
-    change(&mut input.parts[place].bytes, dice);
+    let place = rng.below(input.parts.len());
+    change(&mut input.parts[place].bytes, rng);
 }
 
 /// Adds, removes, copies, moves or renames parts.
-fn change_parts(input: &mut Input, others: &[Input], dice: &mut Dice) {
-    let place = dice.below(input.parts.len().max(1));
-    match dice.below(6) {
+fn change_parts(input: &mut Input, others: &[Input], rng: &mut SeededRng) {
+    let place = rng.below(input.parts.len().max(1));
+    match rng.below(6) {
         0 if input.parts.len() > 1 => {
             input.parts.remove(place);
         }
         1 if !input.parts.is_empty() => {
             let copy = input.parts[place].clone();
-            input.parts.insert(dice.below(input.parts.len() + 1), copy);
+            input.parts.insert(rng.below(input.parts.len() + 1), copy);
         }
         2 if input.parts.len() > 1 => {
-            let other = dice.below(input.parts.len());
+            let other = rng.below(input.parts.len());
             input.parts.swap(place, other);
         }
         3 if !input.parts.is_empty() => {
             let kind = &mut input.parts[place].kind;
-            *kind = if dice.one_in(2) { kind.wrapping_add(1) } else { dice.next() as u16 };
+            *kind = if rng.one_in(2) { kind.wrapping_add(1) } else { rng.next() as u16 };
         }
         _ => {
-            let Some(other) = others.get(dice.below(others.len().max(1))) else { return };
-            let Some(part) = other.parts.get(dice.below(other.parts.len().max(1))) else { return };
-            if dice.one_in(2) && !input.parts.is_empty() {
-                splice(&mut input.parts[place].bytes, &part.bytes, dice);
+            let Some(other) = others.get(rng.below(others.len().max(1))) else { return };
+            let Some(part) = other.parts.get(rng.below(other.parts.len().max(1))) else { return };
+            if rng.one_in(2) && !input.parts.is_empty() {
+                splice(&mut input.parts[place].bytes, &part.bytes, rng);
             } else {
                 input.parts.insert(place, part.clone());
             }
@@ -73,43 +73,43 @@ fn change_parts(input: &mut Input, others: &[Input], dice: &mut Dice) {
 }
 
 /// The beginning of one and the end of the other.
-fn splice(bytes: &mut Vec<u8>, other: &[u8], dice: &mut Dice) {
-    bytes.truncate(dice.below(bytes.len() + 1));
-    bytes.extend_from_slice(&other[dice.below(other.len() + 1)..]);
+fn splice(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
+    bytes.truncate(rng.below(bytes.len() + 1));
+    bytes.extend_from_slice(&other[rng.below(other.len() + 1)..]);
 }
 
-fn insert(bytes: &mut Vec<u8>, word: &[u8], dice: &mut Dice) {
-    let at = dice.below(bytes.len() + 1);
+fn insert(bytes: &mut Vec<u8>, word: &[u8], rng: &mut SeededRng) {
+    let at = rng.below(bytes.len() + 1);
     bytes.splice(at..at, word.iter().copied());
 }
 
 /// Changes bytes that mean nothing in particular.
-fn change_bytes(bytes: &mut Vec<u8>, dice: &mut Dice) {
-    let at = dice.below(bytes.len().max(1));
-    match dice.below(10) {
+fn change_bytes(bytes: &mut Vec<u8>, rng: &mut SeededRng) {
+    let at = rng.below(bytes.len().max(1));
+    match rng.below(10) {
         0 => bytes.truncate(at),
-        1 if !bytes.is_empty() => bytes[at] ^= 1 << dice.below(8),
-        2 if !bytes.is_empty() => bytes[at] = dice.next() as u8,
-        3 if !bytes.is_empty() => bytes[at] = *dice.pick(&[0, 1, 0x7f, 0x80, 0xff]),
+        1 if !bytes.is_empty() => bytes[at] ^= 1 << rng.below(8),
+        2 if !bytes.is_empty() => bytes[at] = rng.next() as u8,
+        3 if !bytes.is_empty() => bytes[at] = *rng.pick(&[0, 1, 0x7f, 0x80, 0xff]),
         4 if !bytes.is_empty() => {
-            let to = (at + 1 + dice.below(RUN_BYTES_MAX)).min(bytes.len());
+            let to = (at + 1 + rng.below(RUN_BYTES_MAX)).min(bytes.len());
             bytes.drain(at..to);
         }
         5 if !bytes.is_empty() => {
-            let to = (at + 1 + dice.below(RUN_BYTES_MAX)).min(bytes.len());
+            let to = (at + 1 + rng.below(RUN_BYTES_MAX)).min(bytes.len());
             let run = bytes[at..to].to_vec();
             // Rarely very often: what nests by being repeated shall nest deep.
-            let times = if dice.one_in(16) { 1 << dice.below(REPETITIONS_LOG_MAX) } else { 1 + dice.below(8) };
+            let times = if rng.one_in(16) { 1 << rng.below(REPETITIONS_LOG_MAX) } else { 1 + rng.below(8) };
             bytes.splice(at..at, run.repeat(times.min(INPUT_BYTES_MAX / run.len())));
         }
         6 => {
-            let run: Vec<u8> = (0..=dice.below(8)).map(|_| dice.next() as u8).collect();
-            insert(bytes, &run, dice);
+            let run: Vec<u8> = (0..=rng.below(8)).map(|_| rng.next() as u8).collect();
+            insert(bytes, &run, rng);
         }
-        7 => overwrite(bytes, at, &dice.pick(&NUMBERS).to_le_bytes()[..*dice.pick(&[2, 4, 8])]),
-        8 => overwrite(bytes, at, &dice.pick(&NUMBERS).to_be_bytes()),
+        7 => overwrite(bytes, at, &rng.pick(&NUMBERS).to_le_bytes()[..*rng.pick(&[2, 4, 8])]),
+        8 => overwrite(bytes, at, &rng.pick(&NUMBERS).to_be_bytes()),
         _ => {
-            let length = (bytes.len() as u64).wrapping_add_signed(dice.below(5) as i64 - 2);
+            let length = (bytes.len() as u64).wrapping_add_signed(rng.below(5) as i64 - 2);
             overwrite(bytes, at, &length.to_le_bytes());
         }
     }
@@ -122,37 +122,37 @@ fn overwrite(bytes: &mut [u8], at: usize, with: &[u8]) {
 }
 
 /// Changes a field if the bytes are a message; else bytes.
-fn change_fields(bytes: &mut Vec<u8>, dice: &mut Dice) {
+fn change_fields(bytes: &mut Vec<u8>, rng: &mut SeededRng) {
     match protobuf::parse(bytes) {
         Some(mut fields) if !fields.is_empty() => {
-            change_message(&mut fields, dice);
+            change_message(&mut fields, rng);
             *bytes = protobuf::write(&fields);
         }
-        _ => change_bytes(bytes, dice),
+        _ => change_bytes(bytes, rng),
     }
 }
 
-fn change_message(fields: &mut Vec<Field>, dice: &mut Dice) {
-    let place = dice.below(fields.len());
+fn change_message(fields: &mut Vec<Field>, rng: &mut SeededRng) {
+    let place = rng.below(fields.len());
     if let Value::Message(nested) = &mut fields[place].value
         && !nested.is_empty()
-        && !dice.one_in(3)
+        && !rng.one_in(3)
     {
-        return change_message(nested, dice);
+        return change_message(nested, rng);
     }
-    match dice.below(8) {
+    match rng.below(8) {
         0 => {
             fields.remove(place);
         }
-        1 => fields.extend(std::iter::repeat_n(fields[place].clone(), 1 + dice.below(4))),
-        2 => fields.extend(std::iter::repeat_n(fields[place].clone(), 1 << dice.below(10))),
-        3 => fields[place].number = *dice.pick(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 100, u64::MAX >> 3]),
-        4 if dice.one_in(8) => nest(fields, place),
+        1 => fields.extend(std::iter::repeat_n(fields[place].clone(), 1 + rng.below(4))),
+        2 => fields.extend(std::iter::repeat_n(fields[place].clone(), 1 << rng.below(10))),
+        3 => fields[place].number = *rng.pick(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 100, u64::MAX >> 3]),
+        4 if rng.one_in(8) => nest(fields, place),
         5 => {
-            let other = dice.below(fields.len());
+            let other = rng.below(fields.len());
             fields[place].value = fields[other].value.clone();
         }
-        _ => change_value(&mut fields[place].value, dice),
+        _ => change_value(&mut fields[place].value, rng),
     }
 }
 
@@ -164,18 +164,18 @@ fn nest(fields: &mut Vec<Field>, place: usize) {
     }
 }
 
-fn change_value(value: &mut Value, dice: &mut Dice) {
+fn change_value(value: &mut Value, rng: &mut SeededRng) {
     match value {
         Value::Varint(number) => {
-            *number = match dice.below(4) {
+            *number = match rng.below(4) {
                 0 => number.wrapping_add(1),
                 1 => number.wrapping_sub(1),
-                _ => *dice.pick(&NUMBERS) as u64,
+                _ => *rng.pick(&NUMBERS) as u64,
             };
         }
-        Value::Fixed64(bytes) => *bytes = dice.pick(&NUMBERS).to_le_bytes(),
-        Value::Fixed32(bytes) => *bytes = (*dice.pick(&NUMBERS) as i32).to_le_bytes(),
-        Value::Bytes(bytes) => change_bytes(bytes, dice),
+        Value::Fixed64(bytes) => *bytes = rng.pick(&NUMBERS).to_le_bytes(),
+        Value::Fixed32(bytes) => *bytes = (*rng.pick(&NUMBERS) as i32).to_le_bytes(),
+        Value::Bytes(bytes) => change_bytes(bytes, rng),
         Value::Message(fields) => *value = Value::Bytes(protobuf::write(fields)),
     }
 }
@@ -188,10 +188,10 @@ mod tests {
     fn the_same_seed_makes_the_same_changes_and_they_stay_within_bounds() {
         let seed = Input { parts: vec![Part::new(1, *b"\x0a\x01a\x12\x01b"), Part::new(2, *b"text")] };
         let run = |seed_number: u64| {
-            let mut dice = Dice::new(seed_number);
+            let mut rng = SeededRng::new(seed_number);
             let mut input = seed.clone();
             for _ in 0..300 {
-                mutate(&mut input, std::slice::from_ref(&seed), &[b"word"], &mut dice);
+                mutate(&mut input, std::slice::from_ref(&seed), &[b"word"], &mut rng);
             }
             input
         };

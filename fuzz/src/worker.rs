@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     allocation,
@@ -180,8 +180,8 @@ pub fn work(row: &Row, orders: &Orders) -> Result<bool> {
 
 fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
     let begun = Instant::now();
-    let (mut dice, mut seen, mut answers) =
-        (Dice::new(orders.seed), Coverage::default(), std::collections::HashSet::new());
+    let (mut rng, mut seen, mut answers) =
+        (SeededRng::new(orders.seed), Coverage::default(), std::collections::HashSet::new());
     let words = worker.target.words();
     let mut corpus = worker.target.seeds()?;
     if let Some(dir) = &orders.corpus {
@@ -202,8 +202,8 @@ fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
         if worker.runs.is_multiple_of(RUNS_PER_LOOK) && begun.elapsed() >= orders.time {
             break;
         }
-        let mut input = dice.pick(&corpus).clone();
-        mutate(&mut input, &corpus, words, &mut dice);
+        let mut input = rng.pick(&corpus).clone();
+        mutate(&mut input, &corpus, words, &mut rng);
         let answer = match worker.run(&input)? {
             Ended::Broke(reason) => return Ok(Some(reason)),
             Ended::Answered(answer) => answer,

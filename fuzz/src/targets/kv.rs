@@ -9,7 +9,7 @@ use xebec_store_core::{
 
 use super::{Target, join, outcome};
 use crate::{generate, input::Input, input::Part};
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 /// Sound messages of each kind to begin with, and sequences of them.
 const MESSAGES_PER_KIND: usize = 40;
@@ -47,17 +47,17 @@ fn apply_to(store: &mut MemoryStore, command: &Command) -> Applied {
 
 impl Target for Kv {
     fn seeds(&self) -> Result<Vec<Input>> {
-        let (pool, mut dice) = (generate::pool(), Dice::new(1));
+        let (pool, mut rng) = (generate::pool(), SeededRng::new(1));
         let mut seeds = Vec::new();
         for (kind, name) in KV_MESSAGES.iter().enumerate() {
             let descriptor =
                 pool.get_message_by_name(&format!("etcdserverpb.{name}")).with_context(|| format!("no {name}"))?;
             for _ in 0..MESSAGES_PER_KIND {
-                seeds.push(Input::one(kind as u16, generate::message(&descriptor, &mut dice)));
+                seeds.push(Input::one(kind as u16, generate::message(&descriptor, &mut rng)));
             }
         }
         for _ in 0..SEQUENCES {
-            let parts: Vec<Part> = (0..6).map(|_| dice.pick(&seeds).parts[0].clone()).collect();
+            let parts: Vec<Part> = (0..6).map(|_| rng.pick(&seeds).parts[0].clone()).collect();
             seeds.push(Input { parts });
         }
         Ok(seeds)

@@ -20,7 +20,7 @@ use xebec_store::{
 use xebec_store_raft::{Member, PeerService, cluster_id, member_id};
 
 use super::{Target, join, outcome, scratch_dir};
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     generate,
@@ -230,12 +230,12 @@ fn json(descriptor: &MessageDescriptor, bytes: &[u8]) -> Option<Vec<u8>> {
 
 impl Target for Calls {
     fn seeds(&self) -> Result<Vec<Input>> {
-        let mut dice = Dice::new(2);
+        let mut rng = SeededRng::new(2);
         let mut seeds = Vec::new();
         for (number, method) in (0..).zip(&self.methods) {
             let number: u16 = number * KINDS;
             for _ in 0..4 {
-                let bytes = generate::message(&method.input(), &mut dice);
+                let bytes = generate::message(&method.input(), &mut rng);
                 seeds.push(Input::one(number + RAW_FRAMES, frame(&bytes)));
                 seeds.push(Input::one(number + MESSAGE, bytes));
             }
@@ -243,7 +243,7 @@ impl Target for Calls {
         for (number, (_, method)) in (0..).zip(&self.paths) {
             let number: u16 = number * KINDS;
             for _ in 0..4 {
-                let bytes = generate::message(&method.input(), &mut dice);
+                let bytes = generate::message(&method.input(), &mut rng);
                 seeds.push(Input::one(number + HTTP, json(&method.input(), &bytes).context("no message")?));
             }
         }
@@ -253,7 +253,7 @@ impl Target for Calls {
         for _ in 0..SEQUENCES {
             let mut parts =
                 vec![Part::new(HEADERS, *b"hasleader: true\nauthorization: a.1\ntoken: x\ngrpc-timeout: 5m")];
-            parts.extend((0..5).map(|_| dice.pick(&seeds).parts[0].clone()));
+            parts.extend((0..5).map(|_| rng.pick(&seeds).parts[0].clone()));
             seeds.push(Input { parts });
         }
         Ok(seeds)

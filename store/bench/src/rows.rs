@@ -172,9 +172,9 @@ impl Client for Worker {
             Row::GetThenTxn => self.session.get_then_txn().await,
             Row::Get => self.session.get(false).await,
             Row::SerializableGet => self.session.get(true).await,
-            Row::ListChanging if self.session.dice() == 0 => self.session.put_listed().await,
+            Row::ListChanging if self.session.rng() == 0 => self.session.put_listed().await,
             Row::List | Row::ListChanging => self.session.list().await,
-            Row::Mixed if self.session.dice() == 0 => self.session.put().await,
+            Row::Mixed if self.session.rng() == 0 => self.session.put().await,
             Row::Mixed => self.session.get(false).await,
             Row::Watch | Row::KeepAlive => Err(Status::internal("not a row of single requests")),
         }

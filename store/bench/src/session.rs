@@ -40,7 +40,7 @@ impl Session {
     }
 
     /// One of ten dice.
-    pub fn dice(&mut self) -> u64 {
+    pub fn rng(&mut self) -> u64 {
         self.random.u64(0..10)
     }
 

@@ -23,7 +23,7 @@ use xebec_proto::etcdserverpb::{
 };
 use xebec_store_raft::PeerTransport;
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     history::{Answer, Ask, History, Operation, Seen},
@@ -79,7 +79,7 @@ pub struct Client {
 }
 
 struct Memory {
-    dice: Dice,
+    rng: SeededRng,
     operations: u64,
     /// Last known modification per key.
     modified: Vec<i64>,
@@ -101,8 +101,8 @@ impl Client {
     }
 
     /// Sends requests until it is told to end, since all faults are over, and then until it was served once more.
-    pub async fn work(self, dice: Dice) {
-        let mut memory = Memory { dice, operations: 0, modified: vec![0; KEYS], revision: 0, leases: Vec::new() };
+    pub async fn work(self, rng: SeededRng) {
+        let mut memory = Memory { rng, operations: 0, modified: vec![0; KEYS], revision: 0, leases: Vec::new() };
         while !self.is_done() {
             let ask = self.choose(&mut memory);
             let answer = self.ask_somebody(&mut memory, &ask).await;
@@ -126,16 +126,16 @@ impl Client {
 
     /// Asks a member, and rests for a moment.
     async fn ask_somebody(&self, memory: &mut Memory, ask: &Ask) -> Answer {
-        let mut member = memory.dice.below(self.members);
+        let mut member = memory.rng.below(self.members);
         if !self.network.is_up(member) {
             // Most clients know better than to ask a machine that is free; some do not.
-            member = memory.dice.below(self.members);
+            member = memory.rng.below(self.members);
         }
-        if let Some(machine) = self.rumour.heard().filter(|_| memory.dice.percent(CURIOUS_PERCENT)) {
+        if let Some(machine) = self.rumour.heard().filter(|_| memory.rng.percent(CURIOUS_PERCENT)) {
             member = machine;
         }
         let answer = self.perform(member, ask.clone()).await;
-        sleep(Duration::from_millis(memory.dice.within(1, 60))).await;
+        sleep(Duration::from_millis(memory.rng.within(1, 60))).await;
         answer
     }
 
@@ -154,11 +154,11 @@ impl Client {
             revision,
             streamed: memory.operations.is_multiple_of(2),
         };
-        let dice = &mut memory.dice;
-        let number = dice.below(KEYS);
-        match dice.within(0, 100) {
+        let rng = &mut memory.rng;
+        let number = rng.below(KEYS);
+        match rng.within(0, 100) {
             0..22 => {
-                let lease = if dice.percent(30) && !memory.leases.is_empty() { *dice.pick(&memory.leases) } else { 0 };
+                let lease = if rng.percent(30) && !memory.leases.is_empty() { *rng.pick(&memory.leases) } else { 0 };
                 Ask::Put { key: key(number), value, lease }
             }
             22..38 => Ask::CompareAndSet { key: key(number), expected: memory.modified[number], value },
@@ -168,14 +168,14 @@ impl Client {
             53..68 => read_key(key(number)),
             68..74 => list(false, 0),
             74..80 => list(true, 0),
-            80..83 if memory.revision > 5 => list(false, memory.revision - dice.within(0, 5) as i64),
-            83..85 if memory.revision > 30 => Ask::Compact { revision: memory.revision - dice.within(5, 60) as i64 },
+            80..83 if memory.revision > 5 => list(false, memory.revision - rng.within(0, 5) as i64),
+            83..85 if memory.revision > 30 => Ask::Compact { revision: memory.revision - rng.within(5, 60) as i64 },
             85..90 if memory.leases.len() < LEASES_HELD_MAX => Ask::Grant {
                 id: (self.number as i64 + 1) * 100_000 + memory.operations as i64,
-                ttl_seconds: dice.within(2, 8) as i64,
+                ttl_seconds: rng.within(2, 8) as i64,
             },
-            90..98 if !memory.leases.is_empty() => Ask::KeepAlive { id: *dice.pick(&memory.leases) },
-            98..99 if !memory.leases.is_empty() => Ask::Revoke { id: *dice.pick(&memory.leases) },
+            90..98 if !memory.leases.is_empty() => Ask::KeepAlive { id: *rng.pick(&memory.leases) },
+            98..99 if !memory.leases.is_empty() => Ask::Revoke { id: *rng.pick(&memory.leases) },
             _ => Ask::Put { key: key(number), value, lease: 0 },
         }
     }
@@ -280,19 +280,19 @@ impl Client {
     }
 
     /// Watches a prefix for ever, from member to member, and misses nothing.
-    pub async fn watch(self, mut dice: Dice, prefix: &'static str) {
+    pub async fn watch(self, mut rng: SeededRng, prefix: &'static str) {
         let number = self.history.add_watcher(prefix);
         let mut next = 0;
         loop {
-            let member = dice.below(self.members);
-            next = self.watch_once(member, number, prefix, next, &mut dice).await;
+            let member = rng.below(self.members);
+            next = self.watch_once(member, number, prefix, next, &mut rng).await;
             self.history.saw(number, Seen::Broken, 0);
-            sleep(Duration::from_millis(dice.within(10, 300))).await;
+            sleep(Duration::from_millis(rng.within(10, 300))).await;
         }
     }
 
     /// One stream; answers with the revision to go on from.
-    async fn watch_once(&self, member: usize, number: usize, prefix: &str, from: i64, dice: &mut Dice) -> i64 {
+    async fn watch_once(&self, member: usize, number: usize, prefix: &str, from: i64, rng: &mut SeededRng) -> i64 {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let mut range_end = prefix.as_bytes().to_vec();
         if let Some(last) = range_end.last_mut() {
@@ -323,11 +323,11 @@ impl Client {
                 Some(()) => {}
                 None => return next,
             }
-            if dice.percent(3) {
+            if rng.percent(3) {
                 return next;
             }
             let progress = watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {});
-            if dice.percent(20) && requests.send(request(progress)).is_err() {
+            if rng.percent(20) && requests.send(request(progress)).is_err() {
                 return next;
             }
         }

@@ -20,7 +20,7 @@ use std::{
 use parking_lot::Mutex;
 use xebec_store_log::{File, Files, Lock, Work};
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 /// What a disk writes as a whole.
 const SECTOR_BYTES: u64 = 512;
@@ -71,7 +71,7 @@ enum Op {
 }
 
 struct Inner {
-    dice: Dice,
+    rng: SeededRng,
     speed: DiskSpeed,
     now_micros: u64,
     busy_until_micros: u64,
@@ -154,7 +154,7 @@ impl Inner {
         if self.fail_syncs {
             return Err(io::Error::other("input/output error (simulated)"));
         }
-        let took = self.dice.within(self.speed.sync_micros_min, self.speed.sync_micros_max);
+        let took = self.rng.within(self.speed.sync_micros_min, self.speed.sync_micros_max);
         self.busy_until_micros = self.at().saturating_add(took);
         self.syncs += 1;
         self.note(op);
@@ -174,7 +174,7 @@ impl Inner {
         let speed = self.speed;
         for (when, op) in self.journal.iter_mut().filter(|(when, _)| *when == NOT_BEFORE_SPACE) {
             if matches!(op, Op::SyncFile(_) | Op::SyncNames) {
-                at += self.dice.within(speed.sync_micros_min, speed.sync_micros_max);
+                at += self.rng.within(speed.sync_micros_min, speed.sync_micros_max);
             }
             *when = at;
         }
@@ -191,7 +191,7 @@ impl Inner {
         let (inode, offset) = (*inode, *offset);
         // Sectors of the file, not of the write.
         let (first, last) = (offset / SECTOR_BYTES, (offset + bytes.len() as u64) / SECTOR_BYTES);
-        let end = (first + self.dice.below((last - first + 1) as usize) as u64) * SECTOR_BYTES;
+        let end = (first + self.rng.below((last - first + 1) as usize) as u64) * SECTOR_BYTES;
         let kept = end.saturating_sub(offset) as usize;
         let bytes = bytes[..kept].to_vec();
         (kept > 0).then_some(Op::Write { inode, offset, bytes })
@@ -242,8 +242,8 @@ impl Inner {
 
     /// A crash's idea of one unsynced write.
     fn tear(&mut self, inode: u64, offset: u64, bytes: &[u8], damage: &mut Damage) {
-        let fate = self.dice.within(0, 4);
-        let garbage = self.dice.per_million(30_000);
+        let fate = self.rng.within(0, 4);
+        let garbage = self.rng.per_million(30_000);
         let mut at = offset;
         let end = offset + bytes.len() as u64;
         while at < end {
@@ -251,18 +251,18 @@ impl Inner {
             let keep = match fate {
                 0 => false,
                 1 => true,
-                _ => self.dice.percent(50),
+                _ => self.rng.percent(50),
             };
             let piece = &bytes[(at - offset) as usize..(next - offset) as usize];
             let beyond = at >= self.inodes.entry(inode).or_default().durable.len() as u64;
             if keep {
                 put(&mut self.inodes.entry(inode).or_default().durable, at, piece);
             } else if garbage && beyond {
-                let noise: Vec<u8> = piece.iter().map(|_| self.dice.next() as u8).collect();
+                let noise: Vec<u8> = piece.iter().map(|_| self.rng.next() as u8).collect();
                 put(&mut self.inodes.entry(inode).or_default().durable, at, &noise);
                 damage.garbage = true;
                 self.garbage.push((inode, at, noise.len()));
-            } else if beyond && self.dice.percent(50) {
+            } else if beyond && self.rng.percent(50) {
                 // The length came, the contents did not.
                 put(&mut self.inodes.entry(inode).or_default().durable, at, &vec![0; piece.len()]);
                 damage.torn = true;
@@ -277,9 +277,9 @@ impl Inner {
 impl SimDisk {
     /// An empty disk.
     #[must_use]
-    pub fn new(dice: Dice, speed: DiskSpeed) -> Self {
+    pub fn new(rng: SeededRng, speed: DiskSpeed) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            dice,
+            rng,
             speed,
             now_micros: 0,
             busy_until_micros: 0,
@@ -364,14 +364,14 @@ impl SimDisk {
             // Names become durable in order, contents in any.
             let mut names_kept = match ending {
                 Ending::Killed => happened.len(),
-                Ending::PowerLoss => inner.dice.below(happened.len() + 1),
+                Ending::PowerLoss => inner.rng.below(happened.len() + 1),
             };
             for op in happened {
                 match op {
                     op if ending == Ending::Killed => inner.make_durable(op),
                     Op::Write { inode, offset, bytes } => inner.tear(inode, offset, &bytes, &mut damage),
                     op @ Op::SetLen { .. } => {
-                        if inner.dice.percent(50) {
+                        if inner.rng.percent(50) {
                             inner.make_durable(op);
                         }
                     }
@@ -417,10 +417,10 @@ impl SimDisk {
         if candidates.is_empty() {
             return None;
         }
-        let (name, inode) = inner.dice.pick(&candidates).clone();
+        let (name, inode) = inner.rng.pick(&candidates).clone();
         // What is written ahead of entries is no data.
         let length = inner.inodes.get(&inode)?.now.iter().rposition(|byte| *byte != 0)? as u64 + 1;
-        let (offset, bit) = (inner.dice.within(0, length), inner.dice.below(8));
+        let (offset, bit) = (inner.rng.within(0, length), inner.rng.below(8));
         let contents = inner.inodes.get_mut(&inode)?;
         contents.now[offset as usize] ^= 1 << bit;
         contents.durable = contents.now.clone();

@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::PathBuf};
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     checks::space::Shortage,
@@ -55,7 +55,7 @@ fn isolate(id: usize, machines: usize, network: &Network) {
 
 /// The faults of a run.
 pub struct Faults {
-    dice: Dice,
+    rng: SeededRng,
     next_at: u64,
     heal_at: Option<u64>,
     /// Whether the partition moves to the leader when it ends.
@@ -84,16 +84,16 @@ impl Faults {
         machines: usize,
         members: usize,
         board: Board,
-        mut dice: Dice,
+        mut rng: SeededRng,
         trace: Trace,
         directory: String,
         rumour: Rumour,
     ) -> Self {
-        let next_at = 1_500 + dice.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
+        let next_at = 1_500 + rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
         let patients = (0..machines).map(|_| Patient::default()).collect();
         let estate = Estate::new(machines, members, board);
         Self {
-            dice,
+            rng,
             next_at,
             heal_at: None,
             moves_to_leader: false,
@@ -152,7 +152,7 @@ impl Faults {
             }
         }
         if !quiet && self.next_at <= now {
-            self.next_at = now + self.dice.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
+            self.next_at = now + self.rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1);
             self.count += 1;
             self.strike(now, machines, network)?;
         }
@@ -180,16 +180,16 @@ impl Faults {
 
     fn strike(&mut self, now: u64, machines: &mut [Machine], network: &Network) -> io::Result<()> {
         let members = machines.len();
-        match self.dice.within(0, 100) {
+        match self.rng.within(0, 100) {
             0..20 => {
-                let id = self.dice.below(members);
+                let id = self.rng.below(members);
                 self.crash(now, id, &mut machines[id])?;
             }
             20..26 => {
                 // Several at once, perhaps all.
-                let count = 1 + self.dice.below(members);
+                let count = 1 + self.rng.below(members);
                 let mut ids: Vec<usize> = (0..members).collect();
-                self.dice.shuffle(&mut ids);
+                self.rng.shuffle(&mut ids);
                 for id in ids.into_iter().take(count) {
                     self.crash(now, id, &mut machines[id])?;
                 }
@@ -197,26 +197,26 @@ impl Faults {
             26..50 => self.partition(now, machines, network),
             50..60 => self.pause(now, machines),
             60..66 => {
-                let (id, millis) = (self.dice.below(members), self.dice.within(20, 4_000));
+                let (id, millis) = (self.rng.below(members), self.rng.within(20, 4_000));
                 machines[id].jump(millis);
                 self.jumps.push(now);
                 self.note(now, format_args!("m{id}'s clock jumps {millis} ms"));
             }
             66..70 => {
-                let id = self.dice.below(members);
-                machines[id].drift_per_million = self.dice.within(0, 100_000) as i64 - 50_000;
+                let id = self.rng.below(members);
+                machines[id].drift_per_million = self.rng.within(0, 100_000) as i64 - 50_000;
                 self.note(now, format_args!("m{id}'s clock runs {} ppm off", machines[id].drift_per_million));
             }
             70..82 => self.storm(now, network),
             82..90 => {
-                let (id, for_millis) = (self.dice.below(members), self.dice.within(200, 3_000));
-                let slow = self.dice.within(10_000, 900_000);
+                let (id, for_millis) = (self.rng.below(members), self.rng.within(200, 3_000));
+                let slow = self.rng.within(10_000, 900_000);
                 machines[id].disk.set_speed(DiskSpeed { sync_micros_min: slow / 2, sync_micros_max: slow });
                 self.patients[id].heal_disk_at = Some(now + for_millis);
                 self.note(now, format_args!("m{id}'s disk takes up to {slow} us a sync for {for_millis} ms"));
             }
             90..92 => {
-                let id = self.dice.below(members);
+                let id = self.rng.below(members);
                 if machines[id].member().is_some() {
                     machines[id].disk.fail_syncs();
                     self.patients[id].may_stop = true;
@@ -240,11 +240,11 @@ impl Faults {
         if machine.is_down() || has_to_refuse {
             return Ok(());
         }
-        let ending = if self.dice.percent(70) { Ending::PowerLoss } else { Ending::Killed };
-        let silently = self.dice.percent(40);
+        let ending = if self.rng.percent(70) { Ending::PowerLoss } else { Ending::Killed };
+        let silently = self.rng.percent(40);
         let damage = machine.crash(ending, silently)?;
         self.give_space(now, id, machine);
-        let away = if self.dice.percent(20) { self.dice.within(3_000, 9_000) } else { self.dice.within(20, 2_000) };
+        let away = if self.rng.percent(20) { self.rng.within(3_000, 9_000) } else { self.rng.within(20, 2_000) };
         let patient = &mut self.patients[id];
         patient.start_at = Some(now + away);
         patient.garbage = damage.garbage;
@@ -255,20 +255,20 @@ impl Faults {
     }
 
     fn partition(&mut self, now: u64, machines: &[Machine], network: &Network) {
-        if self.dice.percent(LEFT_BEHIND_PERCENT) {
+        if self.rng.percent(LEFT_BEHIND_PERCENT) {
             self.leave_behind(now, machines, network);
             return;
         }
         let members = machines.len();
-        let millis = self.dice.within(100, 7_000);
+        let millis = self.rng.within(100, 7_000);
         self.heal_at = Some(now + millis);
         // The clients' host is the last one.
-        let hosts = if self.dice.percent(30) { members + 1 } else { members };
+        let hosts = if self.rng.percent(30) { members + 1 } else { members };
         let mut order: Vec<usize> = (0..hosts).collect();
-        self.dice.shuffle(&mut order);
-        let side = 1 + self.dice.below(hosts - 1);
+        self.rng.shuffle(&mut order);
+        let side = 1 + self.rng.below(hosts - 1);
         let (here, there) = order.split_at(side);
-        let kind = self.dice.below(4);
+        let kind = self.rng.below(4);
         for from in here {
             for to in there {
                 match kind {
@@ -278,7 +278,7 @@ impl Faults {
                     }
                     2 => network.set_cut(*from, *to, true),
                     // Single ways, here and there.
-                    _ => network.set_cut(*from, *to, self.dice.percent(50)),
+                    _ => network.set_cut(*from, *to, self.rng.percent(50)),
                 }
             }
         }
@@ -293,7 +293,7 @@ impl Faults {
         if followers.is_empty() {
             return;
         }
-        let (id, millis) = (*self.dice.pick(&followers), self.dice.within(500, 3_000));
+        let (id, millis) = (*self.rng.pick(&followers), self.rng.within(500, 3_000));
         isolate(id, machines.len(), network);
         self.heal_at = Some(now + millis);
         self.moves_to_leader = true;
@@ -305,7 +305,7 @@ impl Faults {
     fn cut_leader_off(&mut self, now: u64, machines: &[Machine], network: &Network) {
         let leads = |machine: &Machine| machine.member().is_some_and(|member| member.leads());
         let Some(leader) = machines.iter().position(leads) else { return };
-        let millis = self.dice.within(500, 4_000);
+        let millis = self.rng.within(500, 4_000);
         self.heal_at = Some(now + millis);
         isolate(leader, machines.len(), network);
         self.note(now, format_args!("m{leader}, which leads, is cut off for {millis} ms"));
@@ -314,10 +314,10 @@ impl Faults {
     fn pause(&mut self, now: u64, machines: &mut [Machine]) {
         let leader = machines.iter().position(|machine| machine.member().is_some_and(|member| member.leads()));
         let id = match leader {
-            Some(leader) if self.dice.percent(60) => leader,
-            _ => self.dice.below(machines.len()),
+            Some(leader) if self.rng.percent(60) => leader,
+            _ => self.rng.below(machines.len()),
         };
-        let (millis, clock_goes_on) = (self.dice.within(50, 6_000), self.dice.percent(70));
+        let (millis, clock_goes_on) = (self.rng.within(50, 6_000), self.rng.percent(70));
         machines[id].pause(now, millis, clock_goes_on);
         self.jumps.push(now + millis);
         self.note(now, format_args!("m{id} is stopped for {millis} ms, its clock goes on: {clock_goes_on}"));
@@ -327,10 +327,10 @@ impl Faults {
     fn fill(&mut self, now: u64, machines: &mut [Machine]) {
         let leader = machines.iter().position(|machine| machine.member().is_some_and(|member| member.leads()));
         let id = match leader {
-            Some(leader) if self.dice.percent(50) => leader,
-            _ => self.dice.below(machines.len()),
+            Some(leader) if self.rng.percent(50) => leader,
+            _ => self.rng.below(machines.len()),
         };
-        let (kind, millis) = (self.dice.below(3), self.dice.within(200, 6_000));
+        let (kind, millis) = (self.rng.below(3), self.rng.within(200, 6_000));
         if machines[id].member().is_none() {
             return;
         }
@@ -363,12 +363,12 @@ impl Faults {
     fn storm(&mut self, now: u64, network: &Network) {
         let weather = Weather {
             latency_micros_min: 200,
-            latency_micros_max: self.dice.within(1_000, 150_000),
-            lost_per_million: self.dice.within(0, 100_000),
-            broken_per_million: self.dice.within(0, 20_000),
-            doubled_per_million: self.dice.within(0, 300_000),
+            latency_micros_max: self.rng.within(1_000, 150_000),
+            lost_per_million: self.rng.within(0, 100_000),
+            broken_per_million: self.rng.within(0, 20_000),
+            doubled_per_million: self.rng.within(0, 300_000),
         };
-        let millis = self.dice.within(300, 5_000);
+        let millis = self.rng.within(300, 5_000);
         network.set_weather(weather);
         self.fair_at = Some(now + millis);
         self.note(now, format_args!("{weather:?} for {millis} ms"));
@@ -376,7 +376,7 @@ impl Faults {
 
     fn move_leader(&mut self, now: u64, machines: &mut [Machine]) {
         let ids: Vec<Option<u64>> = machines.iter().map(|machine| machine.member().map(|member| member.id())).collect();
-        let target = self.dice.below(machines.len());
+        let target = self.rng.below(machines.len());
         let Some(target_id) = ids[target] else { return };
         for machine in machines.iter() {
             if let (Some(member), Some(runtime)) = (machine.member(), machine.runtime())
@@ -396,10 +396,10 @@ impl Faults {
 
     /// Sometimes a bit of synced data flips while a member is down.
     fn maybe_flip(&mut self, now: u64, id: usize, machine: &Machine) -> io::Result<()> {
-        if !self.patients[id].clean || machine.boots() == 0 || !self.dice.percent(12) {
+        if !self.patients[id].clean || machine.boots() == 0 || !self.rng.percent(12) {
             return Ok(());
         }
-        let flipped = if self.dice.percent(60) {
+        let flipped = if self.rng.percent(60) {
             let backup = machine.disk.backup();
             let flipped = machine.disk.flip_bit();
             flipped.map(|(name, offset)| Flipped::Log { what: format!("{} offset {offset}", name.display()), backup })
@@ -433,10 +433,10 @@ impl Faults {
         if files.is_empty() {
             return Ok(None);
         }
-        let Table { path, what } = files.swap_remove(self.dice.below(files.len()));
+        let Table { path, what } = files.swap_remove(self.rng.below(files.len()));
         let contents = fs::read(&path)?;
         let mut damaged = contents.clone();
-        let (offset, bit) = (self.dice.below(damaged.len().max(1)), self.dice.below(8));
+        let (offset, bit) = (self.rng.below(damaged.len().max(1)), self.rng.below(8));
         let Some(byte) = damaged.get_mut(offset) else { return Ok(None) };
         *byte ^= 1 << bit;
         fs::write(&path, damaged)?;
@@ -527,10 +527,10 @@ mod tests {
     /// It took the damage along to another directory, where nothing undid it.
     #[test]
     fn nobody_dies_while_it_starts_on_damage() {
-        let (directory, mut dice, trace) = (tempfile::tempdir().unwrap(), Dice::new(1), Trace::default());
-        let network = Network::new(2, dice.split(), trace.clone());
-        let mut machine = Machine::new(0, 1, 1, directory.path(), network, dice.split());
-        let mut faults = Faults::new(1, 1, Board::default(), dice.split(), trace, String::new(), Rumour::default());
+        let (directory, mut rng, trace) = (tempfile::tempdir().unwrap(), SeededRng::new(1), Trace::default());
+        let network = Network::new(2, rng.split(), trace.clone());
+        let mut machine = Machine::new(0, 1, 1, directory.path(), network, rng.split());
+        let mut faults = Faults::new(1, 1, Board::default(), rng.split(), trace, String::new(), Rumour::default());
         machine.start().unwrap();
         let (path, contents) = (machine.keyspace_dir(), Vec::new());
         let flipped = Flipped::Keyspace { what: String::new(), path, contents, offset: 0 };

@@ -26,7 +26,7 @@ use xebec_store_raft::{
     Member, MemberConfig, PeerService, ReconfigurationLimits, Retention, Room, StartError, Surroundings, start_here,
 };
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     disk::{Damage, DiskSpeed, Ending, SimDisk},
@@ -118,7 +118,7 @@ pub enum Happened {
 impl Machine {
     /// A machine that is switched off, one of so many, with so many first members.
     #[must_use]
-    pub fn new(id: HostId, machines: usize, members: usize, base: &Path, network: Network, dice: Dice) -> Self {
+    pub fn new(id: HostId, machines: usize, members: usize, base: &Path, network: Network, rng: SeededRng) -> Self {
         Self {
             id,
             initial: initial_cluster(0..members),
@@ -126,7 +126,7 @@ impl Machine {
             machines,
             base: base.join(format!("m{id}")),
             boot: 0,
-            disk: SimDisk::new(dice, HEALTHY),
+            disk: SimDisk::new(rng, HEALTHY),
             keyspace_room: KeyspaceRoom::default(),
             network,
             life: Life::Down,
@@ -181,11 +181,11 @@ impl Machine {
     ///
     /// # Errors
     /// If the host cannot remove it.
-    pub fn wipe(&mut self, dice: Dice) -> io::Result<()> {
+    pub fn wipe(&mut self, rng: SeededRng) -> io::Result<()> {
         if self.dir().exists() {
             fs::remove_dir_all(self.dir())?;
         }
-        self.disk = SimDisk::new(dice, HEALTHY);
+        self.disk = SimDisk::new(rng, HEALTHY);
         self.boot += 1;
         self.drift_per_million = 0;
         Ok(())

@@ -26,7 +26,7 @@ use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 use xebec_store_raft::{PeerTransport, TransportError};
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::trace::Trace;
 
@@ -110,7 +110,7 @@ struct Call {
 }
 
 struct Inner {
-    dice: Dice,
+    rng: SeededRng,
     now_micros: u64,
     weather: Weather,
     hosts: Vec<Option<Host>>,
@@ -135,9 +135,9 @@ pub struct Network(Arc<Mutex<Inner>>);
 impl Network {
     /// A network of so many hosts, all down.
     #[must_use]
-    pub fn new(hosts: usize, dice: Dice, trace: Trace) -> Self {
+    pub fn new(hosts: usize, rng: SeededRng, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            dice,
+            rng,
             now_micros: 0,
             weather: Weather::FAIR,
             hosts: vec![None; hosts],
@@ -533,13 +533,13 @@ impl Inner {
         let weather = self.weather;
         let Some(call) = self.calls.get(&id) else { return };
         let direction = usize::from(from == call.client);
-        if self.dice.per_million(weather.broken_per_million) {
+        if self.rng.per_million(weather.broken_per_million) {
             drop(self.forget(id));
             return;
         }
-        let mut at = self.now_micros + self.dice.within(weather.latency_micros_min, weather.latency_micros_max);
-        if self.dice.per_million(weather.lost_per_million) {
-            at += self.dice.within(200_000, 1_000_000);
+        let mut at = self.now_micros + self.rng.within(weather.latency_micros_min, weather.latency_micros_max);
+        if self.rng.per_million(weather.lost_per_million) {
+            at += self.rng.within(200_000, 1_000_000);
         }
         self.maybe_double(id, &payload, at);
         let Some(call) = self.calls.get_mut(&id) else { return };

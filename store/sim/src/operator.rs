@@ -19,7 +19,7 @@ use xebec_proto::etcdserverpb::{
 };
 use xebec_store_raft::PeerTransport;
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     machine::{number_in, peer_url},
@@ -126,17 +126,17 @@ pub struct Operator {
 
 impl Operator {
     /// Works for ever.
-    pub async fn work(self, mut dice: Dice) {
+    pub async fn work(self, mut rng: SeededRng) {
         loop {
-            sleep(Duration::from_millis(dice.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1))).await;
-            let at = dice.below(self.machines);
+            sleep(Duration::from_millis(rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1))).await;
+            let at = rng.below(self.machines);
             if let Ok(Ok(members)) = timeout(PATIENCE, self.list(at)).await {
                 self.board.post(members.clone());
                 if self.done.load(Ordering::Relaxed) {
                     continue;
                 }
                 let leader = timeout(PATIENCE, self.leader(at)).await.ok().and_then(Result::ok);
-                let Some(change) = choose(&members, leader, &self.board.spares(), self.voters_min, &mut dice) else {
+                let Some(change) = choose(&members, leader, &self.board.spares(), self.voters_min, &mut rng) else {
                     continue;
                 };
                 let asked = timeout(PATIENCE, self.ask(at, change)).await;
@@ -190,24 +190,24 @@ fn choose(
     leader: Option<u64>,
     spares: &[HostId],
     voters_min: usize,
-    dice: &mut Dice,
+    rng: &mut SeededRng,
 ) -> Option<Change> {
     if let Some(joining) = members.iter().find(|member| !member.is_started) {
-        return dice.percent(5).then_some(Change::Remove(joining.id));
+        return rng.percent(5).then_some(Change::Remove(joining.id));
     }
     if let Some(learner) = members.iter().find(|member| member.is_learner) {
-        return Some(if dice.percent(15) { Change::Remove(learner.id) } else { Change::Promote(learner.id) });
+        return Some(if rng.percent(15) { Change::Remove(learner.id) } else { Change::Promote(learner.id) });
     }
     let leads = |member: &&Listed| leader == Some(member.id);
-    if members.len() > voters_min && dice.percent(60) {
+    if members.len() > voters_min && rng.percent(60) {
         let chosen = match members.iter().find(leads) {
-            Some(leader) if dice.percent(50) => leader,
-            _ => dice.pick(members),
+            Some(leader) if rng.percent(50) => leader,
+            _ => rng.pick(members),
         };
         return Some(Change::Remove(chosen.id));
     }
-    if spares.is_empty() || !dice.percent(50) {
+    if spares.is_empty() || !rng.percent(50) {
         return None;
     }
-    Some(Change::Add { machine: *dice.pick(spares), is_learner: dice.percent(50) })
+    Some(Change::Add { machine: *rng.pick(spares), is_learner: rng.percent(50) })
 }

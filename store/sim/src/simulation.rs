@@ -17,7 +17,7 @@ use tokio::{
 };
 use xebec_store_core::ReadView;
 
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 
 use crate::{
     checks::{RaftChecks, Truth, Violation, leases, operations, raft::state_hash, service, space, watches},
@@ -113,7 +113,7 @@ struct World {
     history: History,
     board: Board,
     checks: RaftChecks,
-    dice: Dice,
+    rng: SeededRng,
     done: Arc<AtomicBool>,
     trace: Trace,
 }
@@ -153,13 +153,13 @@ pub fn run(plan: &Plan) -> Result<Outcome> {
 impl World {
     fn new(plan: &Plan, directory: &std::path::Path) -> Result<Self> {
         let trace = Trace::new(plan.verbose, plan.messages);
-        let mut dice = Dice::new(plan.seed);
+        let mut rng = SeededRng::new(plan.seed);
         // The clients' host comes after the machines.
         let count = plan.members + SPARE_MACHINES;
-        let network = Network::new(count + 1, dice.split(), trace.clone());
+        let network = Network::new(count + 1, rng.split(), trace.clone());
         let mut machines = Vec::new();
         for id in 0..count {
-            machines.push(Machine::new(id, count, plan.members, directory, network.clone(), dice.split()));
+            machines.push(Machine::new(id, count, plan.members, directory, network.clone(), rng.split()));
         }
         for machine in &mut machines[..plan.members] {
             machine.start().context("cannot start a member")?;
@@ -178,9 +178,9 @@ impl World {
             history: history.clone(),
             done: done.clone(),
         };
-        let served = (0..CLIENTS).map(|number| clients.spawn(client(number).work(dice.split()))).collect();
+        let served = (0..CLIENTS).map(|number| clients.spawn(client(number).work(rng.split()))).collect();
         for (number, prefix) in WATCHED.iter().enumerate() {
-            clients.spawn(client(CLIENTS + number).watch(dice.split(), prefix));
+            clients.spawn(client(CLIENTS + number).watch(rng.split(), prefix));
         }
         let board = Board::default();
         let operator = Operator {
@@ -192,11 +192,11 @@ impl World {
             done: done.clone(),
             trace: trace.clone(),
         };
-        clients.spawn(operator.work(dice.split()));
+        clients.spawn(operator.work(rng.split()));
         let told = directory.display().to_string();
-        let faults = Faults::new(count, plan.members, board.clone(), dice.split(), trace.clone(), told, rumour);
+        let faults = Faults::new(count, plan.members, board.clone(), rng.split(), trace.clone(), told, rumour);
         let checks = RaftChecks::default();
-        Ok(Self { now: 0, network, machines, faults, clients, served, history, board, checks, dice, done, trace })
+        Ok(Self { now: 0, network, machines, faults, clients, served, history, board, checks, rng, done, trace })
     }
 
     /// Lets the cluster live, come to rest, and be judged.
@@ -228,7 +228,7 @@ impl World {
         self.faults.advance(self.now, &mut self.machines, &self.network, quiet)?;
         self.network.advance(self.now * 1_000);
         let mut order: Vec<usize> = (0..self.machines.len()).collect();
-        self.dice.shuffle(&mut order);
+        self.rng.shuffle(&mut order);
         for id in order {
             let happened = self.machines[id].advance(self.now);
             if let Some(wrong) = self.faults.happened(self.now, id, &mut self.machines[id], happened)? {

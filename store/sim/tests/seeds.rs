@@ -16,7 +16,7 @@ use xebec_store_core::{
     Alarm, AlarmKind, ClusterTime, Command, LeaseGrant, LeaseId, Put, ReadView,
     auth::{AuthCommand, Caller, Permission, PermissionKind},
 };
-use xebec_store_dice::Dice;
+use xebec_store_rng::SeededRng;
 use xebec_store_sim::{
     disk::Ending,
     entropy,
@@ -123,9 +123,9 @@ impl Calm {
     /// Three members that have had a leader for a while. The first thing that a thread does with randomness.
     fn begin() -> Calm {
         entropy::seed_this_thread(1);
-        let (directory, mut dice) = (tempfile::tempdir().unwrap(), Dice::new(1));
-        let network = Network::new(3, dice.split(), Trace::new(false, false));
-        let mut machine = |id| Machine::new(id, 3, 3, directory.path(), network.clone(), dice.split());
+        let (directory, mut rng) = (tempfile::tempdir().unwrap(), SeededRng::new(1));
+        let network = Network::new(3, rng.split(), Trace::new(false, false));
+        let mut machine = |id| Machine::new(id, 3, 3, directory.path(), network.clone(), rng.split());
         let machines = (0..3).map(&mut machine).collect();
         let mut calm = Calm { now: 0, network: network.clone(), machines, _directory: directory };
         for machine in &mut calm.machines {

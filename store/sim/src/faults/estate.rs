@@ -95,7 +95,7 @@ impl Faults {
             }
             if before == Place::Spare && after != Place::Spare {
                 self.estate.board.set_spare(machine, false);
-                self.patients[machine].start_at = Some(now + self.dice.within(1, 1_500));
+                self.patients[machine].start_at = Some(now + self.rng.within(1, 1_500));
             }
             if after != before {
                 self.note(now, format_args!("m{machine} was {before:?} and is {after:?}"));
@@ -138,7 +138,7 @@ impl Faults {
             Place::Leaving(id) if error.contains(REMOVED) || error.contains(CANNOT_JOIN[0]) => {
                 self.estate.farewells += u64::from(error.contains(REMOVED));
                 self.estate.gone.extend(id);
-                host.wipe(self.dice.split())?;
+                host.wipe(self.rng.split())?;
                 self.patients[machine] = super::Patient::default();
                 self.estate.places[machine] = Place::Spare;
                 self.estate.board.set_spare(machine, true);

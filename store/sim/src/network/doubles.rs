@@ -31,7 +31,7 @@ impl Inner {
     pub(super) fn maybe_double(&mut self, id: u64, payload: &Payload, at_micros: u64) {
         let Some(call) = self.calls.get(&id) else { return };
         let Some((path, whole)) = repetition(&call.path, payload) else { return };
-        if !self.dice.per_million(self.weather.doubled_per_million) {
+        if !self.rng.per_million(self.weather.doubled_per_million) {
             return;
         }
         let (mut parts, ()) = Request::post(&path).body(()).expect("it is the path of a call").into_parts();
@@ -54,7 +54,7 @@ impl Inner {
         let message = Message { from: double.client, to: double.server, call: self.next_call, payload };
         self.calls.insert(self.next_call, double);
         self.next_call += 1;
-        let later = at_micros + self.dice.within(0, LATE_MICROS_MAX);
+        let later = at_micros + self.rng.within(0, LATE_MICROS_MAX);
         self.enqueue(later, message);
     }
 }

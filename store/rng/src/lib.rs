@@ -3,9 +3,9 @@
 /// A small generator (SplitMix64, Steele, Lea and Flood 2014). Equal seeds give equal sequences for ever, which no
 /// library's default generator promises.
 #[derive(Debug, Clone)]
-pub struct Dice(u64);
+pub struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     /// From a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
