@@ -8,8 +8,8 @@ use crate::auth;
 use crate::database::Database;
 use crate::digest;
 use crate::encoding::{self, Change, Waypoint};
+use crate::history;
 use crate::options::Column;
-use crate::past;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, RECORD_PREFIX, STATE_NAME, State};
 
 /// Bytes of an entry's writes, as they are under load. Others make it grow.
@@ -113,7 +113,7 @@ impl<'d> Batch<'d> {
         let change = Change { kind: EventKind::Put, prev_mod, key: &kv.key, made: &made };
         self.put(Column::ByRevision, encoding::revision_key(kv.mod_revision, sub), encoding::change_value(&change));
         self.put(Column::Current, &kv.key, encoding::current_value(kv, sub));
-        if past::has_waypoint(kv.version) {
+        if history::has_waypoint(kv.version) {
             self.put_waypoint(&kv.key, kv.mod_revision, &Waypoint { create_revision: kv.create_revision, prev_mod });
         }
         self.move_key(&kv.key, prev.map_or(LeaseId::NONE, |prev| prev.lease), kv.lease);

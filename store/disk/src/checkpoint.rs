@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use xebec_store_core::{LogPosition, ReadView, Revision};
 
 use crate::database::{Database, measure};
-use crate::keyspace::{check_state, vouch};
+use crate::keyspace::{check_state, record_durable};
 use crate::marker::{Marker, TableSum, Tables, sync_dir};
 use crate::{DiskError, Keyspace, View};
 
@@ -127,7 +127,7 @@ impl Keyspace {
             );
             return Err(DiskError::corrupt(dir, None, reason));
         }
-        *marker = vouch(&self.dir, &database, next)?;
+        *marker = record_durable(&self.dir, &database, next)?;
         let replaced = self.view();
         self.publish(database, state);
         self.digests.lock().clear();

@@ -7,8 +7,8 @@ use xebec_store_core::{EventKind, Revision};
 
 use crate::batch::Batch;
 use crate::encoding::{self, Malformed};
+use crate::history;
 use crate::options::Column;
-use crate::past;
 use crate::sizes::{change_bytes, version_bytes};
 use crate::state::Cleaning;
 use crate::{DiskError, Keyspace, View};
@@ -173,7 +173,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
             })?;
             if let Some((sub, value_bytes, version)) = before {
                 read_bytes += value_bytes;
-                if past::has_waypoint(version) {
+                if history::has_waypoint(version) {
                     // It is there still if the version came from elsewhere.
                     plan.waypoints.push(encoding::waypoint_key(key, change.prev_mod));
                 }
@@ -183,7 +183,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
         }
         let is_waypoint = match change.kind {
             EventKind::Delete => true,
-            EventKind::Put => past::has_waypoint(change.numbers().map_err(|Malformed| malformed())?.version),
+            EventKind::Put => history::has_waypoint(change.numbers().map_err(|Malformed| malformed())?.version),
         };
         if is_waypoint {
             plan.waypoints.push(encoding::waypoint_key(key, revision));

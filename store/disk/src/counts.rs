@@ -5,7 +5,7 @@
 //! since, which `by_revision` has; and to the next page by the keys before it. So a list of pages costs what its pages cost,
 //! and a list that is repeated costs what changed meanwhile.
 //!
-//! What was not counted yet, or too long ago, is added up from the blocks between [fences](crate::fences). All keys are gone
+//! What was not counted yet, or too long ago, is added up from the blocks between [fences](crate::count_index). All keys are gone
 //! through only where those are not there yet, and for a past from which too much has changed.
 //!
 //! Counts kept per prefix with every write were the alternative: always there, but paid for by every write, also of what
@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use rocksdb::{ReadOptions, ReadTier};
 use xebec_store_core::{EventKind, KeyRange, Revision};
 
+use crate::count_index::{Blocks, span};
 use crate::database::Database;
 use crate::encoding::{self, Malformed};
-use crate::fences::{Blocks, span};
 use crate::options::Column;
 use crate::{DiskError, View, scan};
 
@@ -84,12 +84,12 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, 
     let at = at.min(view.state().revision);
     let database = view.database();
     let counts = database.counts();
-    let blocks = database.fences().within(range);
+    let blocks = database.count_index().within(range);
     // Then little is left to go through, and many changes would be more.
     let is_quick = blocks.as_ref().is_some_and(|blocks| blocks.is_nearly_all);
     for entry in counts.candidates(range, at, view.state().compacted) {
         let changes_max = if is_quick { CHANGES_MAX } else { changes_worth(entry.count) };
-        if let Some(count) = carried_on(view, range, at, &entry, changes_max)? {
+        if let Some(count) = advanced_count(view, range, at, &entry, changes_max)? {
             counts.remember(range, at, count);
             return Ok(count);
         }
@@ -110,7 +110,7 @@ fn changes_worth(keys: u64) -> usize {
 
 /// The count of `range` at `at`, from one of a range that begins earlier or at an earlier revision. `None` if that is as
 /// much work as counting.
-fn carried_on(
+fn advanced_count(
     view: &View,
     range: &KeyRange,
     at: Revision,

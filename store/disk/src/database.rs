@@ -12,13 +12,13 @@ use rocksdb::{
 };
 
 use crate::DiskError;
+use crate::count_index::CountIndex;
 use crate::counts::Counts;
 use crate::damage::Damage;
-use crate::fences::Fences;
 use crate::marker::{TableSum, Tables};
 use crate::options::{BLOCK_CACHE_BYTES, Column, INLINE_COMPACTION_TABLES, Options, column_options, database_options};
-use crate::recent::Recent;
 use crate::state::{STATE_NAME, State};
+use crate::value_cache::ValueCache;
 
 /// Bytes read at a time while a file is checked.
 const READ_BUFFER_BYTES: usize = 256 * 1024;
@@ -36,9 +36,9 @@ const NUM_FILES_AT_LEVEL_0: &str = "rocksdb.num-files-at-level0";
 pub(crate) struct Database {
     dir: PathBuf,
     replaced: AtomicBool,
-    recent: Recent,
+    value_cache: ValueCache,
     counts: Counts,
-    fences: Fences,
+    count_index: CountIndex,
     damage: Damage,
     /// `None` only while dropping.
     db: Option<DB>,
@@ -85,17 +85,17 @@ impl Database {
         Database {
             dir: dir.to_owned(),
             replaced: AtomicBool::new(false),
-            recent: Recent::new(),
+            value_cache: ValueCache::new(),
             counts: Counts::default(),
-            fences: Fences::default(),
+            count_index: CountIndex::default(),
             damage: Damage::default(),
             db: Some(db),
         }
     }
 
     /// What was written lately, in memory.
-    pub(crate) fn recent(&self) -> &Recent {
-        &self.recent
+    pub(crate) fn value_cache(&self) -> &ValueCache {
+        &self.value_cache
     }
 
     /// Counts of large ranges.
@@ -104,8 +104,8 @@ impl Database {
     }
 
     /// How many keys there are from each fence to the next.
-    pub(crate) fn fences(&self) -> &Fences {
-        &self.fences
+    pub(crate) fn count_index(&self) -> &CountIndex {
+        &self.count_index
     }
 
     /// What is wrong with its files, if anybody has met it.

@@ -4,7 +4,7 @@
 //! applied. A member that applies anything else, or that reads a version other than it wrote, has another sum from then
 //! on. Reading all records through and adding them up ([`Keyspace::scrub`]) finds what nobody has read since.
 //!
-//! Everything else that members have in common is read and compared in [stretches](crate::stretch), which say why.
+//! Everything else that members have in common is read and compared in [stretches](crate::range_hash), which say why.
 
 use xebec_store_core::{KeyValue, ReadView, Revision};
 

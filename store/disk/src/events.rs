@@ -52,7 +52,7 @@ impl Keyspace {
         let to = to.min(view.current_revision());
         let mut iterator = view.iterate(Column::ByRevision, Some(encoding::revision_key(to.next(), 0).to_vec()));
         iterator.seek(encoding::revision_key(from, 0));
-        let mut gathered = Gathered { events: Vec::new(), open: Vec::new(), bytes: 0 };
+        let mut gathered = EventCollector { events: Vec::new(), open: Vec::new(), bytes: 0 };
         let mut at = from;
         let (mut looked_at, mut looked_at_bytes) = (0, 0);
         while let Some((key, value)) = iterator.item() {
@@ -80,14 +80,14 @@ impl Keyspace {
     }
 }
 
-struct Gathered {
+struct EventCollector {
     events: Vec<RevisionEvents>,
     /// Events of the revision that is being read.
     open: Vec<Event>,
     bytes: usize,
 }
 
-impl Gathered {
+impl EventCollector {
     fn open_event(&mut self, event: Option<Event>) {
         if let Some(event) = event {
             self.bytes += event.weight_bytes();

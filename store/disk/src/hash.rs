@@ -82,7 +82,7 @@ impl View {
             ControlFlow::Continue(())
         };
         match some_live {
-            true => self.versions_true_at(at, &mut add)?,
+            true => self.versions_live_at(at, &mut add)?,
             false => self.versions(&mut add)?,
         }
         Ok(hash)

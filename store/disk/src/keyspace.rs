@@ -73,7 +73,7 @@ impl Keyspace {
                 manifest::check(&database_dir, recorded)?;
                 verify_tables(&database_dir, &marker.tables, options.verify_bytes_max)?;
                 Database::open(&database_dir, false, &options)
-                    .map_err(|error| name_suspects(error, &database_dir, &marker.tables))?
+                    .map_err(|error| add_suspect_files(error, &database_dir, &marker.tables))?
             }
         };
         let mut state = check_state(&database, &marker, &options)?;
@@ -85,7 +85,7 @@ impl Keyspace {
         }
         remove_leftovers(dir, &database_dir)?;
         let database = Arc::new(database);
-        let marker = vouch(dir, &database, marker)?;
+        let marker = record_durable(dir, &database, marker)?;
         Ok(Keyspace {
             dir: dir.to_owned(),
             options,
@@ -166,8 +166,8 @@ impl Keyspace {
         // What was not applied yet may still be truncated: it is no evidence of anything.
         batch.set_log_kept(self.log_kept.load(Ordering::Acquire).min(position.index));
         let state = batch.write_now(waits)?;
-        before.database().recent().observe(applied);
-        let leaves_uncounted = before.database().fences().observe(before.state().revision, applied);
+        before.database().value_cache().observe(applied);
+        let leaves_uncounted = before.database().count_index().observe(before.state().revision, applied);
         self.remember_digests(digests);
         self.publish(Arc::clone(before.database()), state);
         drop(writer);
@@ -217,7 +217,7 @@ impl Keyspace {
             return Ok(marker.promised);
         }
         let promised = position.max(marker.promised);
-        *marker = vouch(&self.dir, view.database(), Marker { promised, ..marker.clone() })?;
+        *marker = record_durable(&self.dir, view.database(), Marker { promised, ..marker.clone() })?;
         Ok(marker.promised)
     }
 
@@ -234,7 +234,7 @@ impl Drop for Keyspace {
         // Flushes what is in memory.
         view.database().db().cancel_all_background_work(true);
         let marker = self.marker.lock().clone();
-        if let Err(error) = vouch(&self.dir, view.database(), marker) {
+        if let Err(error) = record_durable(&self.dir, view.database(), marker) {
             tracing::warn!(dir = %self.dir.display(), %error, "noting the closed keyspace's files failed");
         }
     }
@@ -267,7 +267,7 @@ fn create(database_dir: &Path, options: &Options) -> Result<Database, DiskError>
 
 /// RocksDB does not always say which table it cannot read, and then blames the manifest, which was found to be whole. It is
 /// one that nobody has vouched for: the others were checked before.
-fn name_suspects(error: DiskError, dir: &Path, vouched: &Tables) -> DiskError {
+fn add_suspect_files(error: DiskError, dir: &Path, vouched: &Tables) -> DiskError {
     let is_manifest =
         |file: &Path| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("MANIFEST-"));
     match error {
@@ -319,7 +319,7 @@ pub(crate) fn check_state(database: &Database, marker: &Marker, options: &Option
 
 /// Notes in the marker what is on disk now, for the marker's generation and promise. Tables that the marker knows
 /// already are not read again.
-pub(crate) fn vouch(dir: &Path, database: &Database, marker: Marker) -> Result<Marker, DiskError> {
+pub(crate) fn record_durable(dir: &Path, database: &Database, marker: Marker) -> Result<Marker, DiskError> {
     let name = manifest::current_manifest(database.dir())?;
     let path = database.dir().join(&name);
     let size = fs::metadata(&path).map_err(DiskError::io(&path))?.len();

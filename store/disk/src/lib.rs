@@ -11,7 +11,7 @@
 //! | `lease_keys` | lease id, key | nothing |
 //! | `meta` | name | applied position, revisions, membership, cluster records |
 //!
-//! A read of the present touches `current` only, a watcher that lags and a snapshot `by_revision` only. [`past`] says how the past is read.
+//! A read of the present touches `current` only, a watcher that lags and a snapshot `by_revision` only. [`history`] says how the past is read.
 //!
 //! What comes in order of revision is cheap to write: its tables follow each other, and are not merged again until a compaction has removed
 //! much of them. So all values are there. Small ones are in `current` as well, where a list finds them one behind the other.
@@ -24,50 +24,52 @@
 
 mod auth;
 mod batch;
+mod cache_only;
 mod checkpoint;
 mod compaction;
+mod compaction_listener;
+mod count_index;
 mod counts;
 mod damage;
 mod database;
+mod deprecated;
 mod digest;
 mod encoding;
 mod error;
 mod events;
-mod fences;
 mod hash;
-mod immediate;
+mod history;
 mod keyspace;
 mod load;
 mod manifest;
 mod marker;
 mod options;
-mod past;
-mod recent;
-mod replaced;
+mod range_hash;
 mod scan;
 mod sizes;
 mod state;
-mod stretch;
 #[cfg(test)]
 mod testing;
+mod value_cache;
 mod verify;
 mod versions;
 mod view;
 
+pub use cache_only::CacheOnlyView;
 pub use checkpoint::{Checkpoint, CheckpointFile};
 pub use compaction::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
+pub use compaction_listener::CompactionListener;
 pub use damage::Unverified;
+pub use deprecated::*;
 pub use digest::Scrub;
 pub use error::DiskError;
 pub use events::{CATCH_UP_SCAN_EVENTS_MAX, CatchUp};
 pub use hash::HashKv;
-pub use immediate::Immediate;
 pub use keyspace::Keyspace;
 pub use load::{Loaded, Loader};
 pub use options::{BLOCK_CACHE_BYTES, Options, TABLE_BYTES_MAX, VERIFY_BYTES_MAX_DEFAULT, WRITE_BUFFERS_BYTES};
-pub use replaced::ReplacedTables;
+pub use range_hash::{HashRange, RangeHashes, ScanCursor};
 pub use sizes::Sizes;
-pub use stretch::{Place, Stretch, Sums};
 pub use verify::{Verified, verify};
 pub use versions::{Version, VersionChange};
 pub use view::View;

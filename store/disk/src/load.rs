@@ -56,7 +56,7 @@ impl Loader {
     /// If the disk refuses.
     pub fn put(&mut self, sub: u32, kv: KeyValue) -> Result<(), DiskError> {
         // A key's first version has none before it: no need to look.
-        let prev = if kv.version <= 1 { None } else { self.living(&kv.key)? };
+        let prev = if kv.version <= 1 { None } else { self.live(&kv.key)? };
         self.revision = self.revision.max(kv.mod_revision);
         self.latest.insert(kv.key.clone(), Some(kv.clone()));
         self.bytes += kv.key.len() + kv.value.len();
@@ -69,7 +69,7 @@ impl Loader {
     /// If the disk refuses.
     pub fn delete(&mut self, revision: Revision, sub: u32, key: &Bytes) -> Result<(), DiskError> {
         self.revision = self.revision.max(revision);
-        let prev = self.living(key)?;
+        let prev = self.live(key)?;
         self.latest.insert(key.clone(), None);
         // Also without a version before: the deletion at the compacted revision is still an event.
         let prev = prev.unwrap_or_else(|| KeyValue { key: key.clone(), ..KeyValue::default() });
@@ -106,10 +106,10 @@ impl Loader {
         Ok(())
     }
 
-    fn living(&self, key: &Bytes) -> Result<Option<KeyValue>, DiskError> {
+    fn live(&self, key: &Bytes) -> Result<Option<KeyValue>, DiskError> {
         match self.latest.get(key) {
             Some(known) => Ok(known.clone()),
-            None => self.keyspace.view().living(key),
+            None => self.keyspace.view().live(key),
         }
     }
 

@@ -4,7 +4,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, Env, WriteBufferManager,
 };
 
-use crate::replaced::{self, ReplacedTables};
+use crate::compaction_listener::{self, CompactionListener};
 
 /// Bytes of table blocks that are kept in memory, indexes and filters included, for all column families together.
 pub const BLOCK_CACHE_BYTES: usize = 16 * 1024 * 1024;
@@ -135,7 +135,7 @@ pub struct Options {
     /// small disk a merge needs no more than a small part of it.
     pub table_bytes_max: u64,
     /// Who is told of tables before they are deleted.
-    pub replaced_tables: Option<Arc<dyn ReplacedTables>>,
+    pub replaced_tables: Option<Arc<dyn CompactionListener>>,
 }
 
 impl Default for Options {
@@ -213,7 +213,7 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_stats_dump_period_sec(0);
     if let Some(listener) = &keyspace.replaced_tables {
-        replaced::listen(&mut options, Arc::clone(listener));
+        compaction_listener::listen(&mut options, Arc::clone(listener));
     }
     options
 }

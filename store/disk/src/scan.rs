@@ -1,4 +1,4 @@
-//! Ordered reads of a range. The present is in `current` alone; see [`past`](crate::past) for the rest.
+//! Ordered reads of a range. The present is in `current` alone; see [`history`](crate::history) for the rest.
 
 use std::ops::ControlFlow;
 
@@ -7,8 +7,8 @@ use rocksdb::{DB, DBRawIteratorWithThreadMode};
 use xebec_store_core::{KeyRange, KeyValue, Revision, Visit};
 
 use crate::encoding::{self, CurrentValue, Malformed, Numbers};
+use crate::history::HistoryScan;
 use crate::options::Column;
-use crate::past::Past;
 use crate::{DiskError, View};
 
 /// Bytes of the first block that a scan copies keys and values into, and of the largest. One allocation serves many of them;
@@ -51,17 +51,17 @@ pub(crate) fn scan(view: &View, range: &KeyRange, at: Revision, visit: &mut Visi
     }
     let mut ahead = Ahead::new(view);
     if at >= view.state().revision {
-        let mut living = Living::new(view, range)?;
-        while let Some(listed) = living.listed()? {
+        let mut live = LiveKeys::new(view, range)?;
+        while let Some(listed) = live.listed()? {
             if ahead.hand_on(listed, visit)?.is_break() {
                 return Ok(());
             }
-            living.advance()?;
+            live.advance()?;
         }
     } else {
-        let mut past = Past::new(view, range, at)?;
-        while let Some(found) = past.find()? {
-            if let Some(listed) = past.take(&found)?
+        let mut history = HistoryScan::new(view, range, at)?;
+        while let Some(found) = history.find()? {
+            if let Some(listed) = history.take(&found)?
                 && ahead.hand_on(listed, visit)?.is_break()
             {
                 return Ok(());
@@ -172,36 +172,36 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision, count_max: u64)
     }
     let mut count = 0;
     if at >= view.state().revision {
-        let mut living = Living::new(view, range)?;
-        while living.key().is_some() && count < count_max {
+        let mut live = LiveKeys::new(view, range)?;
+        while live.key().is_some() && count < count_max {
             count += 1;
-            living.advance()?;
+            live.advance()?;
         }
         return Ok(count);
     }
-    let mut past = Past::new(view, range, at)?;
+    let mut history = HistoryScan::new(view, range, at)?;
     while count < count_max
-        && let Some(found) = past.find()?
+        && let Some(found) = history.find()?
     {
         count += 1;
-        past.advance(&found)?;
+        history.advance(&found)?;
     }
     Ok(count)
 }
 
 /// The living versions of a range.
-pub(crate) struct Living<'v> {
+pub(crate) struct LiveKeys<'v> {
     view: &'v View,
     iterator: DBRawIteratorWithThreadMode<'v, DB>,
     copies: Copies,
 }
 
-impl<'v> Living<'v> {
-    pub(crate) fn new(view: &'v View, range: &KeyRange) -> Result<Living<'v>, DiskError> {
+impl<'v> LiveKeys<'v> {
+    pub(crate) fn new(view: &'v View, range: &KeyRange) -> Result<LiveKeys<'v>, DiskError> {
         let mut iterator = view.iterate(Column::Current, range.end().map(Vec::from));
         iterator.seek(range.start());
         view.database().finished(&iterator)?;
-        Ok(Living { view, iterator, copies: Copies::new() })
+        Ok(LiveKeys { view, iterator, copies: Copies::new() })
     }
 
     pub(crate) fn key(&self) -> Option<&[u8]> {

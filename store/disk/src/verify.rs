@@ -140,11 +140,11 @@ fn count(view: &View) -> Result<Counted, DiskError> {
 
 /// Whether what was put at `revision` is what is true now.
 fn lives(view: &View, revision: Revision, change: &Change<'_>) -> Result<bool, DiskError> {
-    let Some(living) = view.read(Column::Current, change.key)? else { return Ok(false) };
+    let Some(live) = view.read(Column::Current, change.key)? else { return Ok(false) };
     let malformed = |_| view.database().malformed(Column::Current);
-    let lives = encoding::parse_numbers(&living).map_err(malformed)?.mod_revision == revision;
+    let lives = encoding::parse_numbers(&live).map_err(malformed)?.mod_revision == revision;
     let made = digest::of_record(change.key, change.made);
-    if lives && made != digest::of_current(change.key, &encoding::parse_current(&living).map_err(malformed)?) {
+    if lives && made != digest::of_current(change.key, &encoding::parse_current(&live).map_err(malformed)?) {
         let reason = format!("{} is not what was put at revision {revision}", change.key.escape_ascii());
         return Err(view.database().corrupt(reason));
     }

@@ -37,16 +37,16 @@ impl View {
     pub fn versions(&self, visit: &mut dyn FnMut(Version) -> ControlFlow<()>) -> Result<(), DiskError> {
         let compacted = self.state().compacted;
         let is_clean = self.state().cleaning.done >= compacted;
-        self.versions_where(visit, |key, revision| Ok(is_clean || self.was_true_at(key, revision, compacted)?))
+        self.versions_where(visit, |key, revision| Ok(is_clean || self.was_live_at(key, revision, compacted)?))
     }
 
     /// As [`View::versions`]; of what was put up to the compacted revision only what was still true at `at`, which is no earlier.
-    pub(crate) fn versions_true_at(
+    pub(crate) fn versions_live_at(
         &self,
         at: Revision,
         visit: &mut dyn FnMut(Version) -> ControlFlow<()>,
     ) -> Result<(), DiskError> {
-        self.versions_where(visit, |key, revision| self.was_true_at(key, revision, at))
+        self.versions_where(visit, |key, revision| self.was_live_at(key, revision, at))
     }
 
     /// Visits the versions up to the compacted revision for which `is_kept` says so, and everything since.

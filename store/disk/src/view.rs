@@ -118,13 +118,13 @@ impl View {
         self.snapshot.snapshot.raw_iterator_cf_opt(self.database().column(column), options)
     }
 
-    pub(crate) fn living(&self, key: &[u8]) -> Result<Option<KeyValue>, DiskError> {
+    pub(crate) fn live(&self, key: &[u8]) -> Result<Option<KeyValue>, DiskError> {
         let found = self.read(Column::Current, key)?;
-        found.map(|found| self.living_version(Bytes::copy_from_slice(key), &found, Bytes::copy_from_slice)).transpose()
+        found.map(|found| self.live_version(Bytes::copy_from_slice(key), &found, Bytes::copy_from_slice)).transpose()
     }
 
     /// The version that an entry of `current` tells of; the value is taken out by `copy`.
-    pub(crate) fn living_version(
+    pub(crate) fn live_version(
         &self,
         key: Bytes,
         found: &[u8],
@@ -144,17 +144,17 @@ impl View {
     }
 
     pub(crate) fn version_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, DiskError> {
-        if let Some(kv) = self.database().recent().get(key, at.min(self.state.revision)) {
+        if let Some(kv) = self.database().value_cache().get(key, at.min(self.state.revision)) {
             return Ok(Some(kv));
         }
         let malformed = |Malformed| self.database().malformed(Column::Current);
         let found = self.read(Column::Current, key)?;
-        let living = found.as_deref().map(encoding::parse_numbers).transpose().map_err(malformed)?;
-        let is_present = at >= self.state.revision || living.is_some_and(|living| living.mod_revision <= at);
+        let live = found.as_deref().map(encoding::parse_numbers).transpose().map_err(malformed)?;
+        let is_present = at >= self.state.revision || live.is_some_and(|live| live.mod_revision <= at);
         if !is_present {
-            return self.past_version(key, at, living);
+            return self.past_version(key, at, live);
         }
-        found.map(|found| self.living_version(Bytes::copy_from_slice(key), &found, Bytes::copy_from_slice)).transpose()
+        found.map(|found| self.live_version(Bytes::copy_from_slice(key), &found, Bytes::copy_from_slice)).transpose()
     }
 
     fn keys_of_lease(&self, id: LeaseId) -> Result<Vec<Bytes>, DiskError> {
@@ -216,7 +216,7 @@ impl ReadView for View {
     }
 
     fn prefetch(&self, keys: &[&[u8]]) {
-        self.database().recent().prefetch(keys);
+        self.database().value_cache().prefetch(keys);
     }
 
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError> {

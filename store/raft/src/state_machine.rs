@@ -102,7 +102,7 @@ impl Machine {
         }
         let last = entries.last()?;
         let (view, started) = (self.keyspace.view(), Instant::now());
-        let mut applied = apply_all(&view.immediate(), entries.iter().flat_map(commands)).ok()?;
+        let mut applied = apply_all(&view.cache_only(), entries.iter().flat_map(commands)).ok()?;
         drop(view);
         self.write(started, &applied, |applied| self.keyspace.commit_at_once(position(&last.log_id), applied)).ok()?;
         self.publish(last, &mut applied);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use xebec_store_core::EventLogOptions;
-use xebec_store_disk::{ReplacedTables, TABLE_BYTES_MAX};
+use xebec_store_disk::{CompactionListener, TABLE_BYTES_MAX};
 use xebec_store_log::{Files, LocalFiles, LogOptions};
 
 use crate::room::{Room, UnknownRoom};
@@ -86,7 +86,7 @@ pub struct Surroundings {
     /// Bytes of one of the keyspace's tables.
     pub table_bytes_max: u64,
     /// Who is told of the keyspace's tables before they are deleted.
-    pub replaced_tables: Option<Arc<dyn ReplacedTables>>,
+    pub replaced_tables: Option<Arc<dyn CompactionListener>>,
     /// The space on the keyspace's disk.
     pub room: Arc<dyn Room>,
 }

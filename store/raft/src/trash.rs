@@ -20,7 +20,7 @@ use std::{
 };
 
 use nix::{libc, sys::statvfs::fstatvfs};
-use xebec_store_disk::ReplacedTables;
+use xebec_store_disk::CompactionListener;
 
 /// Bytes that one step frees, and the pause before it: 13 MB a second. A file of no more bytes is not worth holding.
 const STEP_BYTES_MIN: u64 = 512 * 1024;
@@ -59,7 +59,7 @@ impl Trash {
     }
 }
 
-impl ReplacedTables for Trash {
+impl CompactionListener for Trash {
     fn expect_deletion(&self, table: &Path) {
         self.hold(table);
     }

@@ -37,7 +37,7 @@ pub fn open(dir: &std::path::Path) -> Keyspace {
 pub fn commit(keyspace: &Keyspace, commands: &[Command]) -> Vec<Applied> {
     let view = keyspace.view();
     let applied = apply_all(view.as_ref(), commands).unwrap();
-    match apply_all(&view.immediate(), commands) {
+    match apply_all(&view.cache_only(), commands) {
         Ok(at_once) => assert_eq!(at_once, applied),
         Err(error) => assert!(matches!(error.0.downcast_ref(), Some(DiskError::WouldWait)), "{error:?}"),
     }

@@ -5,6 +5,6 @@ mod agreement;
 mod commands;
 mod counts;
 mod damage;
+mod range_hashes;
 mod recovery;
-mod stretches;
 mod versions;

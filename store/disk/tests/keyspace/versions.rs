@@ -7,7 +7,7 @@ use xebec_store_core::{Command, DeleteRange, KeyRange, KeyValue, Op, Put, ReadVi
 use xebec_store_disk::{CompactionStep, Keyspace, Version, VersionChange, View};
 
 use crate::commands::{bytes, commit, compact, delete, open, put};
-use crate::stretches::tamper;
+use crate::range_hashes::tamper;
 
 /// Keys, and how many commands change one of them.
 const KEYS: usize = 499;

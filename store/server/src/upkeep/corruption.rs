@@ -128,7 +128,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     }
     // On from where the last one ended, and then from the beginning again.
     let from = last.and_then(|last| last.stretch?.to).unwrap_or_default();
-    let stretch = told(blocking(move || view.stretch(from, STRETCH_BYTES, giving_way(GIVING_WAY_MAX))).await);
+    let stretch = told(blocking(move || view.hash_range(from, STRETCH_BYTES, giving_way(GIVING_WAY_MAX))).await);
     record(context, COMPARISON_RECORD.to_owned(), &Choice { revision, stretch }).await;
     0
 }
@@ -206,7 +206,7 @@ impl Comparing {
 async fn read_through(marked: Arc<View>) -> Option<Reading> {
     let stretch = read::<Choice>(&marked, COMPARISON_RECORD)?.stretch?;
     let index = marked.position()?.index;
-    let sums = told(blocking(move || marked.sums(&stretch, giving_way(GIVING_WAY_MAX))).await)?;
+    let sums = told(blocking(move || marked.range_hashes(&stretch, giving_way(GIVING_WAY_MAX))).await)?;
     let program = blocking(program::own_name).await.map_err(|error| error.to_string());
     match program.and_then(|name| name.map_err(ToString::to_string)) {
         Ok(program) => Some(Reading { index, version: program.to_owned(), sums }),

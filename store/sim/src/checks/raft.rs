@@ -7,7 +7,7 @@ use std::{
 };
 
 use xebec_store_core::{AlarmKind, Command, KeyRange, ReadView, Revision};
-use xebec_store_disk::{Stretch, Sums, View};
+use xebec_store_disk::{HashRange, RangeHashes, View};
 use xebec_store_raft::{LoggedEntry, Member, MemberId};
 
 use crate::{checks::Violation, network::HostId, trace::Trace};
@@ -54,7 +54,7 @@ pub struct RaftChecks {
     /// Per revision: the digest by which members compare themselves.
     digests: BTreeMap<Revision, (u64, HostId)>,
     /// Per applied index: what everything adds up to by which members compare themselves.
-    sums: BTreeMap<u64, (Sums, HostId)>,
+    sums: BTreeMap<u64, (RangeHashes, HostId)>,
     progress: BTreeMap<HostId, Progress>,
     /// States that were compared with another member's.
     pub states_compared: u64,
@@ -226,7 +226,7 @@ impl RaftChecks {
         let unreadable = |error: xebec_store_disk::DiskError| {
             Violation::new("a keyspace that can be read", format!("m{host}: {error}"))
         };
-        let sums = view.sums(&Stretch::default(), || {}).map_err(unreadable)?;
+        let sums = view.range_hashes(&HashRange::default(), || {}).map_err(unreadable)?;
         let (known, other) = self.sums.entry(index).or_insert_with(|| (sums.clone(), host));
         let differing = known.differing(&sums);
         if !differing.is_empty() {

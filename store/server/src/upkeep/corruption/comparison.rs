@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use xebec_store_disk::{Stretch, Sums};
+use xebec_store_disk::{HashRange, RangeHashes};
 use xebec_store_raft::MemberId;
 
 /// What is compared next. Builds that only compare digests know nothing of the stretch, and choose none.
@@ -13,7 +13,7 @@ pub(super) struct Choice {
     pub revision: i64,
     /// After the log entry of this choice so much of everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stretch: Option<Stretch>,
+    pub stretch: Option<HashRange>,
 }
 
 /// What a member holds.
@@ -39,7 +39,7 @@ pub(super) struct Reading {
     /// The member's build. Another one may have the same in other bytes, and is not compared with.
     pub version: String,
     /// What it came to.
-    pub sums: Sums,
+    pub sums: RangeHashes,
 }
 
 impl Reading {
@@ -109,9 +109,9 @@ pub(super) fn judge_digests(own: &Published, published: &[(MemberId, Published)]
 /// Compares what was read of the whole state after the log entry that `own` is of.
 pub(super) fn judge_readings(own: &Reading, published: &[(MemberId, Published)], voters: usize) -> Judgement {
     let readings = published.iter().filter_map(|(id, it)| Some((*id, it.reading.as_ref()?)));
-    let comparable: Vec<(MemberId, &Sums)> =
+    let comparable: Vec<(MemberId, &RangeHashes)> =
         readings.filter(|(_, it)| it.is_comparable(own)).map(|(id, it)| (id, &it.sums)).collect();
-    let sums: Vec<&Sums> = comparable.iter().map(|(_, sums)| *sums).collect();
+    let sums: Vec<&RangeHashes> = comparable.iter().map(|(_, sums)| *sums).collect();
     let listed = comparable.iter().filter(|(_, sums)| **sums != own.sums);
     let listed: Vec<String> =
         listed.map(|(id, sums)| format!("{id:x} has other {}", own.sums.differing(sums).join(", other "))).collect();

@@ -41,42 +41,42 @@ const OLD_VERSION_BYTES: u64 = 4 * 1024;
 const RECORDS_BETWEEN_PAUSES: u64 = 16;
 
 /// A place has so many bytes of a key at most: it goes through the log.
-const PLACE_BYTES_MAX: usize = 1024;
+const CURSOR_BYTES_MAX: usize = 1024;
 
 /// The part that has no records of its own.
 const SMALL_STATE: &str = "revisions, time and alarms";
 
 /// A place between two records of the state; by default before all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct ScanCursor {
     /// The column family, by its number in [`ORDER`].
     column: usize,
     key: Vec<u8>,
 }
 
-impl Place {
+impl ScanCursor {
     /// Before a record, and before others whose long keys begin alike.
-    fn before(column: usize, key: &[u8]) -> Place {
-        Place { column, key: key[..key.len().min(PLACE_BYTES_MAX)].to_vec() }
+    fn before(column: usize, key: &[u8]) -> ScanCursor {
+        ScanCursor { column, key: key[..key.len().min(CURSOR_BYTES_MAX)].to_vec() }
     }
 }
 
 /// A part of the state; by default all of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct HashRange {
     /// Where it begins.
-    pub from: Place,
+    pub from: ScanCursor,
     /// Where it ends; `None` is behind everything.
-    pub to: Option<Place>,
+    pub to: Option<ScanCursor>,
 }
 
 /// What the records of a stretch add up to, by what they are, in words for people.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Sums(BTreeMap<String, u64>);
+pub struct RangeHashes(BTreeMap<String, u64>);
 
-impl Sums {
+impl RangeHashes {
     /// What is not the same in both.
-    pub fn differing<'s>(&'s self, other: &'s Sums) -> Vec<&'s str> {
+    pub fn differing<'s>(&'s self, other: &'s RangeHashes) -> Vec<&'s str> {
         let only_there = other.0.keys().filter(|name| !self.0.contains_key(*name));
         let names = self.0.keys().chain(only_there);
         names.filter(|name| self.0.get(*name) != other.0.get(*name)).map(String::as_str).collect()
@@ -100,13 +100,13 @@ impl View {
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub fn stretch(&self, from: Place, bytes_max: u64, pause: impl FnMut()) -> Result<Stretch, DiskError> {
-        let mut stretch = Stretch { from, to: None };
+    pub fn hash_range(&self, from: ScanCursor, bytes_max: u64, pause: impl FnMut()) -> Result<HashRange, DiskError> {
+        let mut hash_range = HashRange { from, to: None };
         let (mut bytes, mut end) = (0, None);
-        self.walk(&stretch, pause, &mut |column, key, value| {
+        self.walk(&hash_range, pause, &mut |column, key, value| {
             if bytes >= bytes_max {
                 // One that ended where it began would be read for ever.
-                end = Some(Place::before(column, key)).filter(|end| *end > stretch.from);
+                end = Some(ScanCursor::before(column, key)).filter(|end| *end > hash_range.from);
                 if end.is_some() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -117,15 +117,15 @@ impl View {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        stretch.to = end;
-        Ok(stretch)
+        hash_range.to = end;
+        Ok(hash_range)
     }
 
     /// Reads a stretch and adds up what members have in common. Calls `pause` every few records. Writers are not held up.
     ///
     /// # Errors
     /// If the disk cannot be read, for instance because a block's checksum does not match.
-    pub fn sums(&self, stretch: &Stretch, pause: impl FnMut()) -> Result<Sums, DiskError> {
+    pub fn range_hashes(&self, hash_range: &HashRange, pause: impl FnMut()) -> Result<RangeHashes, DiskError> {
         let State { revision, compacted, cluster_time, alarms, digest, .. } = self.state();
         let small = bincode::serialize(&(revision, compacted, cluster_time, alarms, digest))
             .expect("the state is plain data, which bincode can always write");
@@ -134,7 +134,7 @@ impl View {
             let sum = sums.entry(part(column, key)).or_default();
             *sum = sum.wrapping_add(digest::of_record(key, value));
         };
-        self.walk(stretch, pause, &mut |column, key, value| {
+        self.walk(hash_range, pause, &mut |column, key, value| {
             let column = ORDER[column];
             if self.is_common(column, key)? {
                 add(column, key, value);
@@ -144,12 +144,12 @@ impl View {
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        Ok(Sums(sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()))
+        Ok(RangeHashes(sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()))
     }
 
     /// Visits the records of a stretch with the numbers of their column families; of the history, those after the compacted revision.
-    fn walk(&self, stretch: &Stretch, mut pause: impl FnMut(), visit: &mut Visit<'_>) -> Result<(), DiskError> {
-        let Stretch { from, to } = stretch;
+    fn walk(&self, hash_range: &HashRange, mut pause: impl FnMut(), visit: &mut Visit<'_>) -> Result<(), DiskError> {
+        let HashRange { from, to } = hash_range;
         let mut visited: u64 = 0;
         let uncompacted = encoding::revision_key(self.state().compacted.next(), 0);
         for (number, column) in ORDER.into_iter().enumerate().skip(from.column) {

@@ -16,19 +16,19 @@ use crate::{DiskError, View};
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// A [`View`] that reads what is in memory, and not much of it, and refuses everything else with [`DiskError::WouldWait`].
-pub struct Immediate<'v> {
+pub struct CacheOnlyView<'v> {
     view: &'v View,
     read_bytes: Cell<usize>,
 }
 
 impl View {
     /// This view, for whoever must not wait for the disk.
-    pub fn immediate(&self) -> Immediate<'_> {
-        Immediate { view: self, read_bytes: Cell::new(0) }
+    pub fn cache_only(&self) -> CacheOnlyView<'_> {
+        CacheOnlyView { view: self, read_bytes: Cell::new(0) }
     }
 }
 
-impl Immediate<'_> {
+impl CacheOnlyView<'_> {
     fn read<T>(
         &self,
         column: Column,
@@ -46,8 +46,8 @@ impl Immediate<'_> {
         }
     }
 
-    fn living(&self, key: &[u8]) -> Result<Option<KeyValue>, DiskError> {
-        if let Some(kv) = self.view.database().recent().get(key, self.current_revision()) {
+    fn live(&self, key: &[u8]) -> Result<Option<KeyValue>, DiskError> {
+        if let Some(kv) = self.view.database().value_cache().get(key, self.current_revision()) {
             return Ok(Some(kv));
         }
         let parse = |found: &[u8]| {
@@ -69,7 +69,7 @@ fn would_wait<T>() -> Result<T, ViewError> {
     Err(DiskError::WouldWait.into())
 }
 
-impl ReadView for Immediate<'_> {
+impl ReadView for CacheOnlyView<'_> {
     fn current_revision(&self) -> Revision {
         self.view.current_revision()
     }
@@ -82,7 +82,7 @@ impl ReadView for Immediate<'_> {
         if at < self.current_revision() || self.read_bytes.get() > READ_BYTES_MAX {
             return would_wait();
         }
-        let found = self.living(key)?;
+        let found = self.live(key)?;
         self.read_bytes.set(self.read_bytes.get() + found.as_ref().map_or(0, KeyValue::weight_bytes));
         Ok(found)
     }

@@ -32,9 +32,9 @@ const PREFETCHED_LINES_MAX: usize = 8;
 /// Invariant: an entry is the newest committed version of its key. Only the writer puts entries in, before it publishes
 /// the view that shows them, so that a view at revision R may take an entry made at or before R for its own: had there
 /// been a later version that R shows, the entry would be that one.
-pub(crate) struct Recent {
+pub(crate) struct ValueCache {
     /// By the hash of the key. Of two keys with one hash the later has the place. One lock for all, so that
-    /// [`Recent::prefetch`] needs none between two keys; the writer holds it for one record at a time.
+    /// [`ValueCache::prefetch`] needs none between two keys; the writer holds it for one record at a time.
     records: RwLock<Cache<u64, Record, Weight>>,
     /// Its seed is this process's own, so that nobody can choose keys that take each other's places.
     hasher: RandomState,
@@ -73,10 +73,10 @@ impl Weighter<u64, Record> for Weight {
     }
 }
 
-impl Recent {
-    pub(crate) fn new() -> Recent {
+impl ValueCache {
+    pub(crate) fn new() -> ValueCache {
         let records = Cache::with_weighter(ENTRIES_EXPECTED, RECENT_BYTES_MAX, Weight);
-        Recent { records: RwLock::new(records), hasher: RandomState::new() }
+        ValueCache { records: RwLock::new(records), hasher: RandomState::new() }
     }
 
     /// The version of `key` at `at`, if it is here; `None` says nothing.

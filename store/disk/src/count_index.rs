@@ -34,22 +34,22 @@ const BLOCK_BYTES_MAX: usize = 4 << 20;
 const CATCH_UP_ROUNDS_MAX: usize = 16;
 
 /// The fences of one database.
-pub(crate) struct Fences(Mutex<Index>);
+pub(crate) struct CountIndex(Mutex<Inner>);
 
 /// Invariant: every block has as many keys at revision `at` as its fence says. The writer carries them on with every
 /// commit, before it publishes the view that shows it: so `at` is the newest revision that any view shows, or the next.
-struct Index {
+struct Inner {
     block_keys: u64,
     /// `None` while nothing was counted or committed since the database was opened.
     at: Option<Revision>,
     /// In order, and never empty: the first one stands before every key.
-    fences: Vec<Fence>,
+    blocks: Vec<Block>,
     /// Keys could not be read. Nobody tries again, and what was not counted stays so.
     is_given_up: bool,
 }
 
 /// Where a block begins; it ends at the next fence.
-struct Fence {
+struct Block {
     start: Box<[u8]>,
     /// The keys in the block. `None` in the last one only, while that was not counted.
     keys: Option<u64>,
@@ -75,14 +75,14 @@ pub(crate) struct Blocks {
     pub(crate) is_nearly_all: bool,
 }
 
-impl Default for Fences {
-    fn default() -> Fences {
-        let index = Index { block_keys: BLOCK_KEYS, at: None, fences: nothing_counted(), is_given_up: false };
-        Fences(Mutex::new(index))
+impl Default for CountIndex {
+    fn default() -> CountIndex {
+        let index = Inner { block_keys: BLOCK_KEYS, at: None, blocks: nothing_counted(), is_given_up: false };
+        CountIndex(Mutex::new(index))
     }
 }
 
-impl Fences {
+impl CountIndex {
     /// Follows what the writer has committed after revision `before`, before it is published. Whether a block is to be
     /// counted that was not before.
     pub(crate) fn observe(&self, before: Revision, applied: &[Applied]) -> bool {
@@ -95,13 +95,13 @@ impl Fences {
     }
 }
 
-impl Index {
+impl Inner {
     fn observe(&mut self, before: Revision, applied: &[Applied]) -> bool {
         let Some(last) = applied.last() else { return false };
         let mut is_uncounted = false;
         if self.at.is_some_and(|at| at != before) {
             // Something was written that nobody told, as a `Loader` does.
-            self.fences = nothing_counted();
+            self.blocks = nothing_counted();
             is_uncounted = true;
         }
         self.at = Some(last.revision);
@@ -112,7 +112,7 @@ impl Index {
                 _ => continue,
             };
             let Some(place) = self.place(key) else { continue };
-            if let Some(keys) = &mut self.fences[place].keys {
+            if let Some(keys) = &mut self.blocks[place].keys {
                 *keys = keys.saturating_add_signed(grown);
                 is_uncounted |= *keys > 2 * self.block_keys;
             }
@@ -122,21 +122,21 @@ impl Index {
 
     /// The place of the block that `key` lies in.
     fn place(&self, key: &[u8]) -> Option<usize> {
-        self.fences.partition_point(|fence| *fence.start <= *key).checked_sub(1)
+        self.blocks.partition_point(|block| *block.start <= *key).checked_sub(1)
     }
 
     fn within(&self, range: &KeyRange) -> Option<Blocks> {
-        let first = self.fences.partition_point(|fence| *fence.start < **range.start());
+        let first = self.blocks.partition_point(|block| *block.start < **range.start());
         let behind = match range.end() {
             // The last block that begins before the end, or with it, is not in the range as a whole.
             Some(end) => self.place(&end)?,
-            None => self.fences.partition_point(|fence| fence.keys.is_some()),
+            None => self.blocks.partition_point(|block| block.keys.is_some()),
         };
-        let blocks = self.fences.get(first..behind).filter(|blocks| !blocks.is_empty())?;
-        let next = self.fences.get(behind);
+        let blocks = self.blocks.get(first..behind).filter(|blocks| !blocks.is_empty())?;
+        let next = self.blocks.get(behind);
         Some(Blocks {
             range: span(copy(&blocks[0]), next.map(copy)),
-            keys: blocks.iter().filter_map(|fence| fence.keys).sum(),
+            keys: blocks.iter().filter_map(|block| block.keys).sum(),
             at: self.at?,
             is_nearly_all: next.is_none_or(|next| next.keys.is_some()),
         })
@@ -147,9 +147,9 @@ impl Index {
         if self.is_given_up {
             return None;
         }
-        let is_uncounted = |fence: &Fence| fence.keys.is_none_or(|keys| keys > 2 * self.block_keys);
-        let place = self.fences.iter().position(is_uncounted)?;
-        Some((span(copy(&self.fences[place]), self.fences.get(place + 1).map(copy)), self.block_keys))
+        let is_uncounted = |block: &Block| block.keys.is_none_or(|keys| keys > 2 * self.block_keys);
+        let place = self.blocks.iter().position(is_uncounted)?;
+        Some((span(copy(&self.blocks[place]), self.blocks.get(place + 1).map(copy)), self.block_keys))
     }
 
     /// Takes over what was counted. If it was counted at another revision, nothing happens, and the error is the one it
@@ -167,27 +167,27 @@ impl Index {
     /// Notes the keys of a block, or those at its front: then a fence comes behind them, and the others are the rest.
     fn cut(&mut self, counted: &Counted) {
         let Some(place) = self.place(&counted.start) else { return };
-        if *self.fences[place].start != *counted.start {
+        if *self.blocks[place].start != *counted.start {
             // Another thread has moved the fences. What is still to be done is found again.
             return;
         }
-        let block_end = self.fences.get(place + 1).map(copy);
+        let block_end = self.blocks.get(place + 1).map(copy);
         if counted.end != block_end {
             let is_within = |end: &&Bytes| block_end.as_ref().is_none_or(|block_end| *end < block_end);
             let Some(end) = counted.end.as_ref().filter(is_within) else { return };
-            let keys = self.fences[place].keys.map(|keys| keys.saturating_sub(counted.keys));
-            self.fences.insert(place + 1, Fence { start: Box::from(&**end), keys });
+            let keys = self.blocks[place].keys.map(|keys| keys.saturating_sub(counted.keys));
+            self.blocks.insert(place + 1, Block { start: Box::from(&**end), keys });
         }
-        self.fences[place].keys = Some(counted.keys);
+        self.blocks[place].keys = Some(counted.keys);
         self.merge();
     }
 
     /// Takes away fences between blocks that have few keys left. It is enough to look when there is a new one.
     fn merge(&mut self) {
         let keys_max = self.block_keys;
-        self.fences.dedup_by(|next, fence| match (fence.keys, next.keys) {
+        self.blocks.dedup_by(|next, block| match (block.keys, next.keys) {
             (Some(keys), Some(more)) if keys + more <= keys_max => {
-                fence.keys = Some(keys + more);
+                block.keys = Some(keys + more);
                 true
             }
             _ => false,
@@ -196,12 +196,12 @@ impl Index {
 }
 
 /// One block of all keys, not counted yet. It begins with the smallest key there can be: none is empty.
-fn nothing_counted() -> Vec<Fence> {
-    vec![Fence { start: Box::from([0u8]), keys: None }]
+fn nothing_counted() -> Vec<Block> {
+    vec![Block { start: Box::from([0u8]), keys: None }]
 }
 
-fn copy(fence: &Fence) -> Bytes {
-    Bytes::copy_from_slice(&fence.start)
+fn copy(block: &Block) -> Bytes {
+    Bytes::copy_from_slice(&block.start)
 }
 
 /// The keys from `start` up to `end`, or all of them.
@@ -226,7 +226,7 @@ impl Keyspace {
             None => Ok(()),
         });
         if settled.is_err() {
-            view.database().fences().0.lock().is_given_up = true;
+            view.database().count_index().0.lock().is_given_up = true;
         }
         settled
     }
@@ -235,7 +235,7 @@ impl Keyspace {
     pub fn poll_uncounted(&self, context: &mut Context<'_>) -> Poll<()> {
         // Before it looks, so that whoever leaves something to count after that finds whom to wake.
         *self.counting.lock() = Some(context.waker().clone());
-        match self.view().database().fences().0.lock().uncounted() {
+        match self.view().database().count_index().0.lock().uncounted() {
             Some(_) => Poll::Ready(()),
             None => Poll::Pending,
         }
@@ -252,7 +252,7 @@ impl Keyspace {
 
 /// Counts the first keys of a block for which that is to be done, past the cache.
 fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
-    let found = view.database().fences().0.lock().uncounted();
+    let found = view.database().count_index().0.lock().uncounted();
     let Some((block, keys_max)) = found else { return Ok(None) };
     let mut counted = Counted { start: block.start().clone(), end: block.end(), at: view.state().revision, keys: 0 };
     let mut iterator = view.iterate_once(Column::Current);
@@ -278,7 +278,7 @@ fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
 /// be followed, it is left to the next call.
 fn settle(database: &Database, mut counted: Counted) -> Result<(), DiskError> {
     for _ in 0..CATCH_UP_ROUNDS_MAX {
-        let settled = database.fences().0.lock().settle(&counted);
+        let settled = database.count_index().0.lock().settle(&counted);
         let Err(now) = settled else { return Ok(()) };
         let range = span(counted.start.clone(), counted.end.clone());
         let Some(grown) = counts::growth(database, &range, counted.at, now, CHANGES_MAX)? else { return Ok(()) };
@@ -325,7 +325,7 @@ mod tests {
     }
 
     fn shrink_blocks(keyspace: &Keyspace) {
-        keyspace.view().database().fences().0.lock().block_keys = BLOCK_KEYS;
+        keyspace.view().database().count_index().0.lock().block_keys = BLOCK_KEYS;
     }
 
     fn open(dir: &Path) -> Keyspace {
@@ -354,13 +354,13 @@ mod tests {
 
     fn assert_blocks_are_exact(view: &View) {
         let now = view.current_revision();
-        let index = view.database().fences().0.lock();
-        for (place, fence) in index.fences.iter().enumerate() {
-            let end = index.fences.get(place + 1).map(copy);
-            match fence.keys {
+        let index = view.database().count_index().0.lock();
+        for (place, block) in index.blocks.iter().enumerate() {
+            let end = index.blocks.get(place + 1).map(copy);
+            match block.keys {
                 Some(keys) => {
                     assert_eq!(index.at, Some(now));
-                    assert_eq!(keys, go_through(view, &span(copy(fence), end), now), "from {:?}", fence.start);
+                    assert_eq!(keys, go_through(view, &span(copy(block), end), now), "from {:?}", block.start);
                 }
                 None => assert_eq!(end, None, "only the last block may be uncounted"),
             }
@@ -457,12 +457,12 @@ mod tests {
                 keyspace.count_block().unwrap();
             }
             let view = keyspace.view();
-            let blocks = view.database().fences().within(&KeyRange::all()).unwrap();
+            let blocks = view.database().count_index().within(&KeyRange::all()).unwrap();
             assert!(blocks.is_nearly_all);
             assert_eq!((blocks.range, blocks.at), (KeyRange::all(), view.current_revision()));
-            let index = view.database().fences().0.lock();
-            assert!(index.fences.iter().all(|fence| fence.keys.is_some_and(|keys| keys <= 2 * BLOCK_KEYS)));
-            (blocks.keys, index.fences.len())
+            let index = view.database().count_index().0.lock();
+            assert!(index.blocks.iter().all(|block| block.keys.is_some_and(|keys| keys <= 2 * BLOCK_KEYS)));
+            (blocks.keys, index.blocks.len())
         };
         commit(&keyspace, &[puts(0, KEYS)]);
         assert_eq!(count_all(), (60, 20));
@@ -504,6 +504,6 @@ mod tests {
         keyspace.install_checkpoint(&dir.path().join("checkpoint"), &checkpoint).unwrap();
         assert!(was_woken());
         count();
-        assert!(keyspace.view().database().fences().within(&KeyRange::all()).is_some());
+        assert!(keyspace.view().database().count_index().within(&KeyRange::all()).is_some());
     }
 }

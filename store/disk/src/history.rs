@@ -14,7 +14,7 @@ use xebec_store_core::{KeyRange, KeyValue, ReadView, Revision};
 
 use crate::encoding::{self, Change, Malformed, Numbers, Waypoint};
 use crate::options::Column;
-use crate::scan::{Listed, Living};
+use crate::scan::{Listed, LiveKeys};
 use crate::{DiskError, View};
 
 /// Every so many versions of a key there is a waypoint, and this many steps back are the most that a read takes.
@@ -61,20 +61,20 @@ impl View {
         Ok(None)
     }
 
-    /// The version of `key` that was true at `at`, which is before the present. `living` are the numbers of the one that is true now, if
+    /// The version of `key` that was true at `at`, which is before the present. `live` are the numbers of the one that is true now, if
     /// there is one; it was made after `at`.
     pub(crate) fn past_version(
         &self,
         key: &[u8],
         at: Revision,
-        living: Option<Numbers>,
+        live: Option<Numbers>,
     ) -> Result<Option<KeyValue>, DiskError> {
-        let is_near = |living: &Numbers| living.create_revision <= at && living.version <= WAYPOINT_VERSIONS;
-        let waypoint = match living.filter(is_near) {
+        let is_near = |live: &Numbers| live.create_revision <= at && live.version <= WAYPOINT_VERSIONS;
+        let waypoint = match live.filter(is_near) {
             Some(_) => None,
             None => self.next_waypoint(key, at)?,
         };
-        self.version_before(key, at, living, waypoint)
+        self.version_before(key, at, live, waypoint)
     }
 
     /// As [`View::past_version`]; `waypoint` is the first one after `at`, if it is needed.
@@ -82,13 +82,13 @@ impl View {
         &self,
         key: &[u8],
         at: Revision,
-        living: Option<Numbers>,
+        live: Option<Numbers>,
         waypoint: Option<Waypoint>,
     ) -> Result<Option<KeyValue>, DiskError> {
         // A life that was over before the present has ended with a waypoint.
-        match (waypoint, living) {
+        match (waypoint, live) {
             (Some(waypoint), _) if waypoint.create_revision <= at => self.walk_back(key, waypoint.prev_mod, at),
-            (None, Some(living)) if living.create_revision <= at => self.walk_back(key, living.mod_revision, at),
+            (None, Some(live)) if live.create_revision <= at => self.walk_back(key, live.mod_revision, at),
             _ => Ok(None),
         }
     }
@@ -118,17 +118,17 @@ impl View {
     }
 
     /// Whether the version of `key` that was made at `revision` was still true at `at`.
-    pub(crate) fn was_true_at(&self, key: &[u8], revision: Revision, at: Revision) -> Result<bool, DiskError> {
+    pub(crate) fn was_live_at(&self, key: &[u8], revision: Revision, at: Revision) -> Result<bool, DiskError> {
         let malformed = |Malformed| self.database().malformed(Column::Current);
-        let living = self.read(Column::Current, key)?;
-        let living = living.map(|value| encoding::parse_numbers(&value)).transpose().map_err(malformed)?;
-        if let Some(living) = living.filter(|living| living.mod_revision <= at) {
-            return Ok(living.mod_revision == revision);
+        let live = self.read(Column::Current, key)?;
+        let live = live.map(|value| encoding::parse_numbers(&value)).transpose().map_err(malformed)?;
+        if let Some(live) = live.filter(|live| live.mod_revision <= at) {
+            return Ok(live.mod_revision == revision);
         }
         if at >= self.current_revision() {
             return Ok(false);
         }
-        Ok(self.past_version(key, at, living)?.is_some_and(|version| version.mod_revision == revision))
+        Ok(self.past_version(key, at, live)?.is_some_and(|version| version.mod_revision == revision))
     }
 
     /// The error for a version that must be there.
@@ -156,45 +156,45 @@ impl View {
 }
 
 /// The keys of a range that were there at a moment in the past, in order.
-pub(crate) struct Past<'v> {
+pub(crate) struct HistoryScan<'v> {
     view: &'v View,
     at: Revision,
-    living: Living<'v>,
+    live: LiveKeys<'v>,
     waypoints: Waypoints<'v>,
 }
 
-/// A key on which [`Past`] stands.
+/// A key on which [`HistoryScan`] stands.
 pub(crate) struct Found {
     /// What is true of it now, if it is there.
-    living: Option<Numbers>,
+    live: Option<Numbers>,
     /// Its first waypoint after the moment.
     waypoint: Option<Waypoint>,
 }
 
-impl<'v> Past<'v> {
-    pub(crate) fn new(view: &'v View, range: &KeyRange, at: Revision) -> Result<Past<'v>, DiskError> {
-        let living = Living::new(view, range)?;
-        Ok(Past { view, at, living, waypoints: Waypoints::new(view, range, at)? })
+impl<'v> HistoryScan<'v> {
+    pub(crate) fn new(view: &'v View, range: &KeyRange, at: Revision) -> Result<HistoryScan<'v>, DiskError> {
+        let live = LiveKeys::new(view, range)?;
+        Ok(HistoryScan { view, at, live, waypoints: Waypoints::new(view, range, at)? })
     }
 
     /// Moves on to the next key that was there, unless it stands on one.
     pub(crate) fn find(&mut self) -> Result<Option<Found>, DiskError> {
         loop {
-            let (is_living, has_waypoint) = match (self.living.key(), self.waypoints.key()) {
+            let (is_living, has_waypoint) = match (self.live.key(), self.waypoints.key()) {
                 (None, None) => return Ok(None),
-                (living, None) => (living.is_some(), false),
+                (live, None) => (live.is_some(), false),
                 (None, _) => (false, true),
-                (Some(living), Some(ended)) => (living <= ended, ended <= living),
+                (Some(live), Some(ended)) => (live <= ended, ended <= live),
             };
             let found = Found {
-                living: if is_living { self.living.numbers()? } else { None },
+                live: if is_living { self.live.numbers()? } else { None },
                 waypoint: self.waypoints.waypoint().filter(|_| has_waypoint),
             };
             let was_there = match &found {
-                Found { living: Some(living), .. } if living.mod_revision <= self.at => true,
+                Found { live: Some(live), .. } if live.mod_revision <= self.at => true,
                 Found { waypoint: Some(waypoint), .. } => waypoint.create_revision <= self.at,
-                Found { living: Some(living), waypoint: None } => living.create_revision <= self.at,
-                Found { living: None, waypoint: None } => false,
+                Found { live: Some(live), waypoint: None } => live.create_revision <= self.at,
+                Found { live: None, waypoint: None } => false,
             };
             if was_there {
                 return Ok(Some(found));
@@ -203,23 +203,23 @@ impl<'v> Past<'v> {
         }
     }
 
-    /// The version of what [`Past::find`] has found; moves on.
+    /// The version of what [`HistoryScan::find`] has found; moves on.
     pub(crate) fn take(&mut self, found: &Found) -> Result<Option<Listed>, DiskError> {
-        if found.living.is_some_and(|living| living.mod_revision <= self.at) {
-            let version = self.living.listed()?;
+        if found.live.is_some_and(|live| live.mod_revision <= self.at) {
+            let version = self.live.listed()?;
             self.advance(found)?;
             return Ok(version);
         }
-        let key = if found.waypoint.is_some() { self.waypoints.key() } else { self.living.key() };
+        let key = if found.waypoint.is_some() { self.waypoints.key() } else { self.live.key() };
         let key = Bytes::copy_from_slice(key.expect("whatever was found stands on one of them"));
         self.advance(found)?;
-        Ok(self.view.version_before(&key, self.at, found.living, found.waypoint)?.map(Listed::looked_up))
+        Ok(self.view.version_before(&key, self.at, found.live, found.waypoint)?.map(Listed::looked_up))
     }
 
-    /// Moves on from what [`Past::find`] has found.
+    /// Moves on from what [`HistoryScan::find`] has found.
     pub(crate) fn advance(&mut self, found: &Found) -> Result<(), DiskError> {
-        if found.living.is_some() {
-            self.living.advance()?;
+        if found.live.is_some() {
+            self.live.advance()?;
         }
         if found.waypoint.is_some() {
             self.waypoints.advance()?;

@@ -9,10 +9,10 @@ use std::{fmt, slice};
 use librocksdb_sys as ffi;
 use rocksdb::AsRawPtr;
 
-type MergeInfo = ffi::rocksdb_compactionjobinfo_t;
+type CompactionJobInfo = ffi::rocksdb_compactionjobinfo_t;
 
 /// Who wants to know of tables before they are deleted.
-pub trait ReplacedTables: fmt::Debug + Send + Sync {
+pub trait CompactionListener: fmt::Debug + Send + Sync {
     /// A merge has read `table`, which is still there. It is deleted once nobody reads it, unless the merge has failed.
     ///
     /// Called on the merge's thread, which waits meanwhile. A panic ends the process.
@@ -20,7 +20,7 @@ pub trait ReplacedTables: fmt::Debug + Send + Sync {
 }
 
 /// Has every database that is opened with `options` tell `listener`.
-pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn ReplacedTables>) {
+pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn CompactionListener>) {
     let state = Box::into_raw(Box::new(listener)).cast();
     // SAFETY: `state` is what `merged` and `release` take it for, and RocksDB calls `release` once, after all else. It calls each of the
     // functions without asking whether it is there. The options own the listener from here on.
@@ -44,11 +44,11 @@ pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn ReplacedT
 }
 
 /// `DBImpl::BackgroundCompaction` calls this while it still holds the version that has the merge's inputs.
-unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *const MergeInfo) {
+unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *const CompactionJobInfo) {
     // SAFETY: `state` is from `listen`, and `info` lives until this returns.
     let (listener, read, written) = unsafe {
         (
-            &*state.cast::<Arc<dyn ReplacedTables>>(),
+            &*state.cast::<Arc<dyn CompactionListener>>(),
             paths(info, ffi::rocksdb_compactionjobinfo_input_files_count, ffi::rocksdb_compactionjobinfo_input_file_at),
             paths(
                 info,
@@ -68,9 +68,9 @@ unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *c
 /// # Safety
 /// `info` must outlive the result, and the two functions must be about the same list.
 unsafe fn paths<'info>(
-    info: *const MergeInfo,
-    count: unsafe extern "C" fn(*const MergeInfo) -> usize,
-    at: unsafe extern "C" fn(*const MergeInfo, usize, *mut usize) -> *const c_char,
+    info: *const CompactionJobInfo,
+    count: unsafe extern "C" fn(*const CompactionJobInfo) -> usize,
+    at: unsafe extern "C" fn(*const CompactionJobInfo, usize, *mut usize) -> *const c_char,
 ) -> Vec<&'info Path> {
     let path = |index| {
         let mut length = 0;
@@ -87,7 +87,7 @@ unsafe fn paths<'info>(
 
 unsafe extern "C" fn release(state: *mut c_void) {
     // SAFETY: `state` is from `listen`, and is not used again.
-    drop(unsafe { Box::from_raw(state.cast::<Arc<dyn ReplacedTables>>()) });
+    drop(unsafe { Box::from_raw(state.cast::<Arc<dyn CompactionListener>>()) });
 }
 
 extern "C" fn ignore<Info>(_: *mut c_void, _: *const Info) {}
@@ -112,7 +112,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct Announced(Mutex<BTreeSet<PathBuf>>);
 
-    impl ReplacedTables for Announced {
+    impl CompactionListener for Announced {
         fn expect_deletion(&self, table: &Path) {
             self.0.lock().extend(table.exists().then(|| table.to_owned()));
         }

@@ -6,26 +6,26 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use xebec_store_core::auth::{AuthCommand, Caller, Permission, PermissionKind};
 use xebec_store_core::{ClusterTime, Command, LeaseGrant, LeaseId, Put, ReadView};
-use xebec_store_disk::{CompactionStep, Keyspace, Place, Stretch, Sums, verify};
+use xebec_store_disk::{CompactionStep, HashRange, Keyspace, RangeHashes, ScanCursor, verify};
 
 use crate::commands::{at, bytes, command, commit, compact, delete, open, put};
 
-fn sums(keyspace: &Keyspace, stretch: &Stretch) -> Sums {
-    keyspace.view().sums(stretch, || {}).unwrap()
+fn sums(keyspace: &Keyspace, hash_range: &HashRange) -> RangeHashes {
+    keyspace.view().range_hashes(hash_range, || {}).unwrap()
 }
 
-fn everything(keyspace: &Keyspace) -> Sums {
-    sums(keyspace, &Stretch::default())
+fn everything(keyspace: &Keyspace) -> RangeHashes {
+    sums(keyspace, &HashRange::default())
 }
 
 /// The whole state in stretches of a few records.
-fn in_pieces(keyspace: &Keyspace) -> Vec<Stretch> {
+fn in_pieces(keyspace: &Keyspace) -> Vec<HashRange> {
     let view = keyspace.view();
-    let (mut stretches, mut from) = (Vec::new(), Place::default());
+    let (mut stretches, mut from) = (Vec::new(), ScanCursor::default());
     loop {
-        let stretch = view.stretch(from, 300, || {}).unwrap();
-        stretches.push(stretch.clone());
-        match stretch.to {
+        let hash_range = view.hash_range(from, 300, || {}).unwrap();
+        stretches.push(hash_range.clone());
+        match hash_range.to {
             Some(to) => from = to,
             None => return stretches,
         }
@@ -62,8 +62,8 @@ proptest! {
         let expected = everything(&together);
         prop_assert_eq!(&everything(&apart), &expected);
         prop_assert_eq!(&everything(&copy), &expected);
-        for stretch in in_pieces(&together) {
-            prop_assert_eq!(sums(&apart, &stretch), sums(&together, &stretch));
+        for hash_range in in_pieces(&together) {
+            prop_assert_eq!(sums(&apart, &hash_range), sums(&together, &hash_range));
         }
         while together.compact_step().unwrap() != CompactionStep::Done {}
         prop_assert_eq!(everything(&together), expected, "removing old versions changes nothing");
@@ -151,7 +151,7 @@ fn whatever_is_changed_is_named_and_lies_in_one_stretch() {
         let changed = open(&dir);
         assert_eq!(everything(&changed).differing(&everything(&sound)), [named]);
         let pieces = in_pieces(&sound);
-        let differs = |stretch: &&Stretch| sums(&changed, stretch) != sums(&sound, stretch);
+        let differs = |hash_range: &&HashRange| sums(&changed, hash_range) != sums(&sound, hash_range);
         assert!(pieces.len() > 5, "{pieces:?}");
         assert_eq!(pieces.iter().filter(differs).count(), 1, "{named}");
     }
@@ -197,7 +197,7 @@ fn a_marked_commit_is_handed_out_once_and_stays_as_it_was() {
     commit(&keyspace, &[put("a", "2")]);
     assert_ne!(everything(&keyspace), expected);
     let marked = keyspace.take_marked().unwrap();
-    assert_eq!(marked.sums(&Stretch::default(), || {}).unwrap(), expected);
+    assert_eq!(marked.range_hashes(&HashRange::default(), || {}).unwrap(), expected);
     assert!(keyspace.take_marked().is_none());
 }
 
@@ -244,7 +244,7 @@ fn stretches_are_short_where_old_versions_are_looked_up() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &(0..100).map(|key| put(&key.to_string(), "value")).collect::<Vec<_>>());
-    let is_all = || keyspace.view().stretch(Place::default(), 100_000, || {}).unwrap().to.is_none();
+    let is_all = || keyspace.view().hash_range(ScanCursor::default(), 100_000, || {}).unwrap().to.is_none();
     assert!(is_all());
     commit(&keyspace, &[compact(101)]);
     assert!(!is_all());
