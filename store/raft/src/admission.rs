@@ -10,8 +10,8 @@
 //! acknowledges anything (its peer services refuse Raft's calls until then, see `CheckHeaders`), either
 //!
 //! - it has heard from its peers that this is a beginning: they are without memory as well, or began with this very
-//!   incarnation among their witnesses. All of them at once, or after [`BEGIN_GRACE`] a majority; or
-//! - the cluster that exists has committed "this id is this incarnation" ([`RosterService::enroll`]), by a quorum that
+//!   incarnation among their witnesses. All of them at once, or after [`BOOTSTRAP_GRACE`] a majority; or
+//! - the cluster that exists has committed "this id is this incarnation" ([`BootstrapService::register_incarnation`]), by a quorum that
 //!   does without this member. A record of another incarnation refuses it for good.
 //!
 //! The first members' incarnations are recorded by the first of them that can ([`Member::publish`]); until then each
@@ -36,23 +36,23 @@ use crate::{
     blocking::blocking,
     departure::REMOVED,
     error::{RequestFailure, StartError},
-    identity::{Identity, Passport, Stage},
+    identity::{Identity, MemberMetadata, Stage},
     member::Member,
     peers::{Dialer, PeerTransport},
-    roster::{self, MemberInfo, Roster},
+    roster::{self, ClusterMembers, MemberInfo},
     types::{MemberId, MemberNode},
 };
 
 /// How long a beginning waits for all first members before a majority of them is enough.
-const BEGIN_GRACE: Duration = Duration::from_secs(3);
+const BOOTSTRAP_GRACE: Duration = Duration::from_secs(3);
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// How long one question may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a quorum may take to enroll a member, a change of leader included.
-const ENROLL_TIMEOUT: Duration = Duration::from_secs(10);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a member that waits says so.
-const SAY_INTERVAL: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A first member that is not this one: its id and where it is reached.
 type Peer = (MemberId, Vec<String>);
@@ -70,12 +70,16 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<Response<T
 }
 
 /// Asks a member what it knows of this one.
-pub(crate) async fn greet(dialer: &Dialer, urls: &[String], passport: &Passport) -> Result<GreetResponse, String> {
+pub(crate) async fn handshake(
+    dialer: &Dialer,
+    urls: &[String],
+    metadata: &MemberMetadata,
+) -> Result<GreetResponse, String> {
     let mut client = dial(dialer, urls)?;
     let request = GreetRequest {
-        cluster: passport.identity.cluster,
-        member: passport.identity.member,
-        incarnation: passport.incarnation,
+        cluster: metadata.identity.cluster,
+        member: metadata.identity.member,
+        incarnation: metadata.incarnation,
     };
     within(ANSWER_TIMEOUT, client.greet(request)).await
 }
@@ -107,7 +111,7 @@ pub(crate) async fn find_cluster(
     let mut reasons = Vec::new();
     for answer in answers.await {
         match answer {
-            Ok(answer) => return place(&answer, &own, initial.values().map(|urls| sorted(urls)).collect()),
+            Ok(answer) => return find_own_member(&answer, &own, initial.values().map(|urls| sorted(urls)).collect()),
             Err(reason) => reasons.push(reason),
         }
     }
@@ -115,7 +119,11 @@ pub(crate) async fn find_cluster(
     Err(StartError::Config(format!("cannot fetch cluster info from peer urls: {reasons}")))
 }
 
-fn place(cluster: &MembersResponse, own: &[String], mut flags: BTreeSet<Vec<String>>) -> Result<Joined, StartError> {
+fn find_own_member(
+    cluster: &MembersResponse,
+    own: &[String],
+    mut flags: BTreeSet<Vec<String>>,
+) -> Result<Joined, StartError> {
     let refused = |reason: String| StartError::Config(format!("error validating peerURLs: {reason}"));
     if cluster.members.len() != flags.len() {
         let (there, here) = (cluster.members.len(), flags.len());
@@ -143,7 +151,7 @@ fn place(cluster: &MembersResponse, own: &[String], mut flags: BTreeSet<Vec<Stri
 
 /// What a round of questions came to.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum Decision {
     /// This is a beginning: these were there.
     Begin(BTreeMap<MemberId, u64>),
     /// There is a cluster; it has to let this member in.
@@ -155,28 +163,33 @@ enum Verdict {
 }
 
 /// Judges the answers of the other first members.
-fn judge(passport: &Passport, peers: usize, answers: &[(MemberId, GreetResponse)], is_patient: bool) -> Verdict {
+fn decide(
+    metadata: &MemberMetadata,
+    peers: usize,
+    answers: &[(MemberId, GreetResponse)],
+    is_in_grace: bool,
+) -> Decision {
     let answers: Vec<_> = answers
         .iter()
-        .filter(|(id, answer)| answer.cluster == passport.identity.cluster && answer.member == *id)
+        .filter(|(id, answer)| answer.cluster == metadata.identity.cluster && answer.member == *id)
         .collect();
     if answers.iter().any(|(_, answer)| answer.is_removed) {
-        return Verdict::Refuse(REMOVED.to_owned());
+        return Decision::Refuse(REMOVED.to_owned());
     }
-    let is_known_otherwise = |known: u64| known != 0 && known != passport.incarnation;
+    let is_known_otherwise = |known: u64| known != 0 && known != metadata.incarnation;
     if answers.iter().any(|(_, answer)| is_known_otherwise(answer.known_incarnation)) {
-        return Verdict::Refuse(already_bootstrapped(passport.identity.member));
+        return Decision::Refuse(already_bootstrapped(metadata.identity.member));
     }
-    let stranger = answers.iter().find(|(_, answer)| answer.takes_part && answer.known_incarnation == 0);
-    if let Some((id, _)) = stranger {
-        return Verdict::Enroll(*id);
+    let established = answers.iter().find(|(_, answer)| answer.takes_part && answer.known_incarnation == 0);
+    if let Some((id, _)) = established {
+        return Decision::Enroll(*id);
     }
     let all = peers + 1;
     let here = answers.len() + 1;
-    if here == all || (!is_patient && here > all / 2) {
-        return Verdict::Begin(answers.iter().map(|(id, answer)| (*id, answer.incarnation)).collect());
+    if here == all || (!is_in_grace && here > all / 2) {
+        return Decision::Begin(answers.iter().map(|(id, answer)| (*id, answer.incarnation)).collect());
     }
-    Verdict::Wait
+    Decision::Wait
 }
 
 pub(crate) fn already_bootstrapped(id: MemberId) -> String {
@@ -193,50 +206,50 @@ impl Member {
     /// # Errors
     /// [`StartError::Config`] if this member must not take part.
     pub async fn enter(&self, is_new_cluster: bool) -> Result<(), StartError> {
-        if self.papers().takes_part() {
+        if self.metadata_file().takes_part() {
             return Ok(());
         }
         let first = self.first_members().clone();
         let others = first.iter().filter(|(id, _)| **id != self.id());
         let peers: Vec<Peer> = others.map(|(id, node)| (*id, node.peer_urls.clone())).collect();
         let began_at = Instant::now();
-        let mut said_at = began_at;
+        let mut logged_at = began_at;
         loop {
-            let passport = self.papers().passport();
-            let answers = self.ask_all(&peers, &passport).await;
-            let is_patient = began_at.elapsed() < BEGIN_GRACE;
-            let verdict = match judge(&passport, peers.len(), &answers, is_patient) {
-                Verdict::Begin(_) | Verdict::Wait if !is_new_cluster => {
+            let metadata = self.metadata_file().metadata();
+            let answers = self.handshake_all(&peers, &metadata).await;
+            let is_in_grace = began_at.elapsed() < BOOTSTRAP_GRACE;
+            let decision = match decide(&metadata, peers.len(), &answers, is_in_grace) {
+                Decision::Begin(_) | Decision::Wait if !is_new_cluster => {
                     // Whoever joins never begins: any member that takes part may let it in.
                     answers
                         .iter()
                         .find(|(_, answer)| answer.takes_part)
-                        .map_or(Verdict::Wait, |(id, _)| Verdict::Enroll(*id))
+                        .map_or(Decision::Wait, |(id, _)| Decision::Enroll(*id))
                 }
-                verdict => verdict,
+                decision => decision,
             };
-            match verdict {
-                Verdict::Begin(witnesses) => return self.begin(witnesses, first).await,
-                Verdict::Refuse(reason) => return Err(StartError::Config(reason)),
-                Verdict::Enroll(by) if self.enroll_at(&peers, by, &passport).await? => {
-                    return self.take_part(None).await;
+            match decision {
+                Decision::Begin(witnesses) => return self.begin(witnesses, first).await,
+                Decision::Refuse(reason) => return Err(StartError::Config(reason)),
+                Decision::Enroll(by) if self.register_at(&peers, by, &metadata).await? => {
+                    return self.activate(None).await;
                 }
-                Verdict::Enroll(_) | Verdict::Wait => {}
+                Decision::Enroll(_) | Decision::Wait => {}
             }
-            if said_at.elapsed() > SAY_INTERVAL {
-                said_at = Instant::now();
-                let heard = answers.len();
-                tracing::warn!(heard, of = peers.len(), "waiting for peers: this member has no data of its own");
+            if logged_at.elapsed() > LOG_INTERVAL {
+                logged_at = Instant::now();
+                let responded = answers.len();
+                tracing::warn!(responded, of = peers.len(), "waiting for peers: this member has no data of its own");
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
 
-    async fn ask_all(&self, peers: &[Peer], passport: &Passport) -> Vec<(MemberId, GreetResponse)> {
+    async fn handshake_all(&self, peers: &[Peer], metadata: &MemberMetadata) -> Vec<(MemberId, GreetResponse)> {
         let answers = join_all(peers.iter().map(|(id, urls)| async move {
-            match greet(self.dialer(), urls, passport).await {
-                Ok(answer) if answer.cluster != passport.identity.cluster => {
-                    let (theirs, ours) = (answer.cluster, passport.identity.cluster);
+            match handshake(self.dialer(), urls, metadata).await {
+                Ok(answer) if answer.cluster != metadata.identity.cluster => {
+                    let (theirs, ours) = (answer.cluster, metadata.identity.cluster);
                     tracing::warn!(?urls, "cluster ID mismatch: the peer's is {theirs:x}, this member's {ours:x}");
                     None
                 }
@@ -256,32 +269,32 @@ impl Member {
         witnesses: BTreeMap<MemberId, u64>,
         first: BTreeMap<MemberId, MemberNode>,
     ) -> Result<(), StartError> {
-        self.take_part(Some(witnesses)).await?;
+        self.activate(Some(witnesses)).await?;
         self.initialize(first).await.map_err(StartError::Raft)
     }
 
-    async fn take_part(&self, witnesses: Option<BTreeMap<MemberId, u64>>) -> Result<(), StartError> {
+    async fn activate(&self, witnesses: Option<BTreeMap<MemberId, u64>>) -> Result<(), StartError> {
         let member = self.clone();
-        let advanced = blocking(move || member.papers().advance(Stage::TakesPart, witnesses)).await;
+        let advanced = blocking(move || member.metadata_file().advance(Stage::Active, witnesses)).await;
         advanced.map_err(|error| StartError::Raft(error.to_string()))?
     }
 
     /// Asks a member of the cluster to let this one in. False: it could not, for now.
-    async fn enroll_at(&self, peers: &[Peer], by: MemberId, passport: &Passport) -> Result<bool, StartError> {
+    async fn register_at(&self, peers: &[Peer], by: MemberId, metadata: &MemberMetadata) -> Result<bool, StartError> {
         let Some((_, urls)) = peers.iter().find(|(id, _)| *id == by) else {
             return Ok(false);
         };
         let answer = async {
             let mut client = dial(self.dialer(), urls)?;
             let request = EnrollRequest {
-                cluster: passport.identity.cluster,
-                member: passport.identity.member,
-                incarnation: passport.incarnation,
+                cluster: metadata.identity.cluster,
+                member: metadata.identity.member,
+                incarnation: metadata.incarnation,
             };
-            within(ENROLL_TIMEOUT, client.enroll(request)).await
+            within(REGISTER_TIMEOUT, client.enroll(request)).await
         };
         match answer.await {
-            Ok(answer) if answer.incarnation == passport.incarnation => Ok(true),
+            Ok(answer) if answer.incarnation == metadata.incarnation => Ok(true),
             Ok(_) => Err(StartError::Config(already_bootstrapped(self.id()))),
             Err(reason) => {
                 tracing::info!(reason, "the cluster has not let this member in yet");
@@ -291,29 +304,32 @@ impl Member {
     }
 
     /// The incarnations that this member knows and the cluster has not recorded.
-    pub(crate) fn known_incarnations<'a>(&self, roster: &'a Roster) -> impl Iterator<Item = Command> + use<'a> {
-        let passport = self.papers().passport();
-        let own = (passport.identity.member, passport.incarnation);
-        passport
+    pub(crate) fn known_incarnations<'a>(
+        &self,
+        cluster_members: &'a ClusterMembers,
+    ) -> impl Iterator<Item = Command> + use<'a> {
+        let metadata = self.metadata_file().metadata();
+        let own = (metadata.identity.member, metadata.incarnation);
+        metadata
             .witnesses
             .into_iter()
             .chain([own])
-            .filter(|(id, _)| roster.member(*id).is_some() && roster.incarnation(*id).is_none())
+            .filter(|(id, _)| cluster_members.member(*id).is_some() && cluster_members.incarnation(*id).is_none())
             .map(|(id, incarnation)| roster::incarnation_command(id, incarnation))
     }
 
     /// With which data directory this member has seen another one.
     fn incarnation_seen(&self, id: MemberId) -> Option<u64> {
-        self.roster().incarnation(id).or_else(|| self.papers().passport().witnesses.get(&id).copied())
+        self.cluster_members().incarnation(id).or_else(|| self.metadata_file().metadata().witnesses.get(&id).copied())
     }
 
     /// Records an id's data directory, unless it has one: which it has afterwards.
-    async fn enroll(&self, id: MemberId, incarnation: u64) -> Result<u64, RequestFailure> {
+    async fn register_incarnation(&self, id: MemberId, incarnation: u64) -> Result<u64, RequestFailure> {
         self.linearizable().await?;
         if let Some(known) = self.incarnation_seen(id) {
             return Ok(known);
         }
-        if self.roster().member(id).is_none() {
+        if self.cluster_members().member(id).is_none() {
             return Err(RequestFailure::UnknownMember(id));
         }
         // Two data directories of one id that ask at the same time are told apart by what was written last.
@@ -321,16 +337,16 @@ impl Member {
             return Err(RequestFailure::Malformed(refusal.to_string()));
         }
         self.linearizable().await?;
-        self.roster().incarnation(id).ok_or(RequestFailure::LeaderChanged)
+        self.cluster_members().incarnation(id).ok_or(RequestFailure::LeaderChanged)
     }
 }
 
 /// The peer service that is answered before and beside membership.
-pub(crate) struct RosterService(pub Member);
+pub(crate) struct BootstrapService(pub Member);
 
-impl RosterService {
+impl BootstrapService {
     fn check_cluster(&self, cluster: u64) -> Result<(), Status> {
-        if cluster == self.0.cluster_id() && self.0.papers().takes_part() {
+        if cluster == self.0.cluster_id() && self.0.metadata_file().takes_part() {
             return Ok(());
         }
         Err(Status::failed_precondition("cluster ID mismatch, or this member does not take part yet"))
@@ -348,39 +364,39 @@ fn entry(member: &MemberInfo) -> MemberEntry {
 }
 
 #[tonic::async_trait]
-impl RosterRpc for RosterService {
+impl RosterRpc for BootstrapService {
     async fn members(&self, _: Request<MembersRequest>) -> Result<Response<MembersResponse>, Status> {
         self.check_cluster(self.0.cluster_id())?;
         // What an added member needs to see is committed; a member that cannot confirm that may still be right.
         if let Ok(Err(error)) = timeout(ANSWER_TIMEOUT / 2, self.0.linearizable()).await {
             tracing::debug!(%error, "answering about the members without a quorum");
         }
-        let roster = self.0.roster();
-        if roster.members().is_empty() {
+        let cluster_members = self.0.cluster_members();
+        if cluster_members.members().is_empty() {
             return Err(Status::unavailable("this member has no membership yet"));
         }
-        let members = roster.members().iter().map(entry).collect();
+        let members = cluster_members.members().iter().map(entry).collect();
         Ok(Response::new(MembersResponse { cluster: self.0.cluster_id(), members }))
     }
 
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
         let caller = request.into_inner();
-        let passport = self.0.papers().passport();
-        let is_ours = caller.cluster == passport.identity.cluster;
+        let metadata = self.0.metadata_file().metadata();
+        let is_ours = caller.cluster == metadata.identity.cluster;
         Ok(Response::new(GreetResponse {
-            cluster: passport.identity.cluster,
-            member: passport.identity.member,
-            incarnation: passport.incarnation,
-            takes_part: passport.stage == Stage::TakesPart,
+            cluster: metadata.identity.cluster,
+            member: metadata.identity.member,
+            incarnation: metadata.incarnation,
+            takes_part: metadata.stage == Stage::Active,
             known_incarnation: self.0.incarnation_seen(caller.member).filter(|_| is_ours).unwrap_or(0),
-            is_removed: is_ours && self.0.roster().is_removed(caller.member),
+            is_removed: is_ours && self.0.cluster_members().is_removed(caller.member),
         }))
     }
 
     async fn enroll(&self, request: Request<EnrollRequest>) -> Result<Response<EnrollResponse>, Status> {
         let request = request.into_inner();
         self.check_cluster(request.cluster)?;
-        let enrolled = self.0.enroll(request.member, request.incarnation).await;
+        let enrolled = self.0.register_incarnation(request.member, request.incarnation).await;
         let incarnation = enrolled.map_err(|failure| Status::unavailable(failure.to_string()))?;
         Ok(Response::new(EnrollResponse { incarnation }))
     }
@@ -390,8 +406,8 @@ impl RosterRpc for RosterService {
 mod tests {
     use super::*;
 
-    fn passport() -> Passport {
-        Passport { incarnation: 10, ..Passport::new(Identity { member: 1, cluster: 7 }) }
+    fn metadata() -> MemberMetadata {
+        MemberMetadata { incarnation: 10, ..MemberMetadata::new(Identity { member: 1, cluster: 7 }) }
     }
 
     fn answer(member: MemberId, takes_part: bool, known: u64) -> (MemberId, GreetResponse) {
@@ -404,35 +420,35 @@ mod tests {
     #[test]
     fn all_first_members_begin_at_once_and_a_majority_after_a_while() {
         let both = [answer(2, false, 0), answer(3, false, 0)];
-        assert_eq!(judge(&passport(), 2, &both, true), Verdict::Begin([(2, 200), (3, 300)].into()));
-        assert_eq!(judge(&passport(), 2, &both[..1], true), Verdict::Wait);
-        assert_eq!(judge(&passport(), 2, &both[..1], false), Verdict::Begin([(2, 200)].into()));
-        assert_eq!(judge(&passport(), 2, &[], false), Verdict::Wait);
-        assert_eq!(judge(&passport(), 0, &[], true), Verdict::Begin(BTreeMap::new()));
+        assert_eq!(decide(&metadata(), 2, &both, true), Decision::Begin([(2, 200), (3, 300)].into()));
+        assert_eq!(decide(&metadata(), 2, &both[..1], true), Decision::Wait);
+        assert_eq!(decide(&metadata(), 2, &both[..1], false), Decision::Begin([(2, 200)].into()));
+        assert_eq!(decide(&metadata(), 2, &[], false), Decision::Wait);
+        assert_eq!(decide(&metadata(), 0, &[], true), Decision::Begin(BTreeMap::new()));
     }
 
     #[test]
     fn a_peer_that_began_with_this_incarnation_among_its_witnesses_counts_as_a_beginning() {
         let answers = [answer(2, true, 10), answer(3, false, 0)];
-        assert!(matches!(judge(&passport(), 2, &answers, true), Verdict::Begin(_)));
+        assert!(matches!(decide(&metadata(), 2, &answers, true), Decision::Begin(_)));
     }
 
     #[test]
     fn a_peer_that_knows_another_incarnation_refuses_whatever_the_others_say() {
         let answers = [answer(2, false, 0), answer(3, true, 11)];
-        assert!(matches!(judge(&passport(), 2, &answers, false), Verdict::Refuse(_)));
+        assert!(matches!(decide(&metadata(), 2, &answers, false), Decision::Refuse(_)));
     }
 
     #[test]
     fn where_a_cluster_exists_it_has_to_let_the_member_in() {
         let answers = [answer(2, false, 0), answer(3, true, 0)];
-        assert_eq!(judge(&passport(), 2, &answers, false), Verdict::Enroll(3));
+        assert_eq!(decide(&metadata(), 2, &answers, false), Decision::Enroll(3));
     }
 
     #[test]
     fn members_of_another_cluster_do_not_count() {
         let (id, mut other) = answer(2, false, 0);
         other.cluster = 8;
-        assert_eq!(judge(&passport(), 2, &[(id, other)], false), Verdict::Wait);
+        assert_eq!(decide(&metadata(), 2, &[(id, other)], false), Decision::Wait);
     }
 }

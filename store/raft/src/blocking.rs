@@ -27,7 +27,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 ///
 /// A write wakes threads many times on its way, and where cores are few, each would wait for the work's end. A thread of low priority would not
 /// do: it could be put aside for long while it holds one of RocksDB's locks, and under load it would never finish.
-pub fn giving_way(patience: Duration) -> impl FnMut() {
+pub fn periodic_yield(patience: Duration) -> impl FnMut() {
     // The machine's time, also in a simulation: it decides who runs first, and nothing that can be observed there.
     let begun = Instant::now();
     move || {

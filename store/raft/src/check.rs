@@ -109,7 +109,7 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
         return Err(format!("{}: the directory is missing", dir.display()));
     }
     let text = |error: xebec_store_log::LogError| error.to_string();
-    let log: Log<StoredEntry> = Log::open_in(Arc::new(LookOnly), LogOptions::new(dir)).map_err(text)?;
+    let log: Log<StoredEntry> = Log::open_in(Arc::new(ReadOnlyFiles), LogOptions::new(dir)).map_err(text)?;
     let facts = LogFacts {
         first: log.first_index(),
         last: log.last_index(),
@@ -130,18 +130,18 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
 
 /// The machine's files, to be looked at and never changed: what would be written is passed over.
 #[derive(Clone, Copy, Debug)]
-struct LookOnly;
+struct ReadOnlyFiles;
 
 /// A file to be looked at.
-struct LookOnlyFile(Option<fs::File>, PathBuf);
+struct ReadOnlyFile(Option<fs::File>, PathBuf);
 
-impl fmt::Debug for LookOnlyFile {
+impl fmt::Debug for ReadOnlyFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("LookOnlyFile").field(&self.1).finish()
     }
 }
 
-impl File for LookOnlyFile {
+impl File for ReadOnlyFile {
     fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
         Ok(())
     }
@@ -170,7 +170,7 @@ impl File for LookOnlyFile {
     }
 }
 
-impl Files for LookOnly {
+impl Files for ReadOnlyFiles {
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -184,12 +184,12 @@ impl Files for LookOnly {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(LookOnlyFile(None, path.to_owned())))
+        Ok(Arc::new(ReadOnlyFile(None, path.to_owned())))
     }
 
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn File>> {
         match fs::File::open(path) {
-            Ok(file) => Ok(Arc::new(LookOnlyFile(Some(file), path.to_owned()))),
+            Ok(file) => Ok(Arc::new(ReadOnlyFile(Some(file), path.to_owned()))),
             Err(error) if create && error.kind() == io::ErrorKind::NotFound => self.create(path),
             Err(error) => Err(error),
         }

@@ -14,9 +14,9 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 
 /// A number that anybody may read at any time.
 #[derive(Debug, Default)]
-pub struct Tally(AtomicU64);
+pub struct Counter(AtomicU64);
 
-impl Tally {
+impl Counter {
     /// What it is now.
     #[must_use]
     pub fn get(&self) -> u64 {
@@ -38,7 +38,7 @@ impl Tally {
 }
 
 /// One that counts as long as this is there.
-pub(crate) struct Held<'t>(&'t Tally);
+pub(crate) struct Held<'t>(&'t Counter);
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
@@ -50,21 +50,21 @@ impl Drop for Held<'_> {
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Commands whose commit to the keyspace took longer than 100 ms, evaluation included.
-    pub slow_applies: Tally,
+    pub slow_applies: Counter,
     /// Bytes of keys and values that were put.
-    pub put_bytes: Tally,
+    pub put_bytes: Counter,
     /// Leases granted.
-    pub leases_granted: Tally,
+    pub leases_granted: Counter,
     /// Leases revoked, the expired ones among them.
-    pub leases_revoked: Tally,
+    pub leases_revoked: Counter,
     /// Leases that expired and were revoked while this member led.
-    pub leases_expired: Tally,
+    pub leases_expired: Counter,
     /// Leases renewed while this member led.
-    pub leases_renewed: Tally,
+    pub leases_renewed: Counter,
     /// Snapshots that are being made for other members, or sent to them, right now.
-    pub snapshots_sending: Tally,
+    pub snapshots_sending: Counter,
     /// Snapshots of other members that are being installed right now.
-    pub snapshots_installing: Tally,
+    pub snapshots_installing: Counter,
     /// Learners promoted, or not, while this member led.
     pub promotions: Promotions,
 }
@@ -109,7 +109,7 @@ mod tests {
         let counts = Counts::default();
         counts.note(&applied, SLOW_APPLY);
         let seen = [&counts.leases_granted, &counts.leases_revoked, &counts.put_bytes, &counts.slow_applies];
-        assert_eq!(seen.map(Tally::get), [2, 2, 16, 0]);
+        assert_eq!(seen.map(Counter::get), [2, 2, 16, 0]);
         counts.note(&applied[..2], SLOW_APPLY + Duration::from_millis(1));
         assert_eq!(counts.slow_applies.get(), 2);
     }

@@ -14,7 +14,7 @@ const OTHERS: u32 = 0o077;
 /// The member's own directories, which hold all data, are closed; that of the log may lie elsewhere. The one above is whatever
 /// `--data-dir` names, a mount point perhaps, and its owner's to close: as in etcd, that is only said (`client/pkg/fileutil`,
 /// `TouchDirAll`).
-pub(crate) fn close_to_others(data_dir: &Path) {
+pub(crate) fn restrict_permissions(data_dir: &Path) {
     let member = member_dir(data_dir);
     for open in [member.join(LOG_DIR), member].iter().filter(|dir| is_open_to_others(dir)) {
         let dir = open.display();
@@ -49,7 +49,7 @@ mod tests {
     fn a_members_directories_are_closed_and_the_one_above_left_to_its_owner() {
         let dir = tempfile::TempDir::new().unwrap();
         let (data_dir, member) = (dir.path().join("data"), dir.path().join("data/member"));
-        close_to_others(&data_dir);
+        restrict_permissions(&data_dir);
         assert!(!data_dir.exists());
         // The log was moved to a disk of its own.
         let log = dir.path().join("disk/log");
@@ -59,7 +59,7 @@ mod tests {
         for open in [&data_dir, &member, &log] {
             fs::set_permissions(open, fs::Permissions::from_mode(0o755)).unwrap();
         }
-        close_to_others(&data_dir);
+        restrict_permissions(&data_dir);
         assert!(is_open_to_others(&data_dir));
         for closed in [&member, &log] {
             assert_eq!(fs::metadata(closed).unwrap().permissions().mode() & 0o777, 0o700);

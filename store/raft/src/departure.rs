@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::{admission::greet, blocking::blocking, identity::Stage, member::Member};
+use crate::{admission::handshake, blocking::blocking, identity::Stage, member::Member};
 
 /// What a removed member says before it ends (etcd `membership.ErrMemberRemoved` and what it logs with it).
 pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster; \
@@ -18,13 +18,13 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a removed member goes on, so that who asked it for its removal is answered (etcd
 /// `server/etcdserver/server.go`, `stopWithDelay`).
-const FAREWELL: Duration = Duration::from_secs(1);
+const EXIT_GRACE: Duration = Duration::from_secs(1);
 
 /// A reason to end, once there is one.
 #[derive(Debug)]
-pub(crate) struct Departure(watch::Sender<Option<String>>);
+pub(crate) struct ExitSignal(watch::Sender<Option<String>>);
 
-impl Departure {
+impl ExitSignal {
     pub fn new() -> Self {
         Self(watch::Sender::new(None))
     }
@@ -54,36 +54,36 @@ impl Departure {
 
 impl Member {
     /// Ends the member once there is a reason to.
-    pub(crate) async fn end_on_departure(self) {
-        self.departure().noted().await;
-        let reason = self.departure().reason().unwrap_or_default();
+    pub(crate) async fn stop_on_exit_signal(self) {
+        self.exit_signal().noted().await;
+        let reason = self.exit_signal().reason().unwrap_or_default();
         tracing::error!(member = format!("{:x}", self.id()), reason, "this member ends");
         if reason == REMOVED {
             let member = self.clone();
-            let kept = blocking(move || member.papers().advance(Stage::Removed, None)).await;
+            let kept = blocking(move || member.metadata_file().advance(Stage::Removed, None)).await;
             if let Ok(Err(error)) = kept {
                 tracing::warn!(%error, "the removal could not be noted in the data directory");
             }
-            tokio::time::sleep(FAREWELL).await;
+            tokio::time::sleep(EXIT_GRACE).await;
         }
         self.stopped().cancel();
     }
 
     /// Follows the roster for this member's own fate.
     pub(crate) async fn follow_own_entry(self) {
-        let mut rosters = self.rosters();
+        let mut members_watch = self.members_watch();
         loop {
-            let roster = rosters.borrow_and_update().clone();
-            if roster.is_removed(self.id()) {
-                self.departure().note(REMOVED);
+            let cluster_members = members_watch.borrow_and_update().clone();
+            if cluster_members.is_removed(self.id()) {
+                self.exit_signal().note(REMOVED);
                 return;
             }
-            let own = self.papers().incarnation();
-            if roster.incarnation(self.id()).is_some_and(|recorded| recorded != own) {
-                self.departure().note("another data directory has taken this member's place in the cluster");
+            let own = self.metadata_file().incarnation();
+            if cluster_members.incarnation(self.id()).is_some_and(|recorded| recorded != own) {
+                self.exit_signal().note("another data directory has taken this member's place in the cluster");
                 return;
             }
-            if rosters.changed().await.is_err() {
+            if members_watch.changed().await.is_err() {
                 return;
             }
         }
@@ -96,26 +96,26 @@ impl Member {
         let mut turn = 0;
         loop {
             ticks.tick().await;
-            let roster = self.roster();
-            let votes = roster.is_raft_voter(self.id());
-            if (votes && self.leaders().borrow().is_some()) || !self.papers().takes_part() {
+            let cluster_members = self.cluster_members();
+            let votes = cluster_members.is_raft_voter(self.id());
+            if (votes && self.leaders().borrow().is_some()) || !self.metadata_file().takes_part() {
                 continue;
             }
-            let passport = self.papers().passport();
-            let others = roster.members().iter().filter(|member| member.id != self.id());
+            let metadata = self.metadata_file().metadata();
+            let others = cluster_members.members().iter().filter(|member| member.id != self.id());
             let mut others: Vec<Vec<String>> = others.map(|member| member.peer_urls.clone()).collect();
-            if roster.members().is_empty() {
+            if cluster_members.members().is_empty() {
                 // Let in, and perhaps removed again before the first entry came.
-                others.clone_from(&passport.first_peers);
+                others.clone_from(&metadata.first_peers);
             }
             if others.is_empty() {
                 continue;
             }
             turn += 1;
             let urls = &others[turn % others.len()];
-            match greet(self.dialer(), urls, &passport).await {
+            match handshake(self.dialer(), urls, &metadata).await {
                 Ok(answer) if answer.cluster == self.cluster_id() && answer.is_removed => {
-                    self.departure().note(REMOVED)
+                    self.exit_signal().note(REMOVED)
                 }
                 Ok(_) => {}
                 Err(error) => tracing::debug!(?urls, %error, "a member does not answer"),

@@ -6,8 +6,8 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use xebec_store_core::{EventLog, EventLogOptions, Revision};
 
-/// Watchers that whoever publishes wakes up itself. For more, it wakes the task that does, see [`Feed::pass_on`].
-const WOKEN_AT_ONCE_MAX: usize = 4;
+/// Watchers that whoever publishes wakes up itself. For more, it wakes the task that does, see [`Feed::fan_out`].
+const INLINE_WAKEUPS_MAX: usize = 4;
 
 /// The newest events, shared by all watchers, and how far this member has come.
 #[derive(Debug)]
@@ -50,14 +50,14 @@ impl Feed {
 
     /// Tells many watchers what is new, for as long as it is awaited: on the runtime where they live, so that Raft's thread has one task to
     /// wake up there, and not all of them.
-    pub(crate) async fn pass_on(&self) {
+    pub(crate) async fn fan_out(&self) {
         loop {
             self.news.notified().await;
-            self.tell_watchers();
+            self.notify_watchers();
         }
     }
 
-    fn tell_watchers(&self) {
+    fn notify_watchers(&self) {
         self.revision.send_if_modified(|told| {
             // Read here, so that who was published later is not overtaken.
             let newest = Revision(self.newest.load(Ordering::Acquire));
@@ -73,8 +73,8 @@ impl Feed {
 
     pub(crate) fn publish(&self, revision: Revision, applied: u64) {
         if self.newest.swap(revision.0, Ordering::AcqRel) != revision.0 {
-            if self.revision.receiver_count() <= WOKEN_AT_ONCE_MAX {
-                self.tell_watchers();
+            if self.revision.receiver_count() <= INLINE_WAKEUPS_MAX {
+                self.notify_watchers();
             } else {
                 self.news.notify_one();
             }
@@ -95,15 +95,15 @@ mod tests {
         let mut few = [feed.revisions(), feed.revisions()];
         feed.publish(Revision(2), 1);
         assert!(few.iter_mut().all(|revisions| *revisions.borrow_and_update() == Revision(2)));
-        let mut many: Vec<_> = (0..=WOKEN_AT_ONCE_MAX).map(|_| feed.revisions()).collect();
+        let mut many: Vec<_> = (0..=INLINE_WAKEUPS_MAX).map(|_| feed.revisions()).collect();
         feed.publish(Revision(3), 2);
         feed.publish(Revision(4), 3);
         assert!(join_all(many.iter_mut().map(watch::Receiver::changed)).now_or_never().is_none());
-        assert!(feed.pass_on().now_or_never().is_none(), "it goes on");
+        assert!(feed.fan_out().now_or_never().is_none(), "it goes on");
         assert!(many.iter_mut().all(|revisions| *revisions.borrow_and_update() == Revision(4)));
         // What was told already is no news.
         feed.publish(Revision(4), 4);
-        assert!(feed.pass_on().now_or_never().is_none());
+        assert!(feed.fan_out().now_or_never().is_none());
         assert!(many.iter().all(|revisions| !revisions.has_changed().unwrap()));
     }
 }

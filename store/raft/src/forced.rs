@@ -8,7 +8,7 @@
 //!
 //! A flag that is given stays given: in a service's unit, or when the process starts itself anew. That must not expel
 //! members that have joined the survivor meanwhile, with what they acknowledged without it. So the data directory
-//! remembers the flag (`Passport::is_force_spent`). Invariant: of several starts with it in a row only the first forces.
+//! remembers the flag (`MemberMetadata::is_force_spent`). Invariant: of several starts with it in a row only the first forces.
 
 use std::path::Path;
 
@@ -16,9 +16,9 @@ use openraft::{EntryPayload, Membership, impls::leader_id_std::LeaderId};
 
 use crate::{
     error::StartError,
-    identity::{Passport, Stage},
+    identity::{MemberMetadata, Stage},
     log_store::{StoredEntry, flushed},
-    roster::Roster,
+    roster::ClusterMembers,
     state_machine::Machine,
     types::{Entry, LogId, MemberId, MemberNode, StoredMembership, Vote, log_id},
     wire,
@@ -29,35 +29,35 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Does what `--force-new-cluster` asks for, unless the last start was with it, too; returns the passport that remembers
 /// this, as it is on disk. Raft must not run yet.
-pub(crate) async fn obey(
+pub(crate) async fn apply_flag(
     is_given: bool,
     machine: &Machine,
     dir: &Path,
-    passport: Passport,
-) -> Result<Passport, StartError> {
+    metadata: MemberMetadata,
+) -> Result<MemberMetadata, StartError> {
     // Who has never taken part has nobody to leave, but may join others now: the flag is spent then, too.
-    if is_given && passport.stage == Stage::TakesPart {
-        if passport.is_force_spent {
+    if is_given && metadata.stage == Stage::Active {
+        if metadata.is_force_spent {
             tracing::warn!(
                 "--force-new-cluster was given at the last start, too, and counts only once: members that have joined \
                  since are kept. Leave it out. To force a new cluster again, start once without it, and then with it"
             );
         } else {
-            leave_all_others(machine, passport.identity.member).await?;
+            remove_other_members(machine, metadata.identity.member).await?;
         }
     }
-    if passport.is_force_spent == is_given {
-        return Ok(passport);
+    if metadata.is_force_spent == is_given {
+        return Ok(metadata);
     }
     // Not earlier: who is interrupted while it forces has to finish that at the next start. Not later: as soon as Raft
     // runs, members can be added.
-    let passport = Passport { is_force_spent: is_given, ..passport };
-    passport.write(dir)?;
-    Ok(passport)
+    let metadata = MemberMetadata { is_force_spent: is_given, ..metadata };
+    metadata.write(dir)?;
+    Ok(metadata)
 }
 
 /// Leaves all members but this one behind, unless it is alone already.
-async fn leave_all_others(machine: &Machine, own: MemberId) -> Result<(), StartError> {
+async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), StartError> {
     let failed = |error: &dyn std::error::Error| StartError::Raft(format!("forced new cluster: {error}"));
     let membership = effective_membership(machine)?;
     let Some(node) = membership.membership().get_node(&own) else {
@@ -99,7 +99,7 @@ async fn leave_all_others(machine: &Machine, own: MemberId) -> Result<(), StartE
 
 /// The last membership in the log, or else the applied one.
 fn effective_membership(machine: &Machine) -> Result<StoredMembership, StartError> {
-    let mut membership = Roster::clone(&machine.roster.borrow()).membership;
+    let mut membership = ClusterMembers::clone(&machine.cluster_members.borrow()).membership;
     let mut next = membership.log_id().map_or(0, |id| id.index + 1).max(machine.log.first_index());
     loop {
         let entries = machine.log.read(next..u64::MAX, READ_BYTES_MAX)?;

@@ -23,7 +23,7 @@ use xebec_store_disk::{Checkpoint, CheckpointFile};
 use xebec_store_log::{Files, Log, LogEntry, LogOptions};
 
 use crate::{
-    identity::{Identity, Passport},
+    identity::{Identity, MemberMetadata},
     log_store::StoredEntry,
     membership::MembershipOutcome,
     reconfiguration::MembershipChange,
@@ -75,7 +75,7 @@ pub const WIRE_KINDS: [WireKind; 21] = [
     WireKind { name: "SnapshotMeta", read: read::<SnapshotMeta> },
     WireKind { name: "Vote", read: read::<Vote> },
     WireKind { name: "Checkpoint", read: read::<Checkpoint> },
-    WireKind { name: "Passport", read: read::<Passport> },
+    WireKind { name: "Passport", read: read::<MemberMetadata> },
     WireKind { name: "Question", read: read_message::<Question> },
     WireKind { name: "Answer", read: read_message::<Answer> },
     WireKind { name: "MembersResponse", read: read_message::<MembersResponse> },
@@ -144,10 +144,10 @@ pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::er
     seeds.push((13, wire::encode(&meta)?));
     seeds.push((14, wire::encode(&vote)?));
     seeds.push((15, wire::encode(&checkpoint(&[("CURRENT", b"MANIFEST-000001\n")]))?));
-    let mut passport = Passport::new(Identity { member: 1, cluster: 2 });
-    passport.incarnation = 7;
-    passport.witnesses.insert(2, 9);
-    seeds.push((16, wire::encode(&passport)?));
+    let mut metadata = MemberMetadata::new(Identity { member: 1, cluster: 2 });
+    metadata.incarnation = 7;
+    metadata.witnesses.insert(2, 9);
+    seeds.push((16, wire::encode(&metadata)?));
     let about = question::About::Term(TermRequest {});
     seeds.push((17, Question { number: 1, about: Some(about) }.encode_to_vec()));
     let about = answer::About::Refusal(Refusal { code: 14, message: "etcdserver: no leader".to_owned() });

@@ -18,18 +18,18 @@ impl Member {
         if !self.leads() {
             return Err(RequestFailure::NotLeader);
         }
-        let roster = self.roster();
-        if !roster.is_raft_voter(target) {
+        let cluster_members = self.cluster_members();
+        if !cluster_members.is_raft_voter(target) {
             return Err(RequestFailure::UnknownMember(target));
         }
         if target == self.id() {
             return Ok(());
         }
         let _turn = limited(REQUEST_TIMEOUT, self.reconfiguring().lock()).await?;
-        if !self.situation(&roster).active.contains(&target) {
+        if !self.leader_view(&cluster_members).active.contains(&target) {
             return Err(RequestFailure::Timeout);
         }
-        self.hand_over(target).await?;
+        self.transfer_leadership(target).await?;
         let mut leaders = self.leaders();
         match limited(REQUEST_TIMEOUT, leaders.wait_for(|leader| *leader == Some(target))).await? {
             Ok(_) => Ok(()),
@@ -38,7 +38,7 @@ impl Member {
     }
 
     /// Makes another member lead, preferably `target`, and waits until this one does not.
-    pub(crate) async fn hand_over(&self, target: MemberId) -> Result<(), RequestFailure> {
+    pub(crate) async fn transfer_leadership(&self, target: MemberId) -> Result<(), RequestFailure> {
         tracing::info!(target = format!("{target:x}"), "handing over leadership");
         self.raft().trigger().transfer_leader(target).await.map_err(|_| RequestFailure::Stopped)?;
         let own = self.id();

@@ -31,7 +31,7 @@ pub(crate) enum Stage {
     /// The member has neither voted nor acknowledged anything, and must not before its peers agree.
     Waiting,
     /// It takes part.
-    TakesPart,
+    Active,
     /// It was removed from the cluster, for good.
     Removed,
 }
@@ -42,7 +42,7 @@ pub(crate) enum Stage {
 /// an id whose directory was lost must never vote again: a follower that lags could win with that vote and overwrite
 /// what was acknowledged. The `incarnation` tells two directories of the same id apart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Passport {
+pub(crate) struct MemberMetadata {
     pub identity: Identity,
     pub incarnation: u64,
     pub stage: Stage,
@@ -99,10 +99,10 @@ pub(crate) fn member_dir(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// [`StartError::File`] if the directory's identity is damaged.
 pub fn is_initialized(data_dir: &Path) -> Result<bool, StartError> {
-    Ok(Passport::read(&member_dir(data_dir))?.is_some_and(|passport| passport.stage != Stage::Waiting))
+    Ok(MemberMetadata::read(&member_dir(data_dir))?.is_some_and(|metadata| metadata.stage != Stage::Waiting))
 }
 
-impl Passport {
+impl MemberMetadata {
     /// A directory that begins: a number that no other directory has is drawn from the system's random keys.
     pub fn new(identity: Identity) -> Self {
         use std::hash::{BuildHasher, RandomState};
@@ -192,18 +192,18 @@ mod tests {
     fn a_directory_remembers_whose_it_is_and_that_it_began() {
         let dir = tempfile::TempDir::new().unwrap();
         let member = member_dir(dir.path());
-        assert_eq!(Passport::read(&member).unwrap(), None);
-        let mut passport = Passport::new(Identity { member: 1, cluster: 2 });
-        passport.write(&member).unwrap();
+        assert_eq!(MemberMetadata::read(&member).unwrap(), None);
+        let mut metadata = MemberMetadata::new(Identity { member: 1, cluster: 2 });
+        metadata.write(&member).unwrap();
         assert!(!is_initialized(dir.path()).unwrap(), "it has not taken part");
-        passport.stage = Stage::TakesPart;
-        passport.witnesses.insert(7, 8);
-        passport.first_peers.push(vec!["http://a:1".to_owned()]);
-        passport.write(&member).unwrap();
-        assert_eq!(Passport::read(&member).unwrap(), Some(passport.clone()));
+        metadata.stage = Stage::Active;
+        metadata.witnesses.insert(7, 8);
+        metadata.first_peers.push(vec!["http://a:1".to_owned()]);
+        metadata.write(&member).unwrap();
+        assert_eq!(MemberMetadata::read(&member).unwrap(), Some(metadata.clone()));
         assert!(is_initialized(dir.path()).unwrap());
         let other = Identity { member: 3, cluster: 2 };
-        assert!(matches!(passport.check(&member, other), Err(StartError::Identity { found_member: 1, .. })));
+        assert!(matches!(metadata.check(&member, other), Err(StartError::Identity { found_member: 1, .. })));
     }
 
     #[test]
@@ -212,22 +212,26 @@ mod tests {
         type Earlier = (Identity, u64, Stage, BTreeMap<MemberId, u64>, Vec<Vec<String>>);
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join(FILE_NAME);
-        let passport = Passport { is_force_spent: true, ..Passport::new(Identity { member: 1, cluster: 2 }) };
-        passport.write(dir.path()).unwrap();
-        assert_eq!(Passport::read(dir.path()).unwrap(), Some(passport.clone()));
+        let metadata =
+            MemberMetadata { is_force_spent: true, ..MemberMetadata::new(Identity { member: 1, cluster: 2 }) };
+        metadata.write(dir.path()).unwrap();
+        assert_eq!(MemberMetadata::read(dir.path()).unwrap(), Some(metadata.clone()));
         let todays = fs::read(&path).unwrap();
         let earlier: Earlier = wire::decode(&todays[..todays.len() - 4]).unwrap();
-        assert_eq!((earlier.0, earlier.1), (passport.identity, passport.incarnation));
+        assert_eq!((earlier.0, earlier.1), (metadata.identity, metadata.incarnation));
         let mut bytes = wire::encode(&earlier).unwrap();
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         assert_eq!(bytes.len() + 1, todays.len());
         fs::write(&path, bytes).unwrap();
-        assert_eq!(Passport::read(dir.path()).unwrap(), Some(Passport { is_force_spent: false, ..passport }));
+        assert_eq!(
+            MemberMetadata::read(dir.path()).unwrap(),
+            Some(MemberMetadata { is_force_spent: false, ..metadata })
+        );
     }
 
     #[test]
     fn two_directories_of_one_member_differ() {
         let identity = Identity { member: 1, cluster: 2 };
-        assert_ne!(Passport::new(identity).incarnation, Passport::new(identity).incarnation);
+        assert_ne!(MemberMetadata::new(identity).incarnation, MemberMetadata::new(identity).incarnation);
     }
 }

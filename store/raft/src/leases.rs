@@ -49,7 +49,7 @@ const LAST_WRITES_MAX: usize = 1_000;
 
 /// The lease table while this member leads, nothing otherwise.
 #[derive(Debug)]
-pub(crate) struct LeaseDesk {
+pub(crate) struct Lessor {
     origin: Instant,
     /// Applying entries waits for it: hold it for a moment only, however many leases there are.
     state: Mutex<State>,
@@ -97,14 +97,14 @@ enum Revocation {
 
 /// A lease's granted and remaining seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeaseLife {
+pub struct LeaseTtl {
     /// The TTL it was granted.
     pub granted_seconds: i64,
     /// Whole seconds left.
     pub left_seconds: i64,
 }
 
-impl LeaseDesk {
+impl Lessor {
     pub fn new() -> Self {
         Self { origin: Instant::now(), state: Mutex::new(State::Following), changed: Notify::new() }
     }
@@ -121,7 +121,7 @@ impl LeaseDesk {
     /// while this member leads.
     pub fn promote(&self, term: u64, view: impl FnOnce() -> Arc<View>) -> Result<(), String> {
         let view = self.open(term, view);
-        apart(|| {
+        block_in_place(|| {
             let now = view.cluster_time();
             let mut leases = view.leases().map_err(|error| error.to_string())?;
             drop(view);
@@ -249,7 +249,7 @@ impl LeaseDesk {
 
 /// Does what takes long without holding up other tasks: Raft's runtime may have this thread only. The simulator's has
 /// no other place for it, see [`blocking`](crate::blocking::blocking).
-fn apart<T>(work: impl FnOnce() -> T) -> T {
+fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
@@ -258,10 +258,10 @@ fn apart<T>(work: impl FnOnce() -> T) -> T {
 
 impl Member {
     /// What is left of a lease, where the leader is.
-    pub(crate) async fn lease_life_as_leader(&self, id: LeaseId) -> Result<Option<LeaseLife>, RequestFailure> {
+    pub(crate) async fn lease_ttl_as_leader(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
         self.confirm_leadership().await?;
-        let life = self.leases().with(|table, now| table.time_to_live(id, now)).ok_or(RequestFailure::NotLeader)?;
-        Ok(life.map(|(granted_seconds, left_seconds)| LeaseLife { granted_seconds, left_seconds }))
+        let ttl = self.leases().with(|table, now| table.time_to_live(id, now)).ok_or(RequestFailure::NotLeader)?;
+        Ok(ttl.map(|(granted_seconds, left_seconds)| LeaseTtl { granted_seconds, left_seconds }))
     }
 
     /// Proposes a command here, and only while this member leads in that term. What a leader decides about leases must
@@ -296,21 +296,21 @@ impl Member {
 
 /// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
 pub(crate) async fn run(member: Member) {
-    let desk = member.leases();
+    let lessor = member.leases();
     let mut pause = TICK;
     let mut resting_until = Instant::now();
     let mut checkpoint_at = Instant::now() + CHECKPOINT_PERIOD;
     loop {
-        if desk.is_idle() {
-            desk.changed.notified().await;
+        if lessor.is_idle() {
+            lessor.changed.notified().await;
             continue;
         }
         time::sleep(pause).await;
         let begun = Instant::now();
         // Read before the table: should a new term begin in between, the proposal is refused and the leases come back.
-        let term = desk.term();
+        let term = lessor.term();
         // The table is asked while expired leases rest, too, because the clock must be read.
-        let expired = desk.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
+        let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
         let Some(expired) = expired else {
             pause = TICK;
             continue;
@@ -327,7 +327,7 @@ pub(crate) async fn run(member: Member) {
         pause = if more { (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK) } else { TICK };
         if begun >= checkpoint_at {
             checkpoint_at = begun + CHECKPOINT_PERIOD;
-            if let Some((now, Some(deadlines))) = desk.with(|table, now| (now, table.checkpoint(now)))
+            if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))
                 && let Err(error) = member.propose_checkpoint(now, deadlines).await
             {
                 tracing::debug!(%error, "lease deadlines could not be replicated");
@@ -339,7 +339,7 @@ pub(crate) async fn run(member: Member) {
 /// Revokes as many of these leases as one command should; whether some are left for the next one.
 async fn revoke(member: &Member, term: Option<u64>, mut ids: Vec<LeaseId>) -> (Revocation, bool) {
     let (keyspace, expired) = (member.keyspace().clone(), ids.clone());
-    let count = blocking(move || portion(&*keyspace.view(), &expired)).await;
+    let count = blocking(move || revocation_len(&*keyspace.view(), &expired)).await;
     // What cannot be read is told where the revocation is applied.
     let left = if let Ok(Ok(count)) = count { ids.split_off(count) } else { Vec::new() };
     if !left.is_empty() {
@@ -354,7 +354,7 @@ async fn revoke(member: &Member, term: Option<u64>, mut ids: Vec<LeaseId>) -> (R
 }
 
 /// How many of these leases, from the first on, one revocation should name.
-fn portion(view: &dyn ReadView, ids: &[LeaseId]) -> Result<usize, ViewError> {
+fn revocation_len(view: &dyn ReadView, ids: &[LeaseId]) -> Result<usize, ViewError> {
     let mut keys = 0;
     for (before, id) in ids.iter().enumerate() {
         keys += view.lease_keys(*id)?.len();
@@ -382,39 +382,39 @@ mod tests {
         Applied { revision: Revision(1), result: Ok(Response::LeaseCheckpoint), writes, events: Vec::new() }
     }
 
-    fn granted_seconds(desk: &LeaseDesk, id: i64) -> Option<i64> {
-        desk.with(|table, now| table.time_to_live(LeaseId(id), now)).flatten().map(|(granted, _)| granted)
+    fn granted_seconds(lessor: &Lessor, id: i64) -> Option<i64> {
+        lessor.with(|table, now| table.time_to_live(LeaseId(id), now)).flatten().map(|(granted, _)| granted)
     }
 
     #[test]
     fn what_is_applied_while_the_table_is_made_is_followed_in_order() {
-        let desk = LeaseDesk::new();
-        desk.open(3, || ());
+        let lessor = Lessor::new();
+        lessor.open(3, || ());
         // More than may be left for the end.
         let many = (10..10 + 2 * LAST_WRITES_MAX as i64).map(|id| Write::LeaseSet(lease(id, 60)));
-        desk.observe(&[applied(many.collect())]);
+        lessor.observe(&[applied(many.collect())]);
         let (gone, back) = (Write::LeaseRemove(LeaseId(1)), Write::LeaseSet(lease(1, 90)));
-        desk.observe(&[applied(vec![gone, back]), applied(vec![Write::LeaseRemove(LeaseId(10))])]);
-        assert_eq!((desk.now(), desk.term(), desk.is_idle()), (None, None, true), "nobody leads here yet");
-        desk.catch_up(3, NOW, LeaseTable::promoted(NOW, [lease(1, 60), lease(2, 60)])).unwrap();
-        assert_eq!((desk.term(), desk.is_idle()), (Some(3), false));
-        assert_eq!([1, 2, 10, 11].map(|id| granted_seconds(&desk, id)), [Some(90), Some(60), None, Some(60)]);
-        assert_eq!(desk.with(|table, _| table.len()), Some(2 * LAST_WRITES_MAX + 1));
+        lessor.observe(&[applied(vec![gone, back]), applied(vec![Write::LeaseRemove(LeaseId(10))])]);
+        assert_eq!((lessor.now(), lessor.term(), lessor.is_idle()), (None, None, true), "nobody leads here yet");
+        lessor.catch_up(3, NOW, LeaseTable::promoted(NOW, [lease(1, 60), lease(2, 60)])).unwrap();
+        assert_eq!((lessor.term(), lessor.is_idle()), (Some(3), false));
+        assert_eq!([1, 2, 10, 11].map(|id| granted_seconds(&lessor, id)), [Some(90), Some(60), None, Some(60)]);
+        assert_eq!(lessor.with(|table, _| table.len()), Some(2 * LAST_WRITES_MAX + 1));
     }
 
     #[test]
     fn a_table_that_comes_too_late_or_misses_too_much_is_not_used() {
-        let desk = LeaseDesk::new();
-        desk.open(3, || ());
-        desk.demote();
-        desk.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
-        desk.open(5, || ());
-        desk.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
+        let lessor = Lessor::new();
+        lessor.open(3, || ());
+        lessor.demote();
+        lessor.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
+        lessor.open(5, || ());
+        lessor.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
         let half = [applied(vec![Write::LeaseRemove(LeaseId(1)); MISSED_WRITES_MAX / 2 + 1])];
-        desk.observe(&half);
-        desk.observe(&half);
-        desk.catch_up(5, NOW, LeaseTable::default()).unwrap_err();
-        assert_eq!(desk.term(), None);
+        lessor.observe(&half);
+        lessor.observe(&half);
+        lessor.catch_up(5, NOW, LeaseTable::default()).unwrap_err();
+        assert_eq!(lessor.term(), None);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -424,9 +424,9 @@ mod tests {
         let grant = Command::LeaseGrant(LeaseGrant { id: LeaseId(7), ttl_seconds: 60, now: NOW });
         let granted = apply(&*keyspace.view(), &grant).unwrap();
         keyspace.commit(LogPosition { term: 1, node: 0, index: 1 }, None, &[granted]).unwrap();
-        let desk = LeaseDesk::new();
-        desk.promote(2, || keyspace.view()).unwrap();
-        assert_eq!((desk.term(), granted_seconds(&desk, 7)), (Some(2), Some(60)));
+        let lessor = Lessor::new();
+        lessor.promote(2, || keyspace.view()).unwrap();
+        assert_eq!((lessor.term(), granted_seconds(&lessor, 7)), (Some(2), Some(60)));
     }
 
     #[test]
@@ -441,24 +441,25 @@ mod tests {
                 run(Command::Put(Put { key, lease: LeaseId(id), ..Put::default() }));
             }
         }
-        let named = |ids: &[i64]| portion(&store, &ids.iter().copied().map(LeaseId).collect::<Vec<_>>()).unwrap();
+        let named =
+            |ids: &[i64]| revocation_len(&store, &ids.iter().copied().map(LeaseId).collect::<Vec<_>>()).unwrap();
         assert_eq!((named(&[1]), named(&[1, 5]), named(&[5, 1])), (1, 1, 1), "the large one alone");
         assert_eq!((named(&[2, 3, 5]), named(&[2, 3, 4, 5])), (3, 2));
     }
 
     #[test]
     fn expired_leases_are_revoked_again_unless_they_are_gone() {
-        let desk = LeaseDesk::new();
-        desk.open(1, || ());
-        desk.catch_up(1, NOW, LeaseTable::promoted(NOW, [lease(1, 0)])).unwrap();
-        let expired = || desk.with(|table, now| table.expired(now)).unwrap();
+        let lessor = Lessor::new();
+        lessor.open(1, || ());
+        lessor.catch_up(1, NOW, LeaseTable::promoted(NOW, [lease(1, 0)])).unwrap();
+        let expired = || lessor.with(|table, now| table.expired(now)).unwrap();
         let ids = expired();
         assert_eq!(ids, [LeaseId(1)]);
-        assert_eq!(desk.settle(&ids, &Ok(Err(RequestError::Corrupt))), Revocation::Refused);
+        assert_eq!(lessor.settle(&ids, &Ok(Err(RequestError::Corrupt))), Revocation::Refused);
         assert_eq!(expired(), ids);
-        assert_eq!(desk.settle(&ids, &Err(RequestFailure::Timeout)), Revocation::Unknown);
+        assert_eq!(lessor.settle(&ids, &Err(RequestFailure::Timeout)), Revocation::Unknown);
         assert_eq!(expired(), ids);
-        assert_eq!(desk.settle(&ids, &Ok(Err(RequestError::LeaseNotFound))), Revocation::Done);
+        assert_eq!(lessor.settle(&ids, &Ok(Err(RequestError::LeaseNotFound))), Revocation::Done);
         assert!(expired().is_empty());
     }
 }

@@ -11,7 +11,7 @@ use xebec_store_log::make_dirs;
 
 use crate::{
     error::StartError,
-    identity::{Passport, member_dir},
+    identity::{MemberMetadata, member_dir},
 };
 
 /// The log's directory in a member's.
@@ -79,7 +79,7 @@ pub(crate) fn find_log(member_dir: &Path) -> Result<(), StartError> {
 
 /// Whether no member was ever started in a directory, so that no log can be missing.
 fn has_no_member(member_dir: &Path) -> bool {
-    matches!(Passport::read(member_dir), Ok(None))
+    matches!(MemberMetadata::read(member_dir), Ok(None))
 }
 
 fn gone(log_dir: &Path) -> StartError {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     fn begin(data_dir: &Path) {
-        Passport::new(Identity { member: 1, cluster: 2 }).write(&member_dir(data_dir)).unwrap();
+        MemberMetadata::new(Identity { member: 1, cluster: 2 }).write(&member_dir(data_dir)).unwrap();
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::{
 /// Bytes of entries read from the log at once.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// How long is waited before the log is asked again whether it has room: it has none while the disk is full or hangs.
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
+const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// A Raft entry as the log keeps it.
 #[derive(Debug, Clone)]
@@ -84,9 +84,9 @@ impl LogStore {
 }
 
 /// Waits as long as too many entries wait for the disk already.
-pub(crate) async fn until_room(log: &Log<StoredEntry>) {
+pub(crate) async fn wait_for_space(log: &Log<StoredEntry>) {
     while !log.has_room() {
-        sleep(ROOM_PAUSE).await;
+        sleep(QUEUE_FULL_PAUSE).await;
     }
 }
 
@@ -186,7 +186,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<StoredEntry> = entries.into_iter().map(StoredEntry).collect();
         // Of a leader's own; a follower's come when there is room. Raft does nothing else meanwhile, and others will lead.
-        until_room(&self.log).await;
+        wait_for_space(&self.log).await;
         let done = move |result: Result<(), LogError>| callback.io_completed(result.map_err(io::Error::from));
         Ok(self.log.append(entries, done)?)
     }

@@ -25,15 +25,15 @@ use xebec_store_log::DurationCounts;
 
 use crate::{
     counts::Counts,
-    departure::Departure,
+    departure::ExitSignal,
     error::RequestFailure,
     feed::Feed,
-    leases::{self, LeaseDesk, LeaseLife},
-    papers::Papers,
+    leases::{self, LeaseTtl, Lessor},
+    papers::MemberMetadataFile,
     peers::{Dialer, PeerChannel, Peers},
     proposals::{Proposals, Reply},
     proposer::{self, limited, pause},
-    quorum::{Heard, leader_in_touch},
+    quorum::{LeaderContact, reachable_leader},
     reader::{self, Readers},
     reconfiguration::ReconfigurationLimits,
     renewals::{self, Renewal},
@@ -46,7 +46,7 @@ use crate::{
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How often in an election timeout a member looks whether it is in touch with its leader or its followers.
-const LOOKS_PER_ELECTION_TIMEOUT: u32 = 16;
+const CHECKS_PER_ELECTION_TIMEOUT: u32 = 16;
 
 /// A running member. Clones are handles to the same.
 #[derive(Clone)]
@@ -58,9 +58,9 @@ pub(crate) struct Inner {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub machine: Arc<Machine>,
     pub peers: Arc<Peers>,
-    pub papers: Arc<Papers>,
-    pub departure: Arc<Departure>,
-    pub heard: Heard,
+    pub metadata_file: Arc<MemberMetadataFile>,
+    pub exit_signal: Arc<ExitSignal>,
+    pub leader_contact: LeaderContact,
     /// The other members that a member without memory asks, and itself.
     pub first_members: BTreeMap<MemberId, MemberNode>,
     pub limits: ReconfigurationLimits,
@@ -167,12 +167,12 @@ impl Member {
         &self.0.machine
     }
 
-    pub(crate) fn papers(&self) -> &Arc<Papers> {
-        &self.0.papers
+    pub(crate) fn metadata_file(&self) -> &Arc<MemberMetadataFile> {
+        &self.0.metadata_file
     }
 
-    pub(crate) fn departure(&self) -> &Arc<Departure> {
-        &self.0.departure
+    pub(crate) fn exit_signal(&self) -> &Arc<ExitSignal> {
+        &self.0.exit_signal
     }
 
     pub(crate) fn first_members(&self) -> &BTreeMap<MemberId, MemberNode> {
@@ -226,8 +226,8 @@ impl Member {
         committed.saturating_sub(*self.feed().applied().borrow())
     }
 
-    pub(crate) fn heard(&self) -> &Heard {
-        &self.0.heard
+    pub(crate) fn leader_contact(&self) -> &LeaderContact {
+        &self.0.leader_contact
     }
 
     pub(crate) fn limits(&self) -> ReconfigurationLimits {
@@ -250,7 +250,7 @@ impl Member {
         self.0.peers.dialer()
     }
 
-    pub(crate) fn leases(&self) -> Arc<LeaseDesk> {
+    pub(crate) fn leases(&self) -> Arc<Lessor> {
         self.0.machine.leases.clone()
     }
 
@@ -335,14 +335,14 @@ impl Member {
     ///
     /// # Errors
     /// [`RequestFailure::NoLeader`] if nobody led in time.
-    pub async fn lease_life(&self, id: LeaseId) -> Result<Option<LeaseLife>, RequestFailure> {
+    pub async fn lease_ttl(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
         self.at_leader(
-            || self.lease_life_as_leader(id),
+            || self.lease_ttl_as_leader(id),
             |leader| async move {
-                let life = self.ask(leader, LeaseRemainingRequest { id: id.0 }).await?;
-                Ok(life
+                let ttl = self.ask(leader, LeaseRemainingRequest { id: id.0 }).await?;
+                Ok(ttl
                     .found
-                    .then_some(LeaseLife { granted_seconds: life.granted_seconds, left_seconds: life.left_seconds }))
+                    .then_some(LeaseTtl { granted_seconds: ttl.granted_seconds, left_seconds: ttl.left_seconds }))
             },
         )
         .await
@@ -407,14 +407,14 @@ impl Member {
 
     /// Whether what is committed cannot be applied here for want of space.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.0.machine.waiting.lacks_room_for().is_some()
+    pub fn is_out_of_space(&self) -> bool {
+        self.0.machine.space_waiters.out_of_space_for().is_some()
     }
 
     /// Whether the keyspace refuses every write for ever though there is room, so that only a new process can go on.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
-        self.0.machine.waiting.is_stuck()
+        self.0.machine.space_waiters.is_stuck()
     }
 
     /// The cluster's time, if this member leads and has opened its lease desk.
@@ -441,7 +441,7 @@ impl Member {
             committed_index: metrics.local_committed.as_ref().map_or(0, |committed| committed.index),
             applied_index: *self.feed().applied().borrow(),
             is_learner: self.is_learner(),
-            failed: self.departure().reason().or(metrics.running_state.as_ref().err().map(ToString::to_string)),
+            failed: self.exit_signal().reason().or(metrics.running_state.as_ref().err().map(ToString::to_string)),
         }
     }
 
@@ -469,30 +469,30 @@ impl Member {
     /// Starts the member's own work, on Raft's runtime unless it says otherwise.
     pub(crate) fn spawn_work(&self, renewals: mpsc::Receiver<Renewal>) {
         let feed = self.feed().clone();
-        self.spawn_on(&self.0.callers, async move { feed.pass_on().await });
+        self.spawn_on(&self.0.callers, async move { feed.fan_out().await });
         self.spawn(proposer::run(self.clone()));
         self.spawn(reader::run(self.clone()));
         self.spawn(renewals::run(self.clone(), renewals));
         self.spawn(leases::run(self.clone()));
         self.spawn(self.clone().follow_leadership());
         self.spawn(self.clone().follow_leases());
-        self.spawn(self.clone().shorten_log());
+        self.spawn(self.clone().purge_log());
         self.spawn(self.clone().clean_keyspace());
         self.spawn(self.clone().count_keys());
         self.spawn(self.clone().settle_voters());
         self.spawn(self.clone().yield_when_stalled());
-        self.spawn(self.clone().succeed_dead_leaders());
-        self.spawn(self.clone().end_on_departure());
+        self.spawn(self.clone().replace_dead_leaders());
+        self.spawn(self.clone().stop_on_exit_signal());
         self.spawn(self.clone().follow_own_entry());
         self.spawn(self.clone().ask_about_removal());
     }
 
     /// Takes part as soon as that is right; ends if it never will be.
-    pub(crate) fn spawn_admission(&self, is_new_cluster: bool) {
+    pub(crate) fn spawn_bootstrap(&self, is_new_cluster: bool) {
         let member = self.clone();
         self.spawn(async move {
             if let Err(error) = member.enter(is_new_cluster).await {
-                member.departure().note(&error.to_string());
+                member.exit_signal().note(&error.to_string());
             }
         });
     }
@@ -520,8 +520,13 @@ impl Member {
                 let now = all.borrow_watched();
                 (now.last_quorum_acked, now.running_state.clone().err())
             };
-            let leader =
-                leader_in_touch(&server.borrow_watched(), acked, self.id(), self.0.election_timeout, &self.0.heard);
+            let leader = reachable_leader(
+                &server.borrow_watched(),
+                acked,
+                self.id(),
+                self.0.election_timeout,
+                &self.0.leader_contact,
+            );
             if let Some(error) = &failed {
                 tracing::error!(%error, "Raft has stopped");
             }
@@ -533,7 +538,7 @@ impl Member {
             self.0.leaders.send_if_modified(|current| {
                 let changed = *current != leader;
                 if changed {
-                    self.0.heard.note_leader(leader, self.id());
+                    self.0.leader_contact.note_leader(leader, self.id());
                     let leader = leader.map(|id| format!("{id:x}"));
                     tracing::info!(member = format!("{:x}", self.id()), ?leader, "leader changed");
                 }
@@ -548,7 +553,7 @@ impl Member {
                 }
             };
             // Silence announces itself by nothing.
-            let changed = timeout(self.0.election_timeout / LOOKS_PER_ELECTION_TIMEOUT, changed).await;
+            let changed = timeout(self.0.election_timeout / CHECKS_PER_ELECTION_TIMEOUT, changed).await;
             is_over = matches!(changed, Ok(Err(_)));
         }
     }

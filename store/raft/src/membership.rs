@@ -20,8 +20,8 @@ use crate::{
     member::{Member, REQUEST_TIMEOUT},
     network::frame,
     proposer::{is_untouched, pause},
-    reconfiguration::{MembershipChange, MembershipRefusal, Situation, Step},
-    roster::{self, Roster},
+    reconfiguration::{LeaderView, MembershipChange, MembershipRefusal, Step},
+    roster::{self, ClusterMembers},
     types::MemberId,
     wire,
 };
@@ -39,19 +39,19 @@ pub type MembershipOutcome = Result<MemberId, MembershipRefusal>;
 impl Member {
     /// The members as this member has applied them.
     #[must_use]
-    pub fn roster(&self) -> Arc<Roster> {
-        self.machine().roster.borrow().clone()
+    pub fn cluster_members(&self) -> Arc<ClusterMembers> {
+        self.machine().cluster_members.borrow().clone()
     }
 
     /// Follows the roster.
-    pub(crate) fn rosters(&self) -> watch::Receiver<Arc<Roster>> {
-        self.machine().roster.subscribe()
+    pub(crate) fn members_watch(&self) -> watch::Receiver<Arc<ClusterMembers>> {
+        self.machine().cluster_members.subscribe()
     }
 
     /// Whether this member was added as a learner and not promoted yet: it serves serializable reads only.
     #[must_use]
     pub fn is_learner(&self) -> bool {
-        self.machine().roster.borrow().member(self.id()).is_some_and(|member| member.is_learner)
+        self.machine().cluster_members.borrow().member(self.id()).is_some_and(|member| member.is_learner)
     }
 
     /// Changes the membership. When it returns, this member's roster shows the change, unless this member has removed
@@ -124,14 +124,14 @@ impl Member {
                 RequestFailure::NoLeader => RequestFailure::NotLeader,
                 failure => failure,
             })?;
-            let roster = self.roster();
-            let fresh_id = fresh_id(&roster, change);
-            let plan = self.situation(&roster).plan(change, fresh_id);
+            let cluster_members = self.cluster_members();
+            let fresh_id = fresh_id(&cluster_members, change);
+            let plan = self.leader_view(&cluster_members).plan(change, fresh_id);
             let (id, step) = match plan {
                 Ok(plan) => plan,
                 Err(refusal) => return Ok(Err(refusal)),
             };
-            match self.take_step(&roster, step).await? {
+            match self.take_step(&cluster_members, step).await? {
                 Taken::Done => return Ok(Ok(id)),
                 Taken::NotReady if Instant::now() >= deadline => return Err(RequestFailure::Timeout),
                 Taken::NotReady => tokio::time::sleep(NOT_READY_PAUSE).await,
@@ -139,13 +139,14 @@ impl Member {
         }
     }
 
-    async fn take_step(&self, roster: &Roster, step: Step) -> Result<Taken, RequestFailure> {
-        let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id: *roster.membership.log_id() }];
+    async fn take_step(&self, cluster_members: &ClusterMembers, step: Step) -> Result<Taken, RequestFailure> {
+        let unchanged =
+            [Precondition::LastMembershipLogId { last_membership_log_id: *cluster_members.membership.log_id() }];
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         tracing::info!(?step, "changing the membership");
         let written = match step {
-            Step::HandOver(target) => {
-                self.hand_over(target).await?;
+            Step::TransferLeadership(target) => {
+                self.transfer_leadership(target).await?;
                 return Err(RequestFailure::NotLeader);
             }
             Step::Append(membership) => {
@@ -171,7 +172,7 @@ impl Member {
     }
 
     /// What this leader knows of the others.
-    pub(crate) fn situation<'a>(&self, roster: &'a Roster) -> Situation<'a> {
+    pub(crate) fn leader_view<'a>(&self, cluster_members: &'a ClusterMembers) -> LeaderView<'a> {
         let active_within = self.election_timeout() * ACTIVE_ELECTION_TIMEOUTS;
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
@@ -183,8 +184,8 @@ impl Member {
         let is_steady =
             |id: &MemberId| *id == self.id() || self.traffic().with(*id).in_contact_for() >= self.limits().contact_min;
         let matched = metrics.replication.iter().flatten().map(|(id, at)| (*id, at.map_or(0, |at| at.index)));
-        Situation {
-            roster,
+        LeaderView {
+            cluster_members,
             leader: self.id(),
             steady: active.iter().copied().filter(is_steady).collect(),
             active,
@@ -200,19 +201,19 @@ impl Member {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let is_ready = |roster: &Roster| self.situation(roster).settle().is_some();
-            if !self.leads() || !is_ready(&self.roster()) {
+            let is_ready = |cluster_members: &ClusterMembers| self.leader_view(cluster_members).settle().is_some();
+            if !self.leads() || !is_ready(&self.cluster_members()) {
                 continue;
             }
             let _turn = self.reconfiguring().lock().await;
             if self.confirm_leadership().await.is_err() {
                 continue;
             }
-            let roster = self.roster();
-            let Some((id, step)) = self.situation(&roster).settle() else {
+            let cluster_members = self.cluster_members();
+            let Some((id, step)) = self.leader_view(&cluster_members).settle() else {
                 continue;
             };
-            match self.take_step(&roster, step).await {
+            match self.take_step(&cluster_members, step).await {
                 Ok(Taken::Done) => tracing::info!(member = format!("{id:x}"), "a new member votes from now on"),
                 Ok(Taken::NotReady) => {}
                 Err(error) => tracing::warn!(member = format!("{id:x}"), %error, "a new member does not vote yet"),
@@ -227,13 +228,13 @@ impl Member {
                 tracing::debug!(%error, "cannot publish this member yet");
                 continue;
             }
-            let roster = self.roster();
-            if roster.member(self.id()).is_none() {
+            let cluster_members = self.cluster_members();
+            if cluster_members.member(self.id()).is_none() {
                 tokio::time::sleep(NOT_READY_PAUSE).await;
                 continue;
             }
-            let commands = self.known_incarnations(&roster).chain(roster::attributes_command(
-                &roster,
+            let commands = self.known_incarnations(&cluster_members).chain(roster::attributes_command(
+                &cluster_members,
                 self.id(),
                 name,
                 client_urls,
@@ -259,7 +260,7 @@ enum Taken {
 }
 
 /// An id that no member has or had: of the URLs, and of chance where etcd takes the time.
-fn fresh_id(roster: &Roster, change: &MembershipChange) -> MemberId {
+fn fresh_id(cluster_members: &ClusterMembers, change: &MembershipChange) -> MemberId {
     let MembershipChange::Add { peer_urls, .. } = change else {
         return 0;
     };
@@ -267,7 +268,7 @@ fn fresh_id(roster: &Roster, change: &MembershipChange) -> MemberId {
     let mut salt = RandomState::new().hash_one(peer_urls);
     loop {
         let id = member_id(peer_urls, &salt.to_string());
-        if roster.member(id).is_none() && !roster.is_removed(id) {
+        if cluster_members.member(id).is_none() && !cluster_members.is_removed(id) {
             return id;
         }
         salt = salt.wrapping_add(1);

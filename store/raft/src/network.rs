@@ -146,7 +146,7 @@ impl Streak {
 
 /// Lets what openraft sends only to tell of a commit wait for entries to go with, if there will be some soon. Otherwise followers
 /// get, read and answer two messages an entry.
-fn together(
+fn piggyback_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     proposals: Arc<Proposals>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
@@ -177,7 +177,7 @@ fn together(
 
 /// The answers to a stream of requests, of which `sent` is the last entry. Ends with an error when entries stay unanswered for too
 /// long. What holds no entries need not be answered, unless it is the first.
-fn in_time(
+fn with_response_timeout(
     answers: impl Stream<Item = Rpc<AppendResult>> + Send + Unpin,
     sent: Arc<AtomicU64>,
 ) -> impl Stream<Item = Rpc<AppendResult>> + Send {
@@ -204,7 +204,7 @@ fn in_time(
 }
 
 /// Whether a member answers: with a stream that has nothing in it.
-async fn reach(client: &mut RaftClient<PeerChannel>) -> Rpc<()> {
+async fn probe(client: &mut RaftClient<PeerChannel>) -> Rpc<()> {
     match timeout(SETTING_UP_MIN, client.append(stream::empty())).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(status)) => Err(failure(&status)),
@@ -296,7 +296,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let (sent, received) = (self.counts.clone(), self.counts.clone());
             let last_sent = Arc::new(AtomicU64::new(0));
             let (last, peers) = (last_sent.clone(), self.peers.clone());
-            let requests = Box::pin(together(input, self.proposals.clone()))
+            let requests = Box::pin(piggyback_commits(input, self.proposals.clone()))
                 .map(move |request| {
                     if let Some(entry) = request.entries.last() {
                         last.store(entry.log_id.index, Ordering::Relaxed);
@@ -319,7 +319,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let results = responses
                 .inspect_ok(move |frame| received.received(frame.body.len()))
                 .map(|response| reply(response.map(Response::new)));
-            Ok(Box::pin(in_time(results, last_sent)) as BoxStream<'s, _>)
+            Ok(Box::pin(with_response_timeout(results, last_sent)) as BoxStream<'s, _>)
         })
     }
 
@@ -346,7 +346,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let (machine, peers, counts, to) = (self.machine.clone(), self.peers.clone(), self.counts.clone(), self.to);
         let call = async move {
             // Its files are made only for somebody who is there to take them.
-            reach(&mut client).await?;
+            probe(&mut client).await?;
             let _sending = machine.counts.snapshots_sending.hold();
             let snapshot = machine.snapshot_to_send().await.map_err(|error| Unreachable::new(&error))?;
             // It is later than what openraft had asked for. Whoever was replaced meanwhile has nothing to send in its old term.
@@ -412,7 +412,7 @@ mod tests {
     async fn a_member_that_takes_no_entries_loses_its_stream_and_one_that_gets_none_keeps_it() {
         let sent = Arc::new(AtomicU64::new(0));
         let (answer, answers) = mpsc::unbounded();
-        let mut answers = Box::pin(in_time(answers, sent.clone()));
+        let mut answers = Box::pin(with_response_timeout(answers, sent.clone()));
         let taken = |index| Ok(Ok(Some(log_id(&LogPosition { term: 1, node: 0, index }))));
         answer.unbounded_send(taken(9)).unwrap();
         assert!(matches!(answers.next().await, Some(Ok(_))));
@@ -431,7 +431,7 @@ mod tests {
     async fn news_of_a_commit_goes_with_the_next_entries_unless_a_reader_waits_or_none_come() {
         let proposals = Arc::new(Proposals::default());
         let (input, requests) = mpsc::unbounded();
-        let mut sent = Box::pin(together(requests, proposals.clone()));
+        let mut sent = Box::pin(piggyback_commits(requests, proposals.clone()));
         let send = |request| input.unbounded_send(request).unwrap();
         let committed = |request: Option<AppendEntriesRequest<TypeConfig>>| {
             request.map(|request| (request.leader_commit.unwrap().index, request.entries.len()))
@@ -460,7 +460,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn news_of_a_commit_waits_for_a_steady_writer_until_it_has_waited_in_vain() {
         let (input, requests) = mpsc::unbounded();
-        let mut sent = Box::pin(together(requests, Arc::default()));
+        let mut sent = Box::pin(piggyback_commits(requests, Arc::default()));
         let mut waits_after_an_entry = async || {
             input.unbounded_send(request(1, 1)).unwrap();
             assert_eq!(sent.next().await.unwrap().entries.len(), 1);

@@ -37,7 +37,7 @@ impl PastLeaders {
 
 /// What a member knows when a request has taken too long.
 #[derive(Debug)]
-struct Overdue {
+struct TimeoutContext {
     begun: Instant,
     election_timeout: Duration,
     own: MemberId,
@@ -49,7 +49,7 @@ struct Overdue {
     steady: BTreeSet<MemberId>,
 }
 
-impl Overdue {
+impl TimeoutContext {
     fn failure(&self) -> RequestFailure {
         let elected_after = self.past.elected_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(self.begun));
         if !elected_after.is_zero() && elected_after < self.election_timeout * LOST_ELECTION_TIMEOUTS {
@@ -74,12 +74,12 @@ impl Member {
         let (waited, leader) = (begun.elapsed(), *self.leaders().borrow());
         let others = self.traffic().all().into_iter();
         let steady = others.filter(|(_, counts)| counts.in_contact_for() >= waited).map(|(id, _)| id);
-        Overdue {
+        TimeoutContext {
             begun,
             election_timeout: self.election_timeout(),
             own: self.id(),
             leader,
-            past: self.heard().past_leaders(),
+            past: self.leader_contact().past_leaders(),
             voters: self.voter_sets(),
             steady: steady.chain([self.id()]).collect(),
         }
@@ -98,7 +98,7 @@ mod tests {
         let start = Instant::now();
         let mut past = PastLeaders::default();
         leaders.iter().for_each(|(second, leader)| past.note(*leader, 1, start + Duration::from_secs(*second)));
-        let overdue = Overdue {
+        let overdue = TimeoutContext {
             begun: start + Duration::from_secs_f64(begun),
             election_timeout: ELECTION_TIMEOUT,
             own: 1,

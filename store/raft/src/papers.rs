@@ -6,44 +6,44 @@ use parking_lot::Mutex;
 
 use crate::{
     error::StartError,
-    identity::{Passport, Stage},
+    identity::{MemberMetadata, Stage},
     types::MemberId,
 };
 
 /// The passport and where it is kept.
 #[derive(Debug)]
-pub(crate) struct Papers {
+pub(crate) struct MemberMetadataFile {
     dir: PathBuf,
-    passport: Mutex<Passport>,
+    metadata: Mutex<MemberMetadata>,
 }
 
-impl Papers {
-    pub fn new(dir: PathBuf, passport: Passport) -> Self {
-        Self { dir, passport: Mutex::new(passport) }
+impl MemberMetadataFile {
+    pub fn new(dir: PathBuf, metadata: MemberMetadata) -> Self {
+        Self { dir, metadata: Mutex::new(metadata) }
     }
 
-    pub fn passport(&self) -> Passport {
-        self.passport.lock().clone()
+    pub fn metadata(&self) -> MemberMetadata {
+        self.metadata.lock().clone()
     }
 
     pub fn incarnation(&self) -> u64 {
-        self.passport.lock().incarnation
+        self.metadata.lock().incarnation
     }
 
     /// Whether this member may vote and acknowledge.
     pub fn takes_part(&self) -> bool {
-        self.passport.lock().stage == Stage::TakesPart
+        self.metadata.lock().stage == Stage::Active
     }
 
     /// Goes on to another stage, durably before it counts. Blocks on the disk.
     pub fn advance(&self, stage: Stage, witnesses: Option<BTreeMap<MemberId, u64>>) -> Result<(), StartError> {
-        let mut passport = self.passport.lock();
-        let mut next = Passport { stage, ..passport.clone() };
+        let mut metadata = self.metadata.lock();
+        let mut next = MemberMetadata { stage, ..metadata.clone() };
         if let Some(witnesses) = witnesses {
             next.witnesses = witnesses;
         }
         next.write(&self.dir)?;
-        *passport = next;
+        *metadata = next;
         Ok(())
     }
 }

@@ -23,15 +23,15 @@ use xebec_proto::xebec::peer::v1::{
 use xebec_store_core::{Command, LeaseId, LogPosition};
 
 use crate::{
-    admission::RosterService,
+    admission::BootstrapService,
     error::RequestFailure,
-    log_store::until_room,
+    log_store::wait_for_space,
     member::{Member, REQUEST_TIMEOUT},
     network::frame,
     peers::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
     proposals::BATCH_COMMANDS_MAX,
     proposer::limited,
-    questions::{QUESTIONS_MAX, refusal},
+    questions::{REQUESTS_IN_FLIGHT_MAX, refusal},
     renewals::RENEWALS_PER_ROUND_MAX,
     room::SNAPSHOT_WAIT_MAX,
     snapshot,
@@ -53,8 +53,9 @@ impl PeerService {
     /// What is counted of the member that calls.
     fn counts(&self, metadata: &MetadataMap) -> Arc<PeerCounts> {
         // A member that joins has no roster until it gets its first snapshot, but was told who is there.
-        let is_known =
-            |from: &MemberId| self.0.roster().member(*from).is_some() || self.0.first_members().contains_key(from);
+        let is_known = |from: &MemberId| {
+            self.0.cluster_members().member(*from).is_some() || self.0.first_members().contains_key(from)
+        };
         self.0.traffic().with(id_in(metadata, FROM_KEY).filter(is_known).unwrap_or(0))
     }
 
@@ -63,15 +64,15 @@ impl PeerService {
         let check = CheckHeaders {
             cluster: member.cluster_id(),
             member: member.id(),
-            papers: member.papers().clone(),
-            rosters: member.rosters(),
-            departure: member.departure().clone(),
+            metadata_file: member.metadata_file().clone(),
+            members_watch: member.members_watch(),
+            exit_signal: member.exit_signal().clone(),
         };
         let raft = RaftServer::new(Self(member.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let leader = LeaderServer::new(Self(member.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         tonic::service::Routes::new(InterceptedService::new(raft, check.clone()))
             .add_service(InterceptedService::new(leader, check))
-            .add_service(RosterServer::new(RosterService(member.clone())))
+            .add_service(RosterServer::new(BootstrapService(member.clone())))
     }
 }
 
@@ -114,7 +115,7 @@ impl Raft for PeerService {
             .into_inner()
             .inspect_ok(move |frame| counts.received(frame.body.len()))
             .map(|frame| frame.and_then(|frame| read::<AppendEntriesRequest<TypeConfig>>(&frame)))
-            .inspect_ok(move |request| member.heard().note(&request.vote))
+            .inspect_ok(move |request| member.leader_contact().note(&request.vote))
             .take_while(|request| {
                 if let Err(status) = request {
                     tracing::debug!(%status, "a replication stream ended");
@@ -127,7 +128,7 @@ impl Raft for PeerService {
                 let log = log.clone();
                 async move {
                     if !request.entries.is_empty() {
-                        until_room(&log).await;
+                        wait_for_space(&log).await;
                     }
                     request
                 }
@@ -156,13 +157,13 @@ impl Raft for PeerService {
             let service = service.clone();
             async move { service.answer(from, question?).await }
         });
-        Ok(Response::new(Box::pin(answers.buffer_unordered(QUESTIONS_MAX))))
+        Ok(Response::new(Box::pin(answers.buffer_unordered(REQUESTS_IN_FLIGHT_MAX))))
     }
 
     async fn heartbeat(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         self.counts(request.metadata()).received(request.get_ref().body.len());
         let request: AppendEntriesRequest<TypeConfig> = read(request.get_ref())?;
-        self.0.heard().note(&request.vote);
+        self.0.leader_contact().note(&request.vote);
         let response = self.0.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
         write(&response)
     }
@@ -170,7 +171,7 @@ impl Raft for PeerService {
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let mut request = as_planted(read(request.get_ref())?);
         // A dead leader's lease protects nobody, and this is how openraft sets leases aside.
-        request.leadership_transfer |= self.0.orphaned().await.is_some();
+        request.leadership_transfer |= self.0.vote_state_if_leader_dead().await.is_some();
         let response = self.0.raft().vote(request).await.map_err(|error| stopped(&error))?;
         write(&as_planted_answer(response))
     }
@@ -201,7 +202,7 @@ impl Raft for PeerService {
             Status::aborted(error.to_string())
         })?;
         tracing::info!(meta = %snapshot.meta, "received a snapshot");
-        self.0.heard().note(&vote);
+        self.0.leader_contact().note(&vote);
         let response = self.0.raft().install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?;
         write(&response)
     }
@@ -241,7 +242,7 @@ fn not_leader() -> Status {
 impl PeerService {
     /// Answers the member `from`. An error ends the line, and with it whatever else is asked on it.
     async fn answer(&self, from: MemberId, question: Question) -> Result<Answer, Status> {
-        if self.0.roster().is_removed(from) {
+        if self.0.cluster_members().is_removed(from) {
             // The next line is refused with the reason.
             return Err(Status::unavailable("the caller was removed"));
         }
@@ -288,7 +289,7 @@ impl PeerService {
         if !self.0.leads() {
             return Err(not_leader());
         }
-        let index = match self.0.vouched_index(from, request.term) {
+        let index = match self.0.read_index_for_follower(from, request.term) {
             Some(index) => index,
             // One quorum's confirmation serves the readers of all members.
             None => self.0.read_index().await.map_err(status)?,
@@ -299,12 +300,12 @@ impl PeerService {
 
     async fn lease_renew(&self, from: MemberId, request: LeaseRenewRequest) -> Result<LeaseRenewResponse, Status> {
         let term = request.term;
-        let is_vouched_for = self.0.vouched_index(from, term).is_some() && self.0.leases().term() == Some(term);
+        let is_confirmed = self.0.read_index_for_follower(from, term).is_some() && self.0.leases().term() == Some(term);
         let ids: Vec<LeaseId> = request.ids.into_iter().map(LeaseId).collect();
         if ids.len() > RENEWALS_PER_ROUND_MAX {
             return Err(Status::invalid_argument(format!("more than {RENEWALS_PER_ROUND_MAX} leases")));
         }
-        if !is_vouched_for {
+        if !is_confirmed {
             self.0.confirm_leadership().await.map_err(status)?;
         }
         let renewed = self.0.renew_leases_as_leader(&ids).await.map_err(status)?;
@@ -313,11 +314,11 @@ impl PeerService {
     }
 
     async fn lease_remaining(&self, request: LeaseRemainingRequest) -> Result<LeaseRemainingResponse, Status> {
-        let life = self.0.lease_life_as_leader(LeaseId(request.id)).await.map_err(status)?;
-        Ok(life.map_or_else(LeaseRemainingResponse::default, |life| LeaseRemainingResponse {
+        let ttl = self.0.lease_ttl_as_leader(LeaseId(request.id)).await.map_err(status)?;
+        Ok(ttl.map_or_else(LeaseRemainingResponse::default, |ttl| LeaseRemainingResponse {
             found: true,
-            granted_seconds: life.granted_seconds,
-            left_seconds: life.left_seconds,
+            granted_seconds: ttl.granted_seconds,
+            left_seconds: ttl.left_seconds,
         }))
     }
 }

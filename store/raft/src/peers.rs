@@ -27,11 +27,11 @@ use xebec_proto::xebec::peer::v1::{leader_client::LeaderClient, raft_client::Raf
 
 use crate::{
     admission::already_bootstrapped,
-    departure::{Departure, REMOVED},
+    departure::{ExitSignal, REMOVED},
     identity::Identity,
-    papers::Papers,
-    questions::{Asked, Lines},
-    roster::Roster,
+    papers::MemberMetadataFile,
+    questions::{PeerRequest, RpcStreams},
+    roster::ClusterMembers,
     traffic::Traffic,
     types::{LogId, MemberId, MemberNode, TypeConfig},
 };
@@ -107,7 +107,7 @@ type Marked = InterceptedService<PeerTransport, PeerHeaders>;
 pub(crate) struct PeerChannel {
     inner: Marked,
     from: MemberId,
-    departure: Arc<Departure>,
+    exit_signal: Arc<ExitSignal>,
 }
 
 impl Service<http::Request<Body>> for PeerChannel {
@@ -120,13 +120,13 @@ impl Service<http::Request<Body>> for PeerChannel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (from, departure) = (self.from, self.departure.clone());
+        let (from, exit_signal) = (self.from, self.exit_signal.clone());
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = response.await?;
             let named = response.headers().get(REMOVED_KEY).and_then(|value| value.to_str().ok());
             if named.and_then(|hex| MemberId::from_str_radix(hex, 16).ok()) == Some(from) {
-                departure.note(REMOVED);
+                exit_signal.note(REMOVED);
             }
             Ok(response)
         })
@@ -139,12 +139,12 @@ pub(crate) struct Peers {
     own: MemberId,
     dial: Dialer,
     /// Where members are reached now, which openraft's tasks may have learned long ago.
-    rosters: watch::Receiver<Arc<Roster>>,
-    departure: Arc<Departure>,
+    members_watch: watch::Receiver<Arc<ClusterMembers>>,
+    exit_signal: Arc<ExitSignal>,
     /// Connections live on Raft's runtime, whoever uses them first.
     runtime: Handle,
     channels: Mutex<HashMap<(MemberId, Purpose), (MemberNode, PeerTransport)>>,
-    lines: Lines,
+    streams: RpcStreams,
     /// The last index of which another member was told that it is committed.
     commit_told: AtomicU64,
     traffic: Traffic,
@@ -161,21 +161,21 @@ impl Peers {
         identity: Identity,
         dial: Dialer,
         runtime: Handle,
-        rosters: watch::Receiver<Arc<Roster>>,
-        departure: Arc<Departure>,
+        members_watch: watch::Receiver<Arc<ClusterMembers>>,
+        exit_signal: Arc<ExitSignal>,
     ) -> Self {
         let Identity { member: own, cluster } = identity;
         let (channels, traffic) = (Mutex::new(HashMap::new()), Traffic::default());
-        let lines = Lines::default();
+        let streams = RpcStreams::default();
         Self {
             cluster,
             own,
             dial,
-            rosters,
-            departure,
+            members_watch,
+            exit_signal,
             runtime,
             channels,
-            lines,
+            streams,
             commit_told: AtomicU64::new(0),
             traffic,
         }
@@ -201,8 +201,8 @@ impl Peers {
 
     /// A channel to a member: to where the last committed membership has it, or else to `node`.
     fn channel(&self, to: MemberId, node: &MemberNode, purpose: Purpose) -> Result<PeerChannel, String> {
-        let roster = self.rosters.borrow().clone();
-        let node = roster.node(to).unwrap_or(node);
+        let cluster_members = self.members_watch.borrow().clone();
+        let node = cluster_members.node(to).unwrap_or(node);
         let mut channels = self.channels.lock();
         let channel = match channels.get(&(to, purpose)) {
             Some((known, channel)) if known.peer_urls == node.peer_urls => channel.clone(),
@@ -213,9 +213,9 @@ impl Peers {
                 channel
             }
         };
-        let headers = PeerHeaders { cluster: self.cluster, to, from: self.own, known: roster.incarnation(to) };
+        let headers = PeerHeaders { cluster: self.cluster, to, from: self.own, known: cluster_members.incarnation(to) };
         let inner = InterceptedService::new(channel, headers);
-        Ok(PeerChannel { inner, from: self.own, departure: self.departure.clone() })
+        Ok(PeerChannel { inner, from: self.own, exit_signal: self.exit_signal.clone() })
     }
 
     /// A client for Raft's own calls.
@@ -233,10 +233,10 @@ impl Peers {
     ///
     /// # Errors
     /// What it refuses with, or that no answer came.
-    pub async fn ask<Q: Asked>(&self, to: MemberId, node: &MemberNode, question: Q) -> Result<Q::Answer, Status> {
+    pub async fn ask<Q: PeerRequest>(&self, to: MemberId, node: &MemberNode, question: Q) -> Result<Q::Answer, Status> {
         let dial =
             || self.raft(to, node, Purpose::Forward).map_err(|error| Status::failed_precondition(error.to_string()));
-        self.lines.ask(to, question, &self.runtime, dial).await
+        self.streams.ask(to, question, &self.runtime, dial).await
     }
 
     /// A client for what only the leader does. `None` if it cannot be dialled.
@@ -258,9 +258,9 @@ impl Peers {
 pub(crate) struct CheckHeaders {
     pub cluster: u64,
     pub member: MemberId,
-    pub papers: Arc<Papers>,
-    pub rosters: watch::Receiver<Arc<Roster>>,
-    pub departure: Arc<Departure>,
+    pub metadata_file: Arc<MemberMetadataFile>,
+    pub members_watch: watch::Receiver<Arc<ClusterMembers>>,
+    pub exit_signal: Arc<ExitSignal>,
 }
 
 pub(crate) fn id_in(metadata: &MetadataMap, key: &str) -> Option<u64> {
@@ -274,20 +274,20 @@ impl Interceptor for CheckHeaders {
                 return Err(Status::failed_precondition(format!("{key} is not {own:x}")));
             }
         }
-        if id_in(request.metadata(), INCARNATION_KEY).is_some_and(|known| known != self.papers.incarnation()) {
+        if id_in(request.metadata(), INCARNATION_KEY).is_some_and(|known| known != self.metadata_file.incarnation()) {
             let reason = already_bootstrapped(self.member);
-            self.departure.note(&reason);
+            self.exit_signal.note(&reason);
             return Err(Status::failed_precondition(reason));
         }
         let from = id_in(request.metadata(), FROM_KEY).unwrap_or(0);
-        if self.rosters.borrow().is_removed(from) {
+        if self.members_watch.borrow().is_removed(from) {
             let mut status = Status::failed_precondition(REMOVED);
             if let Ok(value) = MetadataValue::try_from(format!("{from:x}")) {
                 status.metadata_mut().insert(REMOVED_KEY, value);
             }
             return Err(status);
         }
-        if !self.papers.takes_part() {
+        if !self.metadata_file.takes_part() {
             return Err(Status::failed_precondition("this member does not take part yet"));
         }
         Ok(request)

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::{counts::Tally, error::RequestFailure, membership::MembershipOutcome, reconfiguration::MembershipRefusal};
+use crate::{
+    counts::Counter, error::RequestFailure, membership::MembershipOutcome, reconfiguration::MembershipRefusal,
+};
 
 /// What came of the promotions that this member has decided.
 #[derive(Debug, Default)]
 pub struct Promotions {
     /// Learners that vote now.
-    pub succeeded: Tally,
+    pub succeeded: Counter,
     /// As many kinds as there are reasons.
     failed: Mutex<BTreeMap<String, u64>>,
 }

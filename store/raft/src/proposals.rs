@@ -66,14 +66,14 @@ struct State {
     commands: VecDeque<Command>,
     groups: VecDeque<Group>,
     /// How many commands each entry has that is under way.
-    under_way: Vec<usize>,
+    in_flight: Vec<usize>,
     is_closed: bool,
 }
 
 impl State {
-    fn may_leave(&self) -> bool {
+    fn may_propose(&self) -> bool {
         let waiting = self.commands.len();
-        match self.under_way[..] {
+        match self.in_flight[..] {
             [] => waiting > 0,
             [one] => waiting >= one.min(ENOUGH_COMMANDS),
             // One is on its way to the disks while another is applied.
@@ -100,7 +100,7 @@ impl State {
 #[derive(Default)]
 pub(crate) struct Proposals {
     state: Mutex<State>,
-    leaving: Notify,
+    proposable: Notify,
     /// The last index of which a follower needs to know soon whether it is committed.
     commit_wanted: watch::Sender<u64>,
 }
@@ -125,35 +125,35 @@ impl Proposals {
         }
         state.commands.extend(commands);
         state.groups.push_back(Group { bytes, deadline, reply });
-        if state.may_leave() {
-            self.leaving.notify_one();
+        if state.may_propose() {
+            self.proposable.notify_one();
         }
         Ok(())
     }
 
     /// The commands of the next entry, once it may leave.
-    pub async fn next(self: &Arc<Self>) -> Gathered {
+    pub async fn next(self: &Arc<Self>) -> ProposalBatch {
         loop {
             {
                 let mut state = self.state.lock();
-                if state.may_leave() {
+                if state.may_propose() {
                     let (commands, groups) = state.take();
-                    state.under_way.push(commands.len());
-                    return Gathered {
-                        under_way: Some(UnderWay { proposals: self.clone(), count: commands.len() }),
+                    state.in_flight.push(commands.len());
+                    return ProposalBatch {
+                        in_flight: Some(InFlight { proposals: self.clone(), count: commands.len() }),
                         commands,
                         groups,
                     };
                 }
             }
-            self.leaving.notified().await;
+            self.proposable.notified().await;
         }
     }
 
     /// Whether another entry follows soon the one that is looked at.
     pub fn is_busy(&self) -> bool {
         let state = self.state.lock();
-        state.under_way.len() > 1 || !state.commands.is_empty()
+        state.in_flight.len() > 1 || !state.commands.is_empty()
     }
 
     /// A follower has readers that wait until it has applied this index, which is committed.
@@ -184,35 +184,35 @@ impl Proposals {
 
     fn arrived(&self, count: usize) {
         let mut state = self.state.lock();
-        if let Some(at) = state.under_way.iter().position(|known| *known == count) {
-            state.under_way.swap_remove(at);
+        if let Some(at) = state.in_flight.iter().position(|known| *known == count) {
+            state.in_flight.swap_remove(at);
         }
-        if state.may_leave() {
-            self.leaving.notify_one();
+        if state.may_propose() {
+            self.proposable.notify_one();
         }
     }
 }
 
 /// An entry that counts as under way until this is dropped.
-pub(crate) struct UnderWay {
+pub(crate) struct InFlight {
     proposals: Arc<Proposals>,
     count: usize,
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.proposals.arrived(self.count);
     }
 }
 
 /// The commands of one entry, and who waits for them.
-pub(crate) struct Gathered {
+pub(crate) struct ProposalBatch {
     pub commands: Vec<Command>,
     groups: Vec<Group>,
-    under_way: Option<UnderWay>,
+    in_flight: Option<InFlight>,
 }
 
-impl Gathered {
+impl ProposalBatch {
     /// By when the last of them wants to be answered.
     pub fn deadline(&self) -> Instant {
         self.groups.iter().map(|group| group.deadline).max().unwrap_or_else(Instant::now)
@@ -224,14 +224,14 @@ impl Gathered {
     }
 
     /// Nothing waits for this entry any more before it leaves.
-    pub fn let_others_pass(&mut self) {
-        self.under_way = None;
+    pub fn release_slot(&mut self) {
+        self.in_flight = None;
     }
 
     /// Answers everybody: with one outcome for each command, or with what happened to all of them.
     pub fn answer(self, outcomes: Result<Vec<Outcome>, RequestFailure>) {
         // The next entry may leave while these are told.
-        drop(self.under_way);
+        drop(self.in_flight);
         let count: usize = self.groups.iter().map(|group| group.reply.count()).sum();
         let mut outcomes = match outcomes {
             Ok(outcomes) if outcomes.len() != count => {
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(third.commands.len(), 100);
         let _waiting = push(&proposals, 1);
         assert!(proposals.next().now_or_never().is_none());
-        third.let_others_pass();
+        third.release_slot();
         drop(second);
         assert_eq!(proposals.next().now_or_never().unwrap().commands.len(), 1);
     }
@@ -285,12 +285,12 @@ mod tests {
     async fn who_proposed_together_is_answered_together() {
         let proposals = Arc::new(Proposals::default());
         let (large, small) = (push(&proposals, BATCH_COMMANDS_MAX), push(&proposals, 1));
-        let gathered = proposals.next().await;
-        assert_eq!(gathered.commands.len(), BATCH_COMMANDS_MAX);
-        gathered.answer(Ok(Vec::new()));
+        let pending = proposals.next().await;
+        assert_eq!(pending.commands.len(), BATCH_COMMANDS_MAX);
+        pending.answer(Ok(Vec::new()));
         assert!(matches!(large.await.unwrap(), Err(RequestFailure::Malformed(_))));
-        let gathered = proposals.next().await;
-        gathered.answer(Ok(vec![Err(xebec_store_core::RequestError::Compacted)]));
+        let pending = proposals.next().await;
+        pending.answer(Ok(vec![Err(xebec_store_core::RequestError::Compacted)]));
         assert_eq!(small.await.unwrap().unwrap().len(), 1);
         let waiting = push(&proposals, 1);
         proposals.close();

@@ -12,7 +12,7 @@ use xebec_store_core::{Command, apply_all};
 use crate::{
     error::RequestFailure,
     member::Member,
-    proposals::{Gathered, Proposals},
+    proposals::{ProposalBatch, Proposals},
     types::{Batch, MemberId, Outcome},
     wire,
 };
@@ -37,8 +37,8 @@ enum Failure {
 pub(crate) async fn run(member: Member) {
     let _closing = Closing(member.proposals().clone());
     loop {
-        let gathered = member.proposals().next().await;
-        tokio::spawn(submit(member.clone(), gathered));
+        let pending = member.proposals().next().await;
+        tokio::spawn(submit(member.clone(), pending));
     }
 }
 
@@ -51,10 +51,10 @@ impl Drop for Closing {
     }
 }
 
-async fn submit(member: Member, mut gathered: Gathered) {
-    let (deadline, commands) = (gathered.deadline(), gathered.take_commands());
+async fn submit(member: Member, mut pending: ProposalBatch) {
+    let (deadline, commands) = (pending.deadline(), pending.take_commands());
     if member.unapplied_entries() > UNAPPLIED_ENTRIES_MAX {
-        return gathered.answer(Err(RequestFailure::TooManyRequests));
+        return pending.answer(Err(RequestFailure::TooManyRequests));
     }
     let mut leaders = member.leaders();
     let mut submitted = pin!(submit_commands(&member, commands, deadline));
@@ -63,11 +63,11 @@ async fn submit(member: Member, mut gathered: Gathered) {
         outcomes = &mut submitted => outcomes,
         _ = leaders.changed() => {
             // What an earlier leader still owes must not keep others from the next one.
-            gathered.let_others_pass();
+            pending.release_slot();
             submitted.await
         }
     };
-    gathered.answer(outcomes);
+    pending.answer(outcomes);
 }
 
 /// Proposes commands as one entry at whoever leads, again and again while it is sure that nobody took them.
@@ -167,7 +167,7 @@ async fn watched<T>(
             std::future::pending::<()>().await;
         }
         // A dead process answers nothing, even if its kernel takes its time to end its connections.
-        if member.heard().gone() != Some(leader) {
+        if member.leader_contact().gone() != Some(leader) {
             tokio::time::sleep(CHANGED_GRACE).await;
         }
     };
@@ -215,7 +215,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        member::REQUEST_TIMEOUT, start::ELECTION_MILLIS_DEFAULT, surroundings::Surroundings, testing::lone_member,
+        member::REQUEST_TIMEOUT, start::ELECTION_MILLIS_DEFAULT, surroundings::StorageEnv, testing::lone_member,
         types::TypeConfig,
     };
 
@@ -233,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_proposed_while_too_many_entries_wait_to_be_applied() {
         let dir = tempfile::tempdir().unwrap();
-        let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, Surroundings::default()).await;
+        let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
         // Refused, but only when it is applied.
         let propose = || member.propose(Command::Compact { revision: Revision(99) });
         assert!(matches!(propose().await, Ok(Err(_))));

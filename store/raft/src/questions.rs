@@ -27,10 +27,10 @@ use crate::{member::Member, peers::PeerChannel, types::MemberId};
 
 /// Questions of one kind that a member answers another at a time. It has a few under way: one round of readers, one of renewals, two
 /// entries, and whatever clients ask of single leases. More are there only while nobody answers.
-pub(crate) const QUESTIONS_MAX: usize = 256;
+pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 256;
 
 /// Something that a member may ask of another.
-pub(crate) trait Asked {
+pub(crate) trait PeerRequest {
     type Answer;
 
     fn question(self) -> question::About;
@@ -42,7 +42,7 @@ pub(crate) trait Asked {
 /// Pairs each question with its answer.
 macro_rules! asked {
     ($($variant:ident: $question:ty => $answer:ty,)*) => {
-        $(impl Asked for $question {
+        $(impl PeerRequest for $question {
             type Answer = $answer;
 
             fn question(self) -> question::About {
@@ -73,65 +73,65 @@ pub(crate) fn refusal(status: &Status) -> answer::About {
 }
 
 type Reply = oneshot::Sender<Result<answer::About, Status>>;
-type Answered = oneshot::Receiver<Result<answer::About, Status>>;
+type ResponseReceiver = oneshot::Receiver<Result<answer::About, Status>>;
 
 /// Who waits for an answer on a line.
 #[derive(Debug)]
-enum Waiting {
-    On {
+enum Pending {
+    Open {
         last: u64,
         replies: Vec<(u64, Reply)>,
     },
     /// Nothing comes any more, for this reason.
-    Over(Status),
+    Closed(Status),
 }
 
 /// A stream of questions to one member.
 #[derive(Debug)]
-struct Line {
+struct RpcStream {
     questions: mpsc::Sender<Question>,
-    waiting: Arc<Mutex<Waiting>>,
+    pending: Arc<Mutex<Pending>>,
 }
 
 /// Ends a line when whoever listens is gone, however that ends.
-struct Listening(Arc<Mutex<Waiting>>);
+struct ResponseReader(Arc<Mutex<Pending>>);
 
-impl Listening {
+impl ResponseReader {
     fn end(&self, reason: Status) {
-        let replies = match std::mem::replace(&mut *self.0.lock(), Waiting::Over(reason.clone())) {
-            Waiting::On { replies, .. } => replies,
-            Waiting::Over(_) => Vec::new(),
+        let replies = match std::mem::replace(&mut *self.0.lock(), Pending::Closed(reason.clone())) {
+            Pending::Open { replies, .. } => replies,
+            Pending::Closed(_) => Vec::new(),
         };
-        replies.into_iter().for_each(|(_, reply)| tell(reply, Err(reason.clone())));
+        replies.into_iter().for_each(|(_, reply)| send_reply(reply, Err(reason.clone())));
     }
 }
 
-impl Drop for Listening {
+impl Drop for ResponseReader {
     fn drop(&mut self) {
-        if matches!(*self.0.lock(), Waiting::On { .. }) {
+        if matches!(*self.0.lock(), Pending::Open { .. }) {
             self.end(Status::unavailable("this member stops"));
         }
     }
 }
 
-impl Line {
+impl RpcStream {
     /// Opens the stream. That takes no round trip: questions follow at once.
     fn open(client: RaftClient<PeerChannel>, runtime: &Handle) -> Self {
-        let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
-        let waiting = Arc::new(Mutex::new(Waiting::On { last: 0, replies: Vec::new() }));
-        let listening = Listening(waiting.clone());
+        let (questions, asked) = mpsc::channel(REQUESTS_IN_FLIGHT_MAX);
+        let pending = Arc::new(Mutex::new(Pending::Open { last: 0, replies: Vec::new() }));
+        let reader = ResponseReader(pending.clone());
         runtime.spawn(async move {
-            let reason = listen(client, asked, &listening.0).await;
-            listening.end(reason);
+            let reason = read_responses(client, asked, &reader.0).await;
+            reader.end(reason);
         });
-        Self { questions, waiting }
+        Self { questions, pending }
     }
 
     /// The number of the next question, and where its answer will come; or why the line is over.
-    fn expect_answer(&self) -> Result<(u64, Answered), Status> {
-        match &mut *self.waiting.lock() {
-            Waiting::Over(reason) => Err(reason.clone()),
-            Waiting::On { last, replies } => {
+    fn register_request(&self) -> Result<(u64, ResponseReceiver), Status> {
+        match &mut *self.pending.lock() {
+            Pending::Closed(reason) => Err(reason.clone()),
+            Pending::Open { last, replies } => {
                 let (reply, answer) = oneshot::channel();
                 *last += 1;
                 // Who has given up need not be told.
@@ -143,17 +143,17 @@ impl Line {
     }
 }
 
-fn tell(reply: Reply, answer: Result<answer::About, Status>) {
+fn send_reply(reply: Reply, answer: Result<answer::About, Status>) {
     if reply.send(answer).is_err() {
         tracing::trace!("nobody waits for a member's answer any more");
     }
 }
 
 /// Hands out answers until none come any more, and says why.
-async fn listen(
+async fn read_responses(
     mut client: RaftClient<PeerChannel>,
     asked: mpsc::Receiver<Question>,
-    waiting: &Mutex<Waiting>,
+    pending: &Mutex<Pending>,
 ) -> Status {
     let mut answers = match client.ask(ReceiverStream::new(asked)).await {
         Ok(answers) => answers.into_inner(),
@@ -163,15 +163,15 @@ async fn listen(
     loop {
         match answers.message().await {
             Ok(Some(Answer { number, about })) => {
-                let reply = match &mut *waiting.lock() {
-                    Waiting::On { replies, .. } => {
+                let reply = match &mut *pending.lock() {
+                    Pending::Open { replies, .. } => {
                         let at = replies.iter().position(|(asked, _)| *asked == number);
                         at.map(|at| replies.swap_remove(at).1)
                     }
-                    Waiting::Over(_) => None,
+                    Pending::Closed(_) => None,
                 };
                 if let Some(reply) = reply {
-                    tell(reply, about.ok_or_else(|| Status::internal("an empty answer")));
+                    send_reply(reply, about.ok_or_else(|| Status::internal("an empty answer")));
                 }
             }
             Ok(None) => return Status::unavailable("the member ended the line"),
@@ -184,14 +184,14 @@ async fn listen(
 /// The lines to all members that were asked something. Each kind of question has its own: an answer that has to wait must not
 /// hold up others that need not.
 #[derive(Debug, Default)]
-pub(crate) struct Lines(Mutex<HashMap<(MemberId, Discriminant<question::About>), Line>>);
+pub(crate) struct RpcStreams(Mutex<HashMap<(MemberId, Discriminant<question::About>), RpcStream>>);
 
-impl Lines {
+impl RpcStreams {
     /// Asks a member, on the line to it or on a new one. Whoever does not wait any more may drop this.
     ///
     /// # Errors
     /// What the member refuses with, and what ended the line or kept it from being opened.
-    pub async fn ask<Q: Asked>(
+    pub async fn ask<Q: PeerRequest>(
         &self,
         to: MemberId,
         question: Q,
@@ -200,15 +200,16 @@ impl Lines {
     ) -> Result<Q::Answer, Status> {
         let about = question.question();
         let (questions, (number, answer)) = {
-            let mut lines = self.0.lock();
+            let mut streams = self.0.lock();
             let key = (to, discriminant(&about));
-            let open = lines.get(&key).and_then(|line| Some((line.questions.clone(), line.expect_answer().ok()?)));
+            let open =
+                streams.get(&key).and_then(|stream| Some((stream.questions.clone(), stream.register_request().ok()?)));
             match open {
                 Some(open) => open,
                 None => {
-                    let line = Line::open(dial()?, runtime);
-                    let opened = (line.questions.clone(), line.expect_answer());
-                    lines.insert(key, line);
+                    let stream = RpcStream::open(dial()?, runtime);
+                    let opened = (stream.questions.clone(), stream.register_request());
+                    streams.insert(key, stream);
                     (opened.0, opened.1?)
                 }
             }
@@ -229,7 +230,7 @@ impl Member {
     ///
     /// # Errors
     /// What it refuses with, or that no answer came.
-    pub(crate) async fn ask<Q: Asked>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
+    pub(crate) async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
         let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("no such member is known here"))?;
         self.peers().ask(other, &node, question).await
     }
@@ -252,7 +253,7 @@ mod tests {
         peers::{Dialer, Peers, TransportError},
         proposals::BATCH_COMMANDS_MAX,
         start::ELECTION_MILLIS_DEFAULT,
-        surroundings::Surroundings,
+        surroundings::StorageEnv,
         testing::lone_member,
         types::MemberNode,
     };
@@ -260,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn lines_carry_answers_and_refusals_and_are_opened_again_when_they_are_over() {
         let dir = tempfile::tempdir().unwrap();
-        let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, Surroundings::default()).await;
+        let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
         assert!(matches!(member.propose(Command::Compact { revision: Revision(99) }).await, Ok(Err(_))));
         let is_cut = Arc::new(AtomicBool::new(true));
         let (routes, cut) = (PeerService::routes(&member), is_cut.clone());
@@ -275,7 +276,8 @@ mod tests {
         });
         let dialer: Dialer = Arc::new(move |_: &[String]| Ok(BoxCloneSyncService::new(transport.clone())));
         let identity = Identity { member: 7, cluster: member.cluster_id() };
-        let peers = Peers::new(identity, dialer, Handle::current(), member.rosters(), member.departure().clone());
+        let peers =
+            Peers::new(identity, dialer, Handle::current(), member.members_watch(), member.exit_signal().clone());
         let (to, node) = (member.id(), MemberNode::default());
         assert!(was_not_sent(&peers.ask(to, &node, TermRequest {}).await.unwrap_err()));
         is_cut.store(false, Ordering::Relaxed);

@@ -18,7 +18,7 @@ pub(crate) const SILENT_ELECTION_TIMEOUTS: u32 = 2;
 
 /// Which leader a follower has heard of, when, and whether its process is gone since; and who has led before.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct LeaderContact {
     last: Mutex<Last>,
     past: Mutex<PastLeaders>,
 }
@@ -30,7 +30,7 @@ struct Last {
     is_gone: bool,
 }
 
-impl Heard {
+impl LeaderContact {
     pub fn new() -> Self {
         let last = Last { leader: None, at: Instant::now(), is_gone: false };
         Self { last: Mutex::new(last), past: Mutex::default() }
@@ -83,16 +83,16 @@ impl Heard {
 /// Who leads, as far as `own` can tell. openraft's leader goes on when its followers are silent; here it counts as no leader
 /// after `election_timeout`, so that clients turn to others (etcd's check-quorum). A follower counts its leader as lost
 /// after [`SILENT_ELECTION_TIMEOUTS`]. `last_quorum_acked` is a leader's, as openraft has it.
-pub(crate) fn leader_in_touch(
+pub(crate) fn reachable_leader(
     metrics: &RaftServerMetrics<TypeConfig>,
     last_quorum_acked: Option<SerdeInstantOf<TypeConfig>>,
     own: MemberId,
     election_timeout: Duration,
-    heard: &Heard,
+    leader_contact: &LeaderContact,
 ) -> Option<MemberId> {
     let leader = metrics.current_leader?;
     if leader != own {
-        return (heard.silent_for(leader, Instant::now()) <= election_timeout * SILENT_ELECTION_TIMEOUTS)
+        return (leader_contact.silent_for(leader, Instant::now()) <= election_timeout * SILENT_ELECTION_TIMEOUTS)
             .then_some(leader);
     }
     if metrics.membership_config.membership().voter_ids().all(|voter| voter == own) {
@@ -101,7 +101,7 @@ pub(crate) fn leader_in_touch(
     // Nobody has answered a leader that has just been elected, and nobody ever will if the network broke then.
     let silent = match &last_quorum_acked {
         Some(acked) => acked.elapsed(),
-        None => heard.silent_for(own, Instant::now()),
+        None => leader_contact.silent_for(own, Instant::now()),
     };
     (silent <= election_timeout).then_some(leader)
 }
@@ -112,26 +112,26 @@ mod tests {
 
     #[test]
     fn silence_counts_from_the_last_that_was_heard_and_anew_with_a_new_leader() {
-        let heard = Heard::new();
-        let begun = heard.last.lock().at;
+        let leader_contact = LeaderContact::new();
+        let begun = leader_contact.last.lock().at;
         let at = |seconds| begun + Duration::from_secs(seconds);
-        assert_eq!(heard.silent_for(1, at(3)), Duration::from_secs(3), "remembered, never heard");
-        heard.note_at(1, at(3));
-        assert_eq!(heard.silent_for(1, at(5)), Duration::from_secs(2));
-        assert_eq!(heard.silent_for(2, at(5)), Duration::ZERO, "just elected");
-        assert_eq!(heard.silent_for(2, at(6)), Duration::from_secs(1));
+        assert_eq!(leader_contact.silent_for(1, at(3)), Duration::from_secs(3), "remembered, never heard");
+        leader_contact.note_at(1, at(3));
+        assert_eq!(leader_contact.silent_for(1, at(5)), Duration::from_secs(2));
+        assert_eq!(leader_contact.silent_for(2, at(5)), Duration::ZERO, "just elected");
+        assert_eq!(leader_contact.silent_for(2, at(6)), Duration::from_secs(1));
     }
 
     #[test]
     fn a_leader_is_gone_until_it_or_another_is_heard() {
-        let heard = Heard::new();
-        assert!(!heard.count_as_gone(1), "never heard");
-        heard.note_at(1, Instant::now());
-        assert!(!heard.count_as_gone(2));
-        assert_eq!(heard.gone(), None);
-        assert!(heard.count_as_gone(1));
-        assert_eq!(heard.gone(), Some(1));
-        heard.note_at(1, Instant::now());
-        assert_eq!(heard.gone(), None);
+        let leader_contact = LeaderContact::new();
+        assert!(!leader_contact.count_as_gone(1), "never heard");
+        leader_contact.note_at(1, Instant::now());
+        assert!(!leader_contact.count_as_gone(2));
+        assert_eq!(leader_contact.gone(), None);
+        assert!(leader_contact.count_as_gone(1));
+        assert_eq!(leader_contact.gone(), Some(1));
+        leader_contact.note_at(1, Instant::now());
+        assert_eq!(leader_contact.gone(), None);
     }
 }

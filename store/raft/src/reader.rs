@@ -32,7 +32,7 @@ type ReadReply = oneshot::Sender<Result<u64, RequestFailure>>;
 #[derive(Debug, Default)]
 struct State {
     /// Who leaves when the first of them does.
-    gathering: Vec<ReadReply>,
+    collecting: Vec<ReadReply>,
     /// Who belongs to the next round.
     ready: Vec<ReadReply>,
     /// How many wait for an index, in whatever state.
@@ -44,21 +44,21 @@ struct State {
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     state: Mutex<State>,
-    leaving: Notify,
+    round_ready: Notify,
 }
 
 /// Whoever gathers others. They leave when this is dropped, even if its own reader has gone away.
-struct Gathering<'r> {
+struct BatchGuard<'r> {
     readers: &'r Readers,
-    has_company: bool,
+    has_others: bool,
 }
 
-impl Drop for Gathering<'_> {
+impl Drop for BatchGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.readers.state.lock();
-        let gathered = std::mem::take(&mut state.gathering);
-        state.ready.extend(gathered);
-        self.readers.leaving.notify_one();
+        let collected = std::mem::take(&mut state.collecting);
+        state.ready.extend(collected);
+        self.readers.round_ready.notify_one();
     }
 }
 
@@ -69,8 +69,8 @@ impl Readers {
     /// Nobody knew one in time, or too many wait already.
     pub async fn index(&self) -> Result<u64, RequestFailure> {
         let (reply, answer) = oneshot::channel();
-        if let Some(gathering) = self.join(reply)?
-            && gathering.has_company
+        if let Some(collecting) = self.join(reply)?
+            && collecting.has_others
         {
             yield_now().await;
         }
@@ -78,7 +78,7 @@ impl Readers {
     }
 
     /// Joins those who gather, or is the first of them.
-    fn join(&self, reply: ReadReply) -> Result<Option<Gathering<'_>>, RequestFailure> {
+    fn join(&self, reply: ReadReply) -> Result<Option<BatchGuard<'_>>, RequestFailure> {
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(RequestFailure::Stopped);
@@ -87,10 +87,10 @@ impl Readers {
             return Err(RequestFailure::TooManyRequests);
         }
         state.waiting += 1;
-        state.gathering.push(reply);
-        let (is_first, has_company) = (state.gathering.len() == 1, state.waiting > 1);
+        state.collecting.push(reply);
+        let (is_first, has_others) = (state.collecting.len() == 1, state.waiting > 1);
         drop(state);
-        Ok(is_first.then(|| Gathering { readers: self, has_company }))
+        Ok(is_first.then(|| BatchGuard { readers: self, has_others }))
     }
 
     async fn next_round(&self) -> Vec<ReadReply> {
@@ -99,7 +99,7 @@ impl Readers {
             if !ready.is_empty() {
                 return ready;
             }
-            self.leaving.notified().await;
+            self.round_ready.notified().await;
         }
     }
 

@@ -13,7 +13,7 @@ use openraft::Membership;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    roster::{MemberInfo, Roster},
+    roster::{ClusterMembers, MemberInfo},
     types::{MemberId, MemberNode},
 };
 
@@ -92,8 +92,8 @@ pub struct ReconfigurationLimits {
 
 /// What the leader knows when it decides.
 #[derive(Debug)]
-pub(crate) struct Situation<'a> {
-    pub roster: &'a Roster,
+pub(crate) struct LeaderView<'a> {
+    pub cluster_members: &'a ClusterMembers,
     pub leader: MemberId,
     /// Members that answered the leader lately, itself included.
     pub active: BTreeSet<MemberId>,
@@ -113,10 +113,10 @@ pub(crate) enum Step {
     /// Give a member another description.
     SetNode(MemberId, MemberNode),
     /// The leader is to leave: let this member lead first, and ask it.
-    HandOver(MemberId),
+    TransferLeadership(MemberId),
 }
 
-impl Situation<'_> {
+impl LeaderView<'_> {
     /// Decides a client's request; `fresh_id` is for a new member.
     pub fn plan(&self, change: &MembershipChange, fresh_id: MemberId) -> Result<(MemberId, Step), MembershipRefusal> {
         match change {
@@ -131,7 +131,7 @@ impl Situation<'_> {
 
     /// A voter-to-be that runs and has caught up becomes a voter.
     pub fn settle(&self) -> Option<(MemberId, Step)> {
-        let membership = self.roster.membership.membership();
+        let membership = self.cluster_members.membership.membership();
         let ready = |id: &MemberId| {
             self.active.contains(id)
                 && self.matched(*id) + VOTER_LAG_ENTRIES_MAX >= self.last_index
@@ -139,7 +139,7 @@ impl Situation<'_> {
         };
         let waiting = membership
             .nodes()
-            .find(|(id, node)| node.is_voter_to_be && !self.roster.is_raft_voter(**id) && ready(id))?;
+            .find(|(id, node)| node.is_voter_to_be && !self.cluster_members.is_raft_voter(**id) && ready(id))?;
         let id = *waiting.0;
         Some((id, self.with_voter(id)?))
     }
@@ -151,23 +151,23 @@ impl Situation<'_> {
 
     /// The same for a leader whose disk is nearly full, among those that have room on theirs and all but its latest entries. Nothing
     /// presses: who lags behind could not be elected, and nobody would lead for a while.
-    pub fn successor_with_room(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         self.longest_log(|id| {
             is_able(id)
-                && !self.roster.is_short_of_room(id)
+                && !self.cluster_members.is_low_on_space(id)
                 && self.matched(id) + SUCCESSOR_LAG_ENTRIES_MAX >= self.last_index
         })
     }
 
     /// The same for a leader that its disk holds up: one without room only if there is no other.
-    pub fn stand_in(&self) -> Option<MemberId> {
-        self.successor_with_room(|_| true).or_else(|| self.successor())
+    pub fn stall_successor(&self) -> Option<MemberId> {
+        self.successor_with_free_space(|_| true).or_else(|| self.successor())
     }
 
     /// Of the other voters that answer and are able, the one with the longest log.
     fn longest_log(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let is_candidate = |id: &MemberId| *id != self.leader && self.active.contains(id) && is_able(*id);
-        let voters = self.roster.membership.membership().voter_ids().filter(is_candidate);
+        let voters = self.cluster_members.membership.membership().voter_ids().filter(is_candidate);
         voters.max_by_key(|id| (self.matched(*id), *id))
     }
 
@@ -176,7 +176,7 @@ impl Situation<'_> {
     }
 
     fn voting(&self) -> impl Iterator<Item = &MemberInfo> {
-        self.roster.members().iter().filter(|member| !member.is_learner)
+        self.cluster_members.members().iter().filter(|member| !member.is_learner)
     }
 
     fn add(&self, id: MemberId, peer_urls: &[String], is_learner: bool) -> Result<Step, MembershipRefusal> {
@@ -191,11 +191,11 @@ impl Situation<'_> {
                 return Err(MembershipRefusal::Unhealthy);
             }
         }
-        if self.roster.member(id).is_some() || self.roster.is_removed(id) {
+        if self.cluster_members.member(id).is_some() || self.cluster_members.is_removed(id) {
             return Err(MembershipRefusal::MemberExists);
         }
         self.check_unclaimed(id, peer_urls)?;
-        let learners = self.roster.members().iter().filter(|member| member.is_learner).count();
+        let learners = self.cluster_members.members().iter().filter(|member| member.is_learner).count();
         if is_learner && learners >= self.limits.learners_max {
             return Err(MembershipRefusal::TooManyLearners);
         }
@@ -220,12 +220,12 @@ impl Situation<'_> {
     }
 
     fn remove(&self, id: MemberId) -> Result<Step, MembershipRefusal> {
-        let member = self.roster.member(id).ok_or(MembershipRefusal::NotFound)?;
+        let member = self.cluster_members.member(id).ok_or(MembershipRefusal::NotFound)?;
         if self.limits.is_strict && !member.is_learner {
             self.check_removal(id)?;
         }
         if id == self.leader {
-            return self.successor().map(Step::HandOver).ok_or(MembershipRefusal::Unhealthy);
+            return self.successor().map(Step::TransferLeadership).ok_or(MembershipRefusal::Unhealthy);
         }
         let (mut voters, mut nodes) = (self.voters(), self.nodes());
         voters.remove(&id);
@@ -251,14 +251,14 @@ impl Situation<'_> {
     }
 
     fn update(&self, id: MemberId, peer_urls: &[String]) -> Result<Step, MembershipRefusal> {
-        let node = self.roster.node(id).ok_or(MembershipRefusal::NotFound)?;
+        let node = self.cluster_members.node(id).ok_or(MembershipRefusal::NotFound)?;
         check_peer_urls(peer_urls)?;
         self.check_unclaimed(id, peer_urls)?;
         Ok(Step::SetNode(id, MemberNode { peer_urls: sorted(peer_urls), ..node.clone() }))
     }
 
     fn promote(&self, id: MemberId) -> Result<Step, MembershipRefusal> {
-        let member = self.roster.member(id).ok_or(MembershipRefusal::NotFound)?;
+        let member = self.cluster_members.member(id).ok_or(MembershipRefusal::NotFound)?;
         if !member.is_learner {
             return Err(MembershipRefusal::NotLearner);
         }
@@ -274,7 +274,7 @@ impl Situation<'_> {
     }
 
     fn check_unclaimed(&self, id: MemberId, peer_urls: &[String]) -> Result<(), MembershipRefusal> {
-        let mut others = self.roster.members().iter().filter(|member| member.id != id);
+        let mut others = self.cluster_members.members().iter().filter(|member| member.id != id);
         if others.any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
             return Err(MembershipRefusal::PeerUrlExists);
         }
@@ -282,11 +282,11 @@ impl Situation<'_> {
     }
 
     fn voters(&self) -> BTreeSet<MemberId> {
-        self.roster.membership.membership().voter_ids().collect()
+        self.cluster_members.membership.membership().voter_ids().collect()
     }
 
     fn nodes(&self) -> BTreeMap<MemberId, MemberNode> {
-        self.roster.membership.membership().nodes().map(|(id, node)| (*id, node.clone())).collect()
+        self.cluster_members.membership.membership().nodes().map(|(id, node)| (*id, node.clone())).collect()
     }
 
     fn with_voter(&self, id: MemberId) -> Option<Step> {
@@ -338,12 +338,12 @@ pub fn are_peer_urls(urls: &[String]) -> bool {
 }
 
 #[cfg(test)]
-impl<'a> Situation<'a> {
+impl<'a> LeaderView<'a> {
     /// Member 1 leads, with a thousand entries.
-    pub fn example(roster: &'a Roster, active: &[MemberId], matched: &[(MemberId, u64)]) -> Self {
+    pub fn example(cluster_members: &'a ClusterMembers, active: &[MemberId], matched: &[(MemberId, u64)]) -> Self {
         let active: BTreeSet<MemberId> = active.iter().copied().collect();
-        Situation {
-            roster,
+        LeaderView {
+            cluster_members,
             leader: 1,
             steady: active.clone(),
             active,
@@ -363,21 +363,21 @@ mod tests {
     use crate::{types::StoredMembership, wire};
 
     /// Member 1 votes, member 2 is a learner.
-    fn roster() -> Roster {
+    fn cluster_members() -> ClusterMembers {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = Keyspace::open(dir.path(), Options::default()).unwrap();
         let nodes = BTreeMap::from([(1, MemberNode::default()), (2, MemberNode::default())]);
         let membership = StoredMembership::new(None, Membership::new(vec![BTreeSet::from([1])], nodes).unwrap());
         let position = LogPosition { term: 1, node: 0, index: 1 };
         keyspace.commit(position, Some(&wire::encode(&membership).unwrap()), &[]).unwrap();
-        Roster::read(&keyspace.view()).unwrap()
+        ClusterMembers::read(&keyspace.view()).unwrap()
     }
 
     #[test]
     fn a_learner_is_promoted_with_nine_tenths_of_the_leaders_log() {
-        let roster = roster();
+        let cluster_members = cluster_members();
         let promote = |matched: u64, active: &[MemberId]| {
-            Situation::example(&roster, active, &[(2, matched)]).plan(&MembershipChange::Promote(2), 0)
+            LeaderView::example(&cluster_members, active, &[(2, matched)]).plan(&MembershipChange::Promote(2), 0)
         };
         assert_eq!(promote(899, &[1, 2]), Err(MembershipRefusal::LearnerNotReady));
         let promoted = promote(900, &[1, 2]);

@@ -20,7 +20,7 @@ use std::{
 
 use xebec_store_log::{File, Files, LocalFiles, Lock, Work, create_private};
 
-use crate::{room::Room, trash::Trash};
+use crate::{room::SpaceReclaimer, trash::DeleteScheduler};
 
 const FILE_NAME: &str = "reserve";
 const START_FILE_NAME: &str = "reserve-to-start";
@@ -129,7 +129,7 @@ impl Reserve {
     ///
     /// # Errors
     /// The operating system's.
-    pub(crate) fn make_room_to_start(&self) -> io::Result<()> {
+    pub(crate) fn free_space_to_start(&self) -> io::Result<()> {
         if !self.path.parent().is_some_and(Path::is_dir) {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl Reserve {
     }
 }
 
-impl Room for Reserve {
+impl SpaceReclaimer for Reserve {
     fn make(&self) -> io::Result<bool> {
         self.give_up()?;
         let disk = self.measure()?;
@@ -184,7 +184,7 @@ fn remove(path: &Path) -> io::Result<()> {
 pub(crate) struct ReservedFiles {
     reserve: Reserve,
     /// What is removed is freed there.
-    trash: Trash,
+    delete_scheduler: DeleteScheduler,
     /// Set when the member stops: then nothing waits any more.
     stops: Arc<AtomicBool>,
 }
@@ -201,8 +201,8 @@ impl fmt::Debug for ReservedFile {
 }
 
 impl ReservedFiles {
-    pub fn new(reserve: Reserve, trash: Trash) -> Self {
-        Self { reserve, trash, stops: Arc::default() }
+    pub fn new(reserve: Reserve, delete_scheduler: DeleteScheduler) -> Self {
+        Self { reserve, delete_scheduler, stops: Arc::default() }
     }
 
     fn guard(&self, file: Arc<dyn File>) -> Arc<dyn File> {
@@ -210,7 +210,7 @@ impl ReservedFiles {
     }
 
     /// Tries until it is not for want of space that it fails.
-    fn until_room<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn wait_for_space<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut reminded: Option<Instant> = None;
         loop {
             match attempt() {
@@ -234,7 +234,7 @@ impl ReservedFiles {
 impl File for ReservedFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         // Written again from the start: what a failed attempt has left is overwritten.
-        self.files.until_room(|| self.file.write_all_at(bytes, offset))
+        self.files.wait_for_space(|| self.file.write_all_at(bytes, offset))
     }
 
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
@@ -242,7 +242,7 @@ impl File for ReservedFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.files.until_room(|| self.file.set_len(bytes))
+        self.files.wait_for_space(|| self.file.set_len(bytes))
     }
 
     fn prepare(&self, from: u64, to: u64) -> io::Result<()> {
@@ -281,19 +281,19 @@ impl Files for ReservedFiles {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.until_room(|| LocalFiles.create(path)).map(|file| self.guard(file))
+        self.wait_for_space(|| LocalFiles.create(path)).map(|file| self.guard(file))
     }
 
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn File>> {
-        self.until_room(|| LocalFiles.open(path, create)).map(|file| self.guard(file))
+        self.wait_for_space(|| LocalFiles.open(path, create)).map(|file| self.guard(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.until_room(|| LocalFiles.rename(from, to))
+        self.wait_for_space(|| LocalFiles.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.trash.hold(path);
+        self.delete_scheduler.hold(path);
         LocalFiles.remove(path)
     }
 
@@ -345,21 +345,21 @@ mod tests {
         reserve.take().unwrap();
         reserve.take_for_start().unwrap();
         let before = reserve.measure().unwrap();
-        reserve.make_room_to_start().unwrap();
+        reserve.free_space_to_start().unwrap();
         let after = reserve.measure().unwrap();
         assert_eq!(after.reserved_bytes, before.reserved_bytes);
         assert_eq!(after.start_reserved_bytes, before.start_reserved_bytes);
         let nothing = tempfile::TempDir::new().unwrap();
-        Reserve::of(&nothing.path().join("not there yet")).make_room_to_start().unwrap();
+        Reserve::of(&nothing.path().join("not there yet")).free_space_to_start().unwrap();
     }
 
     #[test]
     fn a_write_to_a_full_disk_uses_the_reserve_and_then_waits() {
         let (_dir, reserve) = reserve();
         reserve.take().unwrap();
-        let files = ReservedFiles::new(reserve.clone(), Trash::start().unwrap());
+        let files = ReservedFiles::new(reserve.clone(), DeleteScheduler::start().unwrap());
         let mut attempts = 0;
-        let outcome = files.until_room(|| {
+        let outcome = files.wait_for_space(|| {
             attempts += 1;
             if attempts < 3 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(reserve.measure()?.reserved_bytes) }
         });
@@ -369,9 +369,9 @@ mod tests {
     #[test]
     fn nothing_waits_for_room_once_the_member_stops() {
         let (_dir, reserve) = reserve();
-        let files = ReservedFiles::new(reserve, Trash::start().unwrap());
+        let files = ReservedFiles::new(reserve, DeleteScheduler::start().unwrap());
         files.stop_waiting();
-        let outcome = files.until_room(|| Err::<(), _>(io::ErrorKind::StorageFull.into()));
+        let outcome = files.wait_for_space(|| Err::<(), _>(io::ErrorKind::StorageFull.into()));
         assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 }

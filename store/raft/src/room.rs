@@ -29,14 +29,14 @@ const REMINDER: Duration = Duration::from_secs(10);
 /// With room on the disk for so long RocksDB should have gone on: it looks every 5 s, and this is two looks. If it has not, it holds
 /// its error to be fatal, or has overlooked that it is over (its `sst_file_manager_impl.cc` may drop a database from the list
 /// of those to be looked after while the next error comes), and only a start gets it out of that.
-const REFUSED_WITH_ROOM_MAX: Duration = Duration::from_secs(12);
+const REJECTED_WITH_SPACE_MAX: Duration = Duration::from_secs(12);
 
 /// Whoever is sent a snapshot that does not fit waits so long for space before it refuses: the sender makes a new one for each
 /// attempt, and keeps it meanwhile.
 pub(crate) const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The disk under a keyspace, when there is no space on it.
-pub trait Room: fmt::Debug + Send + Sync {
+pub trait SpaceReclaimer: fmt::Debug + Send + Sync {
     /// Whether writes fail whatever RocksDB says: only in simulations.
     fn is_full(&self) -> bool {
         false
@@ -51,9 +51,9 @@ pub trait Room: fmt::Debug + Send + Sync {
 
 /// A disk about which nothing is known.
 #[derive(Debug)]
-pub(crate) struct UnknownRoom;
+pub(crate) struct NoReclaimer;
 
-impl Room for UnknownRoom {
+impl SpaceReclaimer for NoReclaimer {
     fn make(&self) -> io::Result<bool> {
         Ok(true)
     }
@@ -61,8 +61,8 @@ impl Room for UnknownRoom {
 
 /// Who waits for space on a keyspace's disk.
 #[derive(Debug)]
-pub(crate) struct Waiting {
-    room: Arc<dyn Room>,
+pub(crate) struct SpaceWaiters {
+    room: Arc<dyn SpaceReclaimer>,
     /// How many wait, and since when somebody does.
     waiting: AtomicU32,
     since: Mutex<Option<Instant>>,
@@ -72,10 +72,10 @@ pub(crate) struct Waiting {
 }
 
 /// One that waits, until it is dropped.
-struct Waiter<'w>(&'w Waiting);
+struct Waiter<'w>(&'w SpaceWaiters);
 
 impl<'w> Waiter<'w> {
-    fn new(waiting: &'w Waiting) -> Self {
+    fn new(waiting: &'w SpaceWaiters) -> Self {
         if waiting.waiting.fetch_add(1, Ordering::AcqRel) == 0 {
             *waiting.since.lock() = Some(Instant::now());
         }
@@ -91,8 +91,8 @@ impl Drop for Waiter<'_> {
     }
 }
 
-impl Waiting {
-    pub fn new(room: Arc<dyn Room>, stop: CancellationToken) -> Self {
+impl SpaceWaiters {
+    pub fn new(room: Arc<dyn SpaceReclaimer>, stop: CancellationToken) -> Self {
         Self { room, waiting: AtomicU32::new(0), since: Mutex::default(), is_stuck: AtomicBool::new(false), stop }
     }
 
@@ -102,12 +102,12 @@ impl Waiting {
     }
 
     /// For how long something has waited for space; nothing if nothing does.
-    pub fn lacks_room_for(&self) -> Option<Duration> {
+    pub fn out_of_space_for(&self) -> Option<Duration> {
         self.since.lock().map(|since| since.elapsed())
     }
 
     /// Fails where a simulated disk is full.
-    pub fn admit(&self) -> io::Result<()> {
+    pub fn check_simulated_full(&self) -> io::Result<()> {
         if self.room.is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
@@ -116,13 +116,13 @@ impl Waiting {
     ///
     /// # Errors
     /// The attempt's.
-    pub async fn until_room<T, F>(&self, mut attempt: impl FnMut() -> F) -> io::Result<T>
+    pub async fn wait_for_space<T, F>(&self, mut attempt: impl FnMut() -> F) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
     {
         let mut waiter: Option<Waiter<'_>> = None;
         let mut reminded: Option<Instant> = None;
-        let mut room_since: Option<Instant> = None;
+        let mut space_since: Option<Instant> = None;
         loop {
             let error = match attempt().await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => error,
@@ -142,8 +142,8 @@ impl Waiting {
                 tracing::error!(%error, "no room can be made");
                 false
             });
-            room_since = if has_room { room_since.or_else(|| Some(Instant::now())) } else { None };
-            if room_since.is_some_and(|since| since.elapsed() > REFUSED_WITH_ROOM_MAX) {
+            space_since = if has_room { space_since.or_else(|| Some(Instant::now())) } else { None };
+            if space_since.is_some_and(|since| since.elapsed() > REJECTED_WITH_SPACE_MAX) {
                 self.is_stuck.store(true, Ordering::Release);
                 return Err(io::Error::other(error));
             }
@@ -158,8 +158,8 @@ impl Waiting {
 impl Member {
     /// Who should lead in place of this leader, whose disk is nearly full or whose data is damaged, of those that are able.
     #[must_use]
-    pub fn successor_with_room(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        self.situation(&self.roster()).successor_with_room(is_able)
+    pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        self.leader_view(&self.cluster_members()).successor_with_free_space(is_able)
     }
 }
 
@@ -167,7 +167,7 @@ impl Member {
 ///
 /// # Errors
 /// [`io::ErrorKind::StorageFull`] if they do not in time, and the operating system's.
-pub(crate) async fn await_room(path: &Path, bytes: u64, wait_max: Duration) -> io::Result<()> {
+pub(crate) async fn await_free_space(path: &Path, bytes: u64, wait_max: Duration) -> io::Result<()> {
     let deadline = Instant::now() + wait_max;
     loop {
         let path = path.to_path_buf();
@@ -200,17 +200,17 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Default)]
-    struct Made(AtomicBool);
+    struct FreesOnSecondCall(AtomicBool);
 
-    impl Room for Made {
+    impl SpaceReclaimer for FreesOnSecondCall {
         fn make(&self) -> io::Result<bool> {
             Ok(self.0.swap(true, Ordering::Relaxed))
         }
     }
 
-    fn waiting() -> (Waiting, CancellationToken) {
+    fn waiting() -> (SpaceWaiters, CancellationToken) {
         let stop = CancellationToken::new();
-        (Waiting::new(Arc::new(Made::default()), stop.clone()), stop)
+        (SpaceWaiters::new(Arc::new(FreesOnSecondCall::default()), stop.clone()), stop)
     }
 
     #[tokio::test(start_paused = true)]
@@ -218,23 +218,23 @@ mod tests {
         let (waiting, _stop) = waiting();
         let mut attempts = 0;
         let outcome = waiting
-            .until_room(|| {
+            .wait_for_space(|| {
                 attempts += 1;
-                let waits = waiting.lacks_room_for().is_some();
+                let waits = waiting.out_of_space_for().is_some();
                 std::future::ready(if attempts < 4 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(waits) })
             })
             .await;
         assert_eq!((outcome.unwrap(), attempts), (true, 4));
-        assert_eq!(waiting.lacks_room_for(), None);
+        assert_eq!(waiting.out_of_space_for(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_never_fits_is_refused_after_a_while() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("not/there/yet");
-        await_room(&path, 1, Duration::ZERO).await.unwrap();
+        await_free_space(&path, 1, Duration::ZERO).await.unwrap();
         let begun = Instant::now();
-        let refused = await_room(&path, u64::MAX, SNAPSHOT_WAIT_MAX).await.unwrap_err();
+        let refused = await_free_space(&path, u64::MAX, SNAPSHOT_WAIT_MAX).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
         assert!(begun.elapsed() >= SNAPSHOT_WAIT_MAX);
     }
@@ -243,13 +243,13 @@ mod tests {
     async fn other_errors_refusals_in_spite_of_room_and_a_stop_end_the_wait() {
         let (waiting, stop) = waiting();
         let full = || std::future::ready(Err::<(), _>(io::ErrorKind::StorageFull.into()));
-        let failed = waiting.until_room(|| std::future::ready(Err::<(), _>(io::ErrorKind::NotFound.into()))).await;
+        let failed = waiting.wait_for_space(|| std::future::ready(Err::<(), _>(io::ErrorKind::NotFound.into()))).await;
         assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::NotFound);
         assert!(!waiting.is_stuck());
         let begun = Instant::now();
-        assert_eq!(waiting.until_room(full).await.unwrap_err().kind(), io::ErrorKind::Other);
-        assert!(begun.elapsed() >= REFUSED_WITH_ROOM_MAX && waiting.is_stuck());
+        assert_eq!(waiting.wait_for_space(full).await.unwrap_err().kind(), io::ErrorKind::Other);
+        assert!(begun.elapsed() >= REJECTED_WITH_SPACE_MAX && waiting.is_stuck());
         stop.cancel();
-        assert_eq!(waiting.until_room(full).await.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(waiting.wait_for_space(full).await.unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 }

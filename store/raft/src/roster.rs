@@ -20,7 +20,7 @@ use crate::{
 
 const ATTRIBUTES: &str = "member/";
 const INCARNATION: &str = "incarnation/";
-const SHORT_OF_ROOM: &str = "short-of-room/";
+const LOW_ON_SPACE: &str = "short-of-room/";
 const REMOVED: &str = "removed/";
 
 /// A member as clients see it (etcd `Member`).
@@ -55,23 +55,23 @@ struct Attributes {
 
 /// All members, and all that were.
 #[derive(Debug, Clone, Default)]
-pub struct Roster {
+pub struct ClusterMembers {
     pub(crate) membership: StoredMembership,
     members: Vec<MemberInfo>,
     removed: BTreeSet<MemberId>,
-    short_of_room: BTreeSet<MemberId>,
+    low_on_space: BTreeSet<MemberId>,
     incarnations: BTreeMap<MemberId, u64>,
 }
 
 /// The replicated state cannot be understood.
 #[derive(Debug, thiserror::Error)]
 #[error("the membership cannot be read: {0}")]
-pub(crate) struct RosterError(String);
+pub(crate) struct ClusterMembersError(String);
 
-impl Roster {
+impl ClusterMembers {
     /// Reads the roster out of a view.
-    pub(crate) fn read(view: &View) -> Result<Self, RosterError> {
-        let failed = |error: &dyn std::error::Error| RosterError(error.to_string());
+    pub(crate) fn read(view: &View) -> Result<Self, ClusterMembersError> {
+        let failed = |error: &dyn std::error::Error| ClusterMembersError(error.to_string());
         let membership: StoredMembership = match view.membership().map_err(|error| failed(&error))? {
             Some(bytes) => wire::decode(&bytes).map_err(|error| failed(&error))?,
             None => StoredMembership::default(),
@@ -90,13 +90,13 @@ impl Roster {
         });
         let named = |prefix| {
             let names = records(prefix)?.into_iter().filter_map(|(name, _)| id_of(&name, prefix));
-            Ok::<BTreeSet<MemberId>, RosterError>(names.collect())
+            Ok::<BTreeSet<MemberId>, ClusterMembersError>(names.collect())
         };
         Ok(Self {
             members: members(&membership, attributes),
             membership,
             removed: named(REMOVED)?,
-            short_of_room: named(SHORT_OF_ROOM)?,
+            low_on_space: named(LOW_ON_SPACE)?,
             incarnations: incarnations.collect(),
         })
     }
@@ -126,21 +126,21 @@ impl Roster {
 
     /// Whether this member has said that its disk is nearly full.
     #[must_use]
-    pub fn is_short_of_room(&self, id: MemberId) -> bool {
-        self.short_of_room.contains(&id)
+    pub fn is_low_on_space(&self, id: MemberId) -> bool {
+        self.low_on_space.contains(&id)
     }
 
     /// The voters that have said so.
-    pub fn voters_short_of_room(&self) -> impl Iterator<Item = MemberId> {
-        self.short_of_room.iter().copied().filter(|id| self.is_raft_voter(*id))
+    pub fn voters_low_on_space(&self) -> impl Iterator<Item = MemberId> {
+        self.low_on_space.iter().copied().filter(|id| self.is_raft_voter(*id))
     }
 
     /// Whether the voters that have room on their disks are a majority: then writes go on without the others.
     #[must_use]
     pub fn can_take_writes(&self) -> bool {
         let membership = self.membership.membership();
-        let with_room = membership.voter_ids().filter(|id| !self.is_short_of_room(*id)).collect();
-        is_quorum(membership.get_joint_config(), &with_room)
+        let with_space = membership.voter_ids().filter(|id| !self.is_low_on_space(*id)).collect();
+        is_quorum(membership.get_joint_config(), &with_space)
     }
 
     /// Which data directory an id stands for, if that is recorded.
@@ -170,8 +170,13 @@ fn members(membership: &StoredMembership, mut attributes: BTreeMap<MemberId, Att
 }
 
 /// The command by which a member makes its name and client URLs known; `None` if that is what the roster says.
-pub(crate) fn attributes_command(roster: &Roster, id: MemberId, name: &str, client_urls: &[String]) -> Option<Command> {
-    if roster.member(id).is_some_and(|known| known.name == name && known.client_urls == client_urls) {
+pub(crate) fn attributes_command(
+    cluster_members: &ClusterMembers,
+    id: MemberId,
+    name: &str,
+    client_urls: &[String],
+) -> Option<Command> {
+    if cluster_members.member(id).is_some_and(|known| known.name == name && known.client_urls == client_urls) {
         return None;
     }
     let attributes = Attributes { name: name.to_owned(), client_urls: client_urls.to_vec() };
@@ -187,13 +192,13 @@ pub(crate) fn incarnation_command(id: MemberId, incarnation: u64) -> Command {
 
 /// The command by which a member lets the others know that its disk is nearly full, or that it has room again.
 #[must_use]
-pub fn room_command(id: MemberId, is_short: bool) -> Command {
-    Command::SetClusterRecord { name: record(SHORT_OF_ROOM, id), value: is_short.then(Bytes::new) }
+pub fn low_disk_space_command(id: MemberId, is_short: bool) -> Command {
+    Command::SetClusterRecord { name: record(LOW_ON_SPACE, id), value: is_short.then(Bytes::new) }
 }
 
 /// What is written beside a membership when it is applied: who is in `before` and not in the new one is removed for
 /// good. Its want of space goes with it, and so does its NOSPACE, which nobody else would take back.
-pub(crate) fn departures(before: &StoredMembership, after: &StoredMembership) -> Vec<Write> {
+pub(crate) fn removal_writes(before: &StoredMembership, after: &StoredMembership) -> Vec<Write> {
     let stays = |id: &MemberId| after.membership().get_node(id).is_some();
     let gone = before.membership().nodes().map(|(id, _)| *id).filter(|id| !stays(id));
     gone.flat_map(|id| {
@@ -203,7 +208,7 @@ pub(crate) fn departures(before: &StoredMembership, after: &StoredMembership) ->
             set(REMOVED, Some(Bytes::copy_from_slice(&at.to_be_bytes()))),
             set(ATTRIBUTES, None),
             set(INCARNATION, None),
-            set(SHORT_OF_ROOM, None),
+            set(LOW_ON_SPACE, None),
             Write::AlarmRemove(Alarm { member: id, kind: AlarmKind::NoSpace }),
         ]
     })
@@ -231,7 +236,7 @@ mod tests {
     use xebec_store_core::LogPosition;
 
     use super::*;
-    use crate::{reconfiguration::Situation, types::log_id};
+    use crate::{reconfiguration::LeaderView, types::log_id};
 
     fn membership(voters: &[&[MemberId]]) -> StoredMembership {
         let configs: Vec<BTreeSet<MemberId>> = voters.iter().map(|set| set.iter().copied().collect()).collect();
@@ -244,9 +249,10 @@ mod tests {
     #[test]
     fn writes_go_on_as_long_as_a_majority_of_voters_has_room() {
         let check = |voters: &[&[MemberId]], short: &[MemberId], expected: bool| {
-            let short_of_room = short.iter().copied().collect();
-            let roster = Roster { membership: membership(voters), short_of_room, ..Roster::default() };
-            assert_eq!(roster.can_take_writes(), expected, "{voters:?} {short:?}");
+            let low_on_space = short.iter().copied().collect();
+            let cluster_members =
+                ClusterMembers { membership: membership(voters), low_on_space, ..ClusterMembers::default() };
+            assert_eq!(cluster_members.can_take_writes(), expected, "{voters:?} {short:?}");
         };
         check(&[&[1, 2, 3]], &[], true);
         check(&[&[1, 2, 3]], &[2], true);
@@ -261,10 +267,11 @@ mod tests {
     fn a_leader_without_room_hands_over_to_who_has_room_and_its_log() {
         let membership = membership(&[&[1, 2, 3, 4]]);
         let successor = |short: &[MemberId], active: &[MemberId], matched: &[(MemberId, u64)]| {
-            let short_of_room = short.iter().copied().collect();
-            let roster = Roster { membership: membership.clone(), short_of_room, ..Roster::default() };
-            let situation = Situation::example(&roster, active, matched);
-            (situation.successor_with_room(|_| true), situation.stand_in())
+            let low_on_space = short.iter().copied().collect();
+            let cluster_members =
+                ClusterMembers { membership: membership.clone(), low_on_space, ..ClusterMembers::default() };
+            let leader_view = LeaderView::example(&cluster_members, active, matched);
+            (leader_view.successor_with_free_space(|_| true), leader_view.stall_successor())
         };
         let level = [(2, 990), (3, 1_000), (4, 995)];
         assert_eq!(successor(&[1], &[1, 2, 3, 4], &level), (Some(3), Some(3)));
@@ -276,10 +283,12 @@ mod tests {
 
     #[test]
     fn who_leaves_takes_its_want_of_space_along() {
-        let gone = departures(&membership(&[&[1, 2, 3]]), &membership(&[&[1, 2]]));
+        let gone = removal_writes(&membership(&[&[1, 2, 3]]), &membership(&[&[1, 2]]));
         assert!(gone.contains(&Write::AlarmRemove(Alarm { member: 3, kind: AlarmKind::NoSpace })), "{gone:?}");
-        let Command::SetClusterRecord { name, .. } = room_command(3, true) else { panic!("a record was expected") };
+        let Command::SetClusterRecord { name, .. } = low_disk_space_command(3, true) else {
+            panic!("a record was expected")
+        };
         assert!(gone.contains(&Write::ClusterRecord { name, value: None }), "{gone:?}");
-        assert!(departures(&membership(&[&[1, 2]]), &membership(&[&[1, 2, 3]])).is_empty());
+        assert!(removal_writes(&membership(&[&[1, 2]]), &membership(&[&[1, 2, 3]])).is_empty());
     }
 }

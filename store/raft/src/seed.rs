@@ -13,7 +13,7 @@ use xebec_store_disk::{DiskError, Keyspace, Loaded, Loader, Options};
 use xebec_store_log::{Log, LogError, LogOptions, make_dirs};
 
 use crate::{
-    identity::{Identity, Passport, Stage, cluster_id, member_dir, member_id},
+    identity::{Identity, MemberMetadata, Stage, cluster_id, member_dir, member_id},
     log_dir::{LOG_DIR, holds_anything, link_log, separate_log_dir},
     log_store::StoredEntry,
     types::{LogId, MemberId, MemberNode, StoredMembership, position},
@@ -34,7 +34,7 @@ pub const ETCDS_MEMBER_DIR_MOVING: &str = "member.etcd.unfinished";
 /// A new cluster's member whose keyspace is known beforehand. All members of the cluster must be planted with the same
 /// keyspace and the same cluster.
 #[derive(Clone, Debug)]
-pub struct Seed {
+pub struct RestoredDataDir {
     /// The member's `--data-dir`: missing or empty.
     pub data_dir: PathBuf,
     /// The member's name.
@@ -51,7 +51,7 @@ pub struct Seed {
 
 /// What a keyspace is filled up to.
 #[derive(Clone, Copy, Debug)]
-pub struct SeedRevisions {
+pub struct RestoreRevisions {
     /// Its revision, if that is above the last version's.
     pub revision: Revision,
     /// Its compacted revision.
@@ -62,7 +62,7 @@ pub struct SeedRevisions {
 
 /// A member could not be planted.
 #[derive(Debug, thiserror::Error)]
-pub enum SeedError {
+pub enum RestoreError {
     /// Something is there already.
     #[error("data-dir {0:?} not empty or could not be read")]
     NotEmpty(PathBuf),
@@ -92,22 +92,22 @@ pub enum SeedError {
     Start(#[from] crate::StartError),
 }
 
-impl Seed {
+impl RestoredDataDir {
     /// Makes the member's directory; `fill` loads the keyspace. The directory counts only when all of it is on disk: of an
     /// attempt that fails nothing stays, and one that is interrupted leaves something that no member starts on.
     ///
     /// # Errors
-    /// [`SeedError`], or what `fill` returns.
-    pub fn plant<E: From<SeedError>>(
+    /// [`RestoreError`], or what `fill` returns.
+    pub fn create<E: From<RestoreError>>(
         &self,
-        fill: impl FnOnce(&mut Loader) -> Result<SeedRevisions, E>,
+        fill: impl FnOnce(&mut Loader) -> Result<RestoreRevisions, E>,
     ) -> Result<Identity, E> {
         let unfinished = self.data_dir.join(UNFINISHED);
         self.require_empty(&unfinished)?;
         let log_dir = self.separate_log_dir()?;
         let identity = self.identity()?;
         make_dirs(&unfinished).map_err(io(&unfinished))?;
-        self.grow(&unfinished, log_dir.as_deref(), identity, fill).inspect_err(|_| {
+        self.populate(&unfinished, log_dir.as_deref(), identity, fill).inspect_err(|_| {
             if let Err(error) = discard(&unfinished) {
                 // The next attempt begins with that.
                 tracing::warn!(dir = %unfinished.display(), %error, "an unfinished member cannot be removed");
@@ -125,41 +125,41 @@ impl Seed {
     }
 
     /// Puts everything that a member has into `unfinished`, and its log into `log_dir` if that is to lie apart.
-    fn grow<E: From<SeedError>>(
+    fn populate<E: From<RestoreError>>(
         &self,
         unfinished: &Path,
         log_dir: Option<&Path>,
         identity: Identity,
-        fill: impl FnOnce(&mut Loader) -> Result<SeedRevisions, E>,
+        fill: impl FnOnce(&mut Loader) -> Result<RestoreRevisions, E>,
     ) -> Result<(), E> {
         let options = Options { cluster_id: identity.cluster, ..Options::default() };
-        let keyspace = Keyspace::open(&unfinished.join("keyspace"), options).map_err(SeedError::from)?;
+        let keyspace = Keyspace::open(&unfinished.join("keyspace"), options).map_err(RestoreError::from)?;
         let mut loader = Loader::new(keyspace);
-        let SeedRevisions { revision, compacted, cleaned } = fill(&mut loader)?;
+        let RestoreRevisions { revision, compacted, cleaned } = fill(&mut loader)?;
         let log_id = LogId { leader_id: FIRST_TERM.into(), index: FIRST_INDEX };
         let membership =
-            wire::encode(&StoredMembership::new(Some(log_id), self.membership())).map_err(SeedError::from)?;
+            wire::encode(&StoredMembership::new(Some(log_id), self.membership())).map_err(RestoreError::from)?;
         loader
             .finish(&Loaded { position: position(&log_id), membership: &membership, revision, compacted, cleaned })
-            .map_err(SeedError::from)?;
+            .map_err(RestoreError::from)?;
         if let Some(log_dir) = log_dir {
-            link_log(unfinished, log_dir).map_err(SeedError::from)?;
+            link_log(unfinished, log_dir).map_err(RestoreError::from)?;
         }
-        plant_log(&unfinished.join(LOG_DIR), &log_id)?;
+        create_log(&unfinished.join(LOG_DIR), &log_id)?;
         // What is planted is a memory to go on from.
-        let passport = Passport { stage: Stage::TakesPart, ..Passport::new(identity) };
-        Ok(passport.write(unfinished).map_err(SeedError::from)?)
+        let metadata = MemberMetadata { stage: Stage::Active, ..MemberMetadata::new(identity) };
+        Ok(metadata.write(unfinished).map_err(RestoreError::from)?)
     }
 
-    fn require_empty(&self, unfinished: &Path) -> Result<(), SeedError> {
-        let not_empty = || SeedError::NotEmpty(self.data_dir.clone());
+    fn require_empty(&self, unfinished: &Path) -> Result<(), RestoreError> {
+        let not_empty = || RestoreError::NotEmpty(self.data_dir.clone());
         match fs::read_dir(&self.data_dir) {
             Ok(entries) => {
                 for entry in entries {
                     let path = entry.map_err(|_| not_empty())?.path();
                     let may_stay = path.ends_with(ETCDS_MEMBER_DIR) || self.takes_over;
                     match path == unfinished {
-                        true => discard(&path).map_err(|source| SeedError::Io { path, source })?,
+                        true => discard(&path).map_err(|source| RestoreError::Io { path, source })?,
                         false if may_stay => {}
                         false => return Err(not_empty()),
                     }
@@ -172,10 +172,10 @@ impl Seed {
     }
 
     /// Where the log is to lie, if apart: no other may be there.
-    fn separate_log_dir(&self) -> Result<Option<PathBuf>, SeedError> {
+    fn separate_log_dir(&self) -> Result<Option<PathBuf>, RestoreError> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         match separate_log_dir(&self.data_dir, wal_dir)? {
-            Some(log_dir) if holds_anything(&log_dir) => Err(SeedError::NotEmpty(log_dir)),
+            Some(log_dir) if holds_anything(&log_dir) => Err(RestoreError::NotEmpty(log_dir)),
             log_dir => Ok(log_dir),
         }
     }
@@ -184,8 +184,9 @@ impl Seed {
         self.initial_cluster.iter().map(|(name, urls)| (member_id(urls, &self.token), name)).collect()
     }
 
-    fn identity(&self) -> Result<Identity, SeedError> {
-        let urls = self.initial_cluster.get(&self.name).ok_or_else(|| SeedError::UnknownMember(self.name.clone()))?;
+    fn identity(&self) -> Result<Identity, RestoreError> {
+        let urls =
+            self.initial_cluster.get(&self.name).ok_or_else(|| RestoreError::UnknownMember(self.name.clone()))?;
         let ids: Vec<MemberId> = self.ids().into_keys().collect();
         Ok(Identity { member: member_id(urls, &self.token), cluster: cluster_id(&ids) })
     }
@@ -203,9 +204,9 @@ impl Seed {
     }
 }
 
-fn io(path: &Path) -> impl FnOnce(std::io::Error) -> SeedError {
+fn io(path: &Path) -> impl FnOnce(std::io::Error) -> RestoreError {
     let path = path.to_owned();
-    move |source| SeedError::Io { path, source }
+    move |source| RestoreError::Io { path, source }
 }
 
 /// Removes what an attempt has left, and its log where that lies apart: it was begun in an empty directory.
@@ -219,7 +220,7 @@ fn discard(unfinished: &Path) -> std::io::Result<()> {
 }
 
 /// A log that holds nothing, and knows that nothing up to `log_id` will ever be in it.
-fn plant_log(dir: &Path, log_id: &LogId) -> Result<(), SeedError> {
+fn create_log(dir: &Path, log_id: &LogId) -> Result<(), RestoreError> {
     let log: Log<StoredEntry> = Log::open(LogOptions::new(dir))?;
     let (tx, rx) = mpsc::channel();
     log.purge(log_id.index, wire::encode(log_id)?)?;
@@ -239,7 +240,7 @@ mod tests {
     #[test]
     fn an_attempt_that_was_interrupted_is_begun_anew_with_its_log_and_one_that_was_not_stays() {
         let dir = tempfile::TempDir::new().unwrap();
-        let seed = Seed {
+        let restored = RestoredDataDir {
             data_dir: dir.path().join("data"),
             name: "a".to_owned(),
             initial_cluster: BTreeMap::from([("a".to_owned(), vec!["http://a:1".to_owned()])]),
@@ -247,23 +248,23 @@ mod tests {
             wal_dir: Some(dir.path().join("disk")),
             takes_over: false,
         };
-        let plant = || {
-            let revisions = SeedRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
-            seed.plant::<SeedError>(|_| Ok(revisions))
+        let create = || {
+            let revisions = RestoreRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
+            restored.create::<RestoreError>(|_| Ok(revisions))
         };
-        plant().unwrap();
+        create().unwrap();
         // Killed before the last step.
-        fs::rename(seed.data_dir.join("member"), seed.data_dir.join(UNFINISHED)).unwrap();
-        plant().unwrap();
-        assert!(matches!(plant(), Err(SeedError::NotEmpty(path)) if path == seed.data_dir));
-        fs::remove_dir_all(&seed.data_dir).unwrap();
-        assert!(matches!(plant(), Err(SeedError::NotEmpty(path)) if path.ends_with("disk/log")), "another's log");
+        fs::rename(restored.data_dir.join("member"), restored.data_dir.join(UNFINISHED)).unwrap();
+        create().unwrap();
+        assert!(matches!(create(), Err(RestoreError::NotEmpty(path)) if path == restored.data_dir));
+        fs::remove_dir_all(&restored.data_dir).unwrap();
+        assert!(matches!(create(), Err(RestoreError::NotEmpty(path)) if path.ends_with("disk/log")), "another's log");
     }
 
     #[test]
     fn etcds_directory_makes_room_only_for_one_that_is_complete() {
         let dir = tempfile::TempDir::new().unwrap();
-        let seed = Seed {
+        let restored = RestoredDataDir {
             data_dir: dir.path().to_owned(),
             name: "a".to_owned(),
             initial_cluster: BTreeMap::from([("a".to_owned(), vec!["http://a:1".to_owned()])]),
@@ -274,12 +275,12 @@ mod tests {
         let [member, moving] = ["member", ETCDS_MEMBER_DIR_MOVING].map(|name| dir.path().join(name));
         fs::create_dir(&member).unwrap();
         fs::write(member.join("etcds"), "everything").unwrap();
-        let failed = seed.plant(|_| Err(SeedError::UnknownMember("failed".to_owned())));
-        assert!(matches!(failed, Err(SeedError::UnknownMember(_))));
+        let failed = restored.create(|_| Err(RestoreError::UnknownMember("failed".to_owned())));
+        assert!(matches!(failed, Err(RestoreError::UnknownMember(_))));
         assert_eq!(fs::read(member.join("etcds")).unwrap(), b"everything", "etcd goes on");
         assert!(!dir.path().join(UNFINISHED).exists(), "nothing stays of what is in vain");
-        let revisions = SeedRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
-        seed.plant::<SeedError>(|_| Ok(revisions)).unwrap();
+        let revisions = RestoreRevisions { revision: Revision(1), compacted: Revision(0), cleaned: Revision(0) };
+        restored.create::<RestoreError>(|_| Ok(revisions)).unwrap();
         assert_eq!(fs::read(moving.join("etcds")).unwrap(), b"everything");
         assert!(member.join("identity").exists());
     }

@@ -25,7 +25,7 @@ use xebec_store_log::{create_private, create_private_dirs};
 
 use crate::{
     blocking::{blocking, detached},
-    room::{SNAPSHOT_WAIT_MAX, await_room},
+    room::{SNAPSHOT_WAIT_MAX, await_free_space},
     types::{SnapshotMeta, TypeConfig, Vote},
     wire,
 };
@@ -168,11 +168,11 @@ async fn send_files(
     Ok(())
 }
 
-/// Receives a snapshot into `dir`, verified and synced. One that does not fit is waited for no longer than `room_wait_max`.
+/// Receives a snapshot into `dir`, verified and synced. One that does not fit is waited for no longer than `space_wait_max`.
 pub(crate) async fn receive(
     mut parts: impl Stream<Item = Result<SnapshotPart, tonic::Status>> + Unpin,
     dir: PathBuf,
-    room_wait_max: Duration,
+    space_wait_max: Duration,
 ) -> Result<(Vote, SnapshotOf<TypeConfig, SnapshotData>), SnapshotError> {
     let protocol = |reason: &str| SnapshotError::Protocol(reason.to_owned());
     let Some(SnapshotPart { part: Some(Part::Manifest(manifest)) }) = parts.try_next().await? else {
@@ -183,7 +183,7 @@ pub(crate) async fn receive(
     let checkpoint: Checkpoint = wire::decode(&manifest.checkpoint)?;
     // Begun without room for it, it would take what log and keyspace still have.
     let bytes = checkpoint.files.iter().fold(0, |bytes: u64, file| bytes.saturating_add(file.size_bytes));
-    await_room(&dir, bytes, room_wait_max).await.map_err(io_error(&dir))?;
+    await_free_space(&dir, bytes, space_wait_max).await.map_err(io_error(&dir))?;
     let mut writer = FileWriter::new(dir, checkpoint.files.clone())?;
     while let Some(part) = parts.try_next().await? {
         let Some(Part::Chunk(chunk)) = part.part else {

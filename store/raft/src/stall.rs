@@ -18,7 +18,7 @@ use crate::member::{Member, REQUEST_TIMEOUT};
 /// One write or fsync of the log that takes longer than this many election timeouts is a stall.
 const STALL_ELECTION_TIMEOUTS: u32 = 5;
 /// How often is looked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// For how long a member has waited for its disks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,30 +28,30 @@ struct Waits {
     /// For one commit to the keyspace.
     commit: Duration,
     /// For space.
-    room: Duration,
+    space: Duration,
 }
 
 impl Waits {
     /// A commit may be large and take its time, on every member alike: it is a stall once nobody waits for it any more.
     fn are_too_long(self, bound: Duration) -> bool {
-        self.log > bound || self.room > bound || self.commit > bound.max(REQUEST_TIMEOUT)
+        self.log > bound || self.space > bound || self.commit > bound.max(REQUEST_TIMEOUT)
     }
 }
 
 impl Member {
     /// Watches the log's writer and the commits.
     pub(crate) async fn yield_when_stalled(self) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_stalled = false;
-        let (mut leads, mut stepped_aside_at) = (false, None::<Instant>);
-        let (mut may_stand, mut led_at) = (true, Instant::now());
+        let (mut leads, mut transferred_at) = (false, None::<Instant>);
+        let (mut may_campaign, mut led_at) = (true, Instant::now());
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             // Who was just handed the lead keeps it for as long as who has just given it away: what is slow on every member, such as a
             // large deletion, must not send it round.
             if !std::mem::replace(&mut leads, self.leads()) && leads {
-                stepped_aside_at = Some(Instant::now());
+                transferred_at = Some(Instant::now());
             }
             let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
             if is_stalled != was_stalled {
@@ -66,14 +66,14 @@ impl Member {
             }
             // By then another would lead if one could.
             let is_needed = led_at.elapsed() > self.stall_bound();
-            let could_stand = std::mem::replace(&mut may_stand, !is_stalled && (is_needed || !self.is_damaged()));
-            if may_stand != could_stand {
-                self.raft().runtime_config().elect(may_stand);
+            let could_campaign = std::mem::replace(&mut may_campaign, !is_stalled && (is_needed || !self.is_damaged()));
+            if may_campaign != could_campaign {
+                self.raft().runtime_config().elect(may_campaign);
             }
             // Not at every look: two members that are held up would pass the lead on to each other without end.
-            let has_just = stepped_aside_at.is_some_and(|at| at.elapsed() < self.stall_bound());
-            if is_stalled && leads && !has_just && self.step_aside().await {
-                stepped_aside_at = Some(Instant::now());
+            let has_just = transferred_at.is_some_and(|at| at.elapsed() < self.stall_bound());
+            if is_stalled && leads && !has_just && self.step_down().await {
+                transferred_at = Some(Instant::now());
             }
         }
     }
@@ -83,7 +83,7 @@ impl Member {
         Waits {
             log: machine.log.busy_for(),
             commit: machine.committing_for(),
-            room: machine.waiting.lacks_room_for().unwrap_or_default(),
+            space: machine.space_waiters.out_of_space_for().unwrap_or_default(),
         }
     }
 
@@ -101,19 +101,19 @@ impl Member {
     }
 
     /// Whether a disk keeps this member from taking a dead leader's place at once.
-    pub(crate) fn is_held_up(&self) -> bool {
+    pub(crate) fn is_unfit_to_lead(&self) -> bool {
         self.is_stalled() || self.is_damaged()
     }
 
     /// Lets another member lead; whether there was one to ask.
-    async fn step_aside(&self) -> bool {
-        let roster = self.roster();
-        let Some(target) = self.situation(&roster).stand_in() else {
+    async fn step_down(&self) -> bool {
+        let cluster_members = self.cluster_members();
+        let Some(target) = self.leader_view(&cluster_members).stall_successor() else {
             // That others shall lead was told already, and this comes at every look.
             tracing::debug!("nobody else can lead");
             return false;
         };
-        if let Err(error) = self.hand_over(target).await {
+        if let Err(error) = self.transfer_leadership(target).await {
             tracing::warn!(%error, "leadership was not handed over");
         }
         true
@@ -137,7 +137,7 @@ mod tests {
     use xebec_store_log::{File, Files, LocalFiles, Lock, Work};
 
     use super::*;
-    use crate::{surroundings::Surroundings, testing::lone_member, types::Batch};
+    use crate::{surroundings::StorageEnv, testing::lone_member, types::Batch};
 
     /// Short, since a stall is measured by it, in real time.
     const ELECTION_MILLIS: u64 = 100;
@@ -242,10 +242,10 @@ mod tests {
 
     /// Looks until the condition holds.
     async fn until(what: &str, holds: impl Fn() -> bool) {
-        let mut looks = interval(LOOK_INTERVAL);
+        let mut ticks = interval(POLL_INTERVAL);
         let wait = async {
             while !holds() {
-                looks.tick().await;
+                ticks.tick().await;
             }
         };
         timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited for {PATIENCE:?}: {what}"));
@@ -254,22 +254,22 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_commit_that_hangs_is_noticed_until_it_ends() {
         let dir = tempfile::tempdir().unwrap();
-        let member = lone_member(dir.path(), ELECTION_MILLIS, Surroundings::default()).await;
+        let member = lone_member(dir.path(), ELECTION_MILLIS, StorageEnv::default()).await;
         until("it leads", || member.leads()).await;
         let (hanging, released) = mpsc::channel::<()>();
-        let (looks, looking) = oneshot::channel();
+        let (ticks, looking) = oneshot::channel();
         let feed = member.feed().clone();
         // Who looks at the events holds up the commit that brings more.
         let looker = thread::spawn(move || {
             feed.with_events(|_| {
-                looks.send(()).unwrap();
+                ticks.send(()).unwrap();
                 assert!(released.recv().is_err(), "nothing is ever sent");
             });
         });
         looking.await.unwrap();
         let writer = member.clone();
         let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
-        until("it takes long", || member.waits().commit > LOOK_INTERVAL).await;
+        until("it takes long", || member.waits().commit > POLL_INTERVAL).await;
         assert!(!write.is_finished());
         drop(hanging);
         looker.join().unwrap();
@@ -282,7 +282,7 @@ mod tests {
     fn a_commit_has_as_long_as_clients_wait() {
         let (bound, long) = (Duration::from_secs(2), Duration::from_secs(3));
         assert!(Waits { log: long, ..Waits::default() }.are_too_long(bound));
-        assert!(Waits { room: long, ..Waits::default() }.are_too_long(bound));
+        assert!(Waits { space: long, ..Waits::default() }.are_too_long(bound));
         assert!(!Waits { commit: long, ..Waits::default() }.are_too_long(bound));
         assert!(Waits { commit: REQUEST_TIMEOUT + long, ..Waits::default() }.are_too_long(bound));
     }
@@ -291,17 +291,17 @@ mod tests {
     #[tokio::test]
     async fn a_member_is_held_up_as_long_as_its_log_hangs_in_an_fsync() {
         let (dir, files) = (tempfile::tempdir().unwrap(), HangingFiles::default());
-        let surroundings = Surroundings { log_files: Arc::new(files.clone()), ..Surroundings::default() };
-        let member = lone_member(dir.path(), ELECTION_MILLIS, surroundings).await;
+        let storage_env = StorageEnv { log_files: Arc::new(files.clone()), ..StorageEnv::default() };
+        let member = lone_member(dir.path(), ELECTION_MILLIS, storage_env).await;
         until("it leads", || member.leads()).await;
         let hanging = files.hang();
         // Not by `Member::propose`, whose patience could end before a slow machine has seen the stall.
         let writer = member.clone();
         let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
-        until("it is held up", || member.is_held_up()).await;
+        until("it is held up", || member.is_unfit_to_lead()).await;
         assert!(!write.is_finished());
         drop(hanging);
-        until("it is held up no longer", || !member.is_held_up()).await;
+        until("it is held up no longer", || !member.is_unfit_to_lead()).await;
         until("an answer", || write.is_finished()).await;
         assert!(write.await.unwrap().is_ok());
         member.stop().await;

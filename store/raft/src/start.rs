@@ -27,29 +27,29 @@ use crate::{
     admission::{Joined, find_cluster},
     blocking::blocking,
     counts::Counts,
-    data_dir::close_to_others,
-    departure::{Departure, REMOVED},
+    data_dir::restrict_permissions,
+    departure::{ExitSignal, REMOVED},
     error::StartError,
     feed::Feed,
     forced,
-    identity::{Identity, Passport, Stage, cluster_id, member_dir, member_id},
-    leases::LeaseDesk,
+    identity::{Identity, MemberMetadata, Stage, cluster_id, member_dir, member_id},
+    leases::Lessor,
     log_dir::{LOG_DIR, find_log, holds_anything},
     log_store::{LogStore, StoredEntry},
     member::{Inner, Member},
     network::Network,
-    papers::Papers,
+    papers::MemberMetadataFile,
     peers::{Dialer, Peers},
     proposals::Proposals,
-    quorum::Heard,
+    quorum::LeaderContact,
     reconfiguration::ReconfigurationLimits,
     renewals::RENEWALS_WAITING_MAX,
     reserve::{Reserve, ReservedFiles},
-    room::Waiting,
-    roster::Roster,
+    room::SpaceWaiters,
+    roster::ClusterMembers,
     state_machine::{Machine, StateMachine},
-    surroundings::Surroundings,
-    trash::Trash,
+    surroundings::StorageEnv,
+    trash::DeleteScheduler,
     types::{MemberId, MemberNode},
 };
 
@@ -99,11 +99,11 @@ pub struct MemberConfig {
 /// See [`StartError`].
 pub fn start(config: MemberConfig) -> BoxFuture<'static, Result<Member, StartError>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    start_apart(config).boxed()
+    start_on_own_runtime(config).boxed()
 }
 
 /// On a runtime of its own.
-async fn start_apart(config: MemberConfig) -> Result<Member, StartError> {
+async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(raft_threads())
         .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -113,10 +113,10 @@ async fn start_apart(config: MemberConfig) -> Result<Member, StartError> {
         .map_err(|error| StartError::Raft(error.to_string()))?;
     let handle = runtime.handle().clone();
     let reserve = Reserve::of(&config.data_dir);
-    let (making_room, data_dir) = (reserve.clone(), config.data_dir.clone());
+    let (reserve_handle, data_dir) = (reserve.clone(), config.data_dir.clone());
     let prepared = blocking(move || {
-        close_to_others(&data_dir);
-        making_room.make_room_to_start()
+        restrict_permissions(&data_dir);
+        reserve_handle.free_space_to_start()
     });
     match prepared.await {
         Ok(Ok(())) => {}
@@ -124,15 +124,15 @@ async fn start_apart(config: MemberConfig) -> Result<Member, StartError> {
         Ok(Err(error)) => tracing::warn!(%error, "no room could be made to start"),
         Err(error) => tracing::warn!(%error, "no room could be made to start"),
     }
-    let surroundings = Surroundings::on_disk(reserve.disk_bytes());
-    let trash = Trash::start().map_err(|error| StartError::Raft(error.to_string()))?;
-    let surroundings = Surroundings {
-        log_files: Arc::new(ReservedFiles::new(reserve.clone(), trash.clone())),
-        replaced_tables: Some(Arc::new(trash)),
+    let storage_env = StorageEnv::on_disk(reserve.disk_bytes());
+    let delete_scheduler = DeleteScheduler::start().map_err(|error| StartError::Raft(error.to_string()))?;
+    let storage_env = StorageEnv {
+        log_files: Arc::new(ReservedFiles::new(reserve.clone(), delete_scheduler.clone())),
+        replaced_tables: Some(Arc::new(delete_scheduler)),
         room: Arc::new(reserve),
-        ..surroundings
+        ..storage_env
     };
-    let started = handle.spawn(start_on(config, surroundings, Handle::current(), RuntimeGuard(Some(runtime)))).await;
+    let started = handle.spawn(start_on(config, storage_env, Handle::current(), RuntimeGuard(Some(runtime)))).await;
     started.map_err(|error| StartError::Raft(error.to_string()))?
 }
 
@@ -146,9 +146,9 @@ fn raft_threads() -> usize {
 ///
 /// # Errors
 /// See [`StartError`].
-pub fn start_here(config: MemberConfig, surroundings: Surroundings) -> BoxFuture<'static, Result<Member, StartError>> {
+pub fn start_here(config: MemberConfig, storage_env: StorageEnv) -> BoxFuture<'static, Result<Member, StartError>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    async { start_on(config, surroundings, Handle::current(), RuntimeGuard(None)).await }.boxed()
+    async { start_on(config, storage_env, Handle::current(), RuntimeGuard(None)).await }.boxed()
 }
 
 /// Shuts a runtime down without waiting if the start fails halfway.
@@ -164,30 +164,30 @@ impl Drop for RuntimeGuard {
 
 async fn start_on(
     config: MemberConfig,
-    surroundings: Surroundings,
+    storage_env: StorageEnv,
     callers: Handle,
     mut runtime: RuntimeGuard,
 ) -> Result<Member, StartError> {
     let handle = Handle::current();
     let dir = member_dir(&config.data_dir);
-    let (passport, first_members) = admit(&config, &dir).await?;
-    let Identity { member, cluster } = passport.identity;
+    let (metadata, first_members) = load_metadata(&config, &dir).await?;
+    let Identity { member, cluster } = metadata.identity;
     let opening = dir.clone();
     let stop = CancellationToken::new();
     let stop_waiting = stop.clone();
-    let opened = blocking(move || open(&opening, passport.identity, surroundings, stop_waiting));
+    let opened = blocking(move || open(&opening, metadata.identity, storage_env, stop_waiting));
     let machine = opened.await.map_err(|error| StartError::Raft(error.to_string()))??;
     let machine = Arc::new(machine);
-    let passport = forced::obey(config.force_new_cluster, &machine, &dir, passport).await?;
+    let metadata = forced::apply_flag(config.force_new_cluster, &machine, &dir, metadata).await?;
 
     let raft_config = raft_config(&config)?;
-    let departure = Arc::new(Departure::new());
+    let exit_signal = Arc::new(ExitSignal::new());
     let peers = Arc::new(Peers::new(
-        passport.identity,
+        metadata.identity,
         config.dialer.clone(),
         handle.clone(),
-        machine.roster.subscribe(),
-        departure.clone(),
+        machine.cluster_members.subscribe(),
+        exit_signal.clone(),
     ));
     let proposals = Arc::new(Proposals::default());
     let raft = Raft::build(
@@ -206,9 +206,9 @@ async fn start_on(
         raft: raft.clone(),
         machine,
         peers,
-        papers: Arc::new(Papers::new(dir, passport)),
-        departure,
-        heard: Heard::new(),
+        metadata_file: Arc::new(MemberMetadataFile::new(dir, metadata)),
+        exit_signal,
+        leader_contact: LeaderContact::new(),
         first_members,
         limits: config.limits,
         election_timeout: Duration::from_millis(config.election_millis),
@@ -225,31 +225,34 @@ async fn start_on(
     this.open_for_snapshots();
     raft.run();
     this.spawn_work(renewals_rx);
-    this.spawn_admission(config.is_new_cluster);
+    this.spawn_bootstrap(config.is_new_cluster);
     Ok(this)
 }
 
 /// Who this member is: what its data directory says, if it has ever taken part; else what the flags or the cluster to
 /// join say, with the other first members.
-async fn admit(config: &MemberConfig, dir: &Path) -> Result<(Passport, BTreeMap<MemberId, MemberNode>), StartError> {
-    let found = Passport::read(dir)?;
-    match found.as_ref().map(|passport| passport.stage) {
-        Some(Stage::TakesPart) => return Ok((found.expect("it was just looked at"), BTreeMap::new())),
+async fn load_metadata(
+    config: &MemberConfig,
+    dir: &Path,
+) -> Result<(MemberMetadata, BTreeMap<MemberId, MemberNode>), StartError> {
+    let found = MemberMetadata::read(dir)?;
+    match found.as_ref().map(|metadata| metadata.stage) {
+        Some(Stage::Active) => return Ok((found.expect("it was just looked at"), BTreeMap::new())),
         Some(Stage::Removed) => return Err(StartError::Config(REMOVED.to_owned())),
         Some(Stage::Waiting) | None => {}
     }
     let joined = if config.is_new_cluster {
-        beginning(config)?
+        initial_members(config)?
     } else {
         find_cluster(&config.dialer, &config.name, &config.initial_cluster).await?
     };
     let others = joined.members.iter().filter(|(id, _)| **id != joined.identity.member);
     let first_peers: Vec<Vec<String>> = others.map(|(_, node)| node.peer_urls.clone()).collect();
-    let passport = match found {
-        Some(passport) => {
-            passport.check(dir, joined.identity)?;
-            let now = Passport { first_peers, ..passport.clone() };
-            if now != passport {
+    let metadata = match found {
+        Some(metadata) => {
+            metadata.check(dir, joined.identity)?;
+            let now = MemberMetadata { first_peers, ..metadata.clone() };
+            if now != metadata {
                 now.write(dir)?;
             }
             now
@@ -263,16 +266,16 @@ async fn admit(config: &MemberConfig, dir: &Path) -> Result<(Passport, BTreeMap<
                     return Err(StartError::File { path: dir.join("identity"), reason });
                 }
             }
-            let passport = Passport { first_peers, ..Passport::new(joined.identity) };
-            passport.write(dir)?;
-            passport
+            let metadata = MemberMetadata { first_peers, ..MemberMetadata::new(joined.identity) };
+            metadata.write(dir)?;
+            metadata
         }
     };
-    Ok((passport, joined.members))
+    Ok((metadata, joined.members))
 }
 
 /// The first members as the flags have them.
-fn beginning(config: &MemberConfig) -> Result<Joined, StartError> {
+fn initial_members(config: &MemberConfig) -> Result<Joined, StartError> {
     let node = |name: &String, urls: &[String]| {
         let mut peer_urls = urls.to_vec();
         peer_urls.sort();
@@ -300,7 +303,7 @@ fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
         // A restarted leader may lag behind what it had applied: it has to win an election first.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
-        // How much log is worth keeping is a matter of bytes: see `Member::shorten_log`.
+        // How much log is worth keeping is a matter of bytes: see `Member::purge_log`.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: ENTRIES_PER_MESSAGE_MAX,
         // A snapshot is sent only to those whose entries are purged.
@@ -359,7 +362,7 @@ impl LogEnd {
 fn open(
     dir: &Path,
     identity: Identity,
-    surroundings: Surroundings,
+    storage_env: StorageEnv,
     stop: CancellationToken,
 ) -> Result<Machine, StartError> {
     let file = |path: &Path| {
@@ -369,7 +372,7 @@ fn open(
     make_dirs(dir).map_err(file(dir))?;
     find_log(dir)?;
     let log_dir = dir.join(LOG_DIR);
-    let Surroundings { log_files, retention, compacts_inline, table_bytes_max, replaced_tables, room } = surroundings;
+    let StorageEnv { log_files, retention, compacts_inline, table_bytes_max, replaced_tables, room } = storage_env;
     let log_options = LogOptions {
         dir: log_dir.clone(),
         segment_bytes_max: retention.segment_bytes_max,
@@ -401,15 +404,15 @@ fn open(
         return Err(StartError::VoteMissing { log_dir });
     }
     let feed = Feed::new(retention.events, view.current_revision(), applied);
-    let roster = Roster::read(&view)
+    let cluster_members = ClusterMembers::read(&view)
         .map_err(|error| StartError::File { path: dir.join(KEYSPACE_DIR), reason: error.to_string() })?;
     drop(view);
     Ok(Machine {
-        roster: watch::Sender::new(Arc::new(roster)),
+        cluster_members: watch::Sender::new(Arc::new(cluster_members)),
         keyspace: Arc::new(keyspace),
         log,
         feed: Arc::new(feed),
-        leases: Arc::new(LeaseDesk::new()),
+        leases: Arc::new(Lessor::new()),
         retention,
         snapshots_dir,
         running: AtomicBool::new(false),
@@ -421,7 +424,7 @@ fn open(
         commits: Durations::of_disk(),
         committing_since: Mutex::default(),
         counts: Counts::default(),
-        waiting: Waiting::new(room, stop),
+        space_waiters: SpaceWaiters::new(room, stop),
     })
 }
 

@@ -26,10 +26,10 @@ use crate::{
     blocking::blocking,
     counts::Counts,
     feed::Feed,
-    leases::LeaseDesk,
+    leases::Lessor,
     log_store::StoredEntry,
-    room::{Waiting, disk_error},
-    roster::{self, Roster},
+    room::{SpaceWaiters, disk_error},
+    roster::{self, ClusterMembers},
     snapshot::{SnapshotData, SnapshotFiles, TemporaryDir},
     surroundings::Retention,
     types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, TypeConfig, log_id, position},
@@ -52,9 +52,9 @@ pub(crate) struct Machine {
     pub keyspace: Arc<Keyspace>,
     pub log: Log<StoredEntry>,
     pub feed: Arc<Feed>,
-    pub leases: Arc<LeaseDesk>,
+    pub leases: Arc<Lessor>,
     /// The members, as of the last applied entry.
-    pub roster: watch::Sender<Arc<Roster>>,
+    pub cluster_members: watch::Sender<Arc<ClusterMembers>>,
     pub retention: Retention,
     /// Where checkpoints are made and received.
     pub snapshots_dir: PathBuf,
@@ -73,7 +73,7 @@ pub(crate) struct Machine {
     pub committing_since: Mutex<Option<Instant>>,
     pub counts: Counts,
     /// Who waits for space on the keyspace's disk.
-    pub waiting: Waiting,
+    pub space_waiters: SpaceWaiters,
 }
 
 #[derive(Clone)]
@@ -86,7 +86,7 @@ impl Machine {
     }
 
     /// Lets others see how long a commit takes.
-    fn under_watch<T>(&self, commit: impl FnOnce() -> T) -> T {
+    fn timed<T>(&self, commit: impl FnOnce() -> T) -> T {
         *self.committing_since.lock() = Some(Instant::now());
         let committed = commit();
         *self.committing_since.lock() = None;
@@ -97,7 +97,7 @@ impl Machine {
     /// It saves two switches between threads, and Raft's own thread is not held up by more than a message takes.
     fn commit_at_once(&self, entries: &[Entry], wanted: bool) -> Option<Vec<Outcomes>> {
         let is_special = entries.last().is_none_or(ends_commit) || roster::concerns(entries.iter());
-        if is_special || self.waiting.admit().is_err() {
+        if is_special || self.space_waiters.check_simulated_full().is_err() {
             return None;
         }
         let last = entries.last()?;
@@ -112,7 +112,7 @@ impl Machine {
     /// Commits consecutive entries, of which only the last may be a membership; their outcomes, where `wanted`, come back in
     /// order. For want of space ([`io::ErrorKind::StorageFull`]) it fails without having changed anything.
     fn commit(&self, entries: &[Entry], wanted: bool) -> Result<Vec<Outcomes>, io::Error> {
-        self.waiting.admit()?;
+        self.space_waiters.check_simulated_full()?;
         let Some(last) = entries.last() else {
             return Ok(Vec::new());
         };
@@ -127,7 +127,7 @@ impl Machine {
             self.keyspace.mark();
         }
         if roster::concerns(entries.iter()) {
-            self.publish_roster()?;
+            self.publish_cluster_members()?;
         }
         self.publish(last, &mut applied);
         Ok(if wanted { outcomes(entries, applied) } else { Vec::new() })
@@ -161,7 +161,7 @@ impl Machine {
         };
         let known = self.applied_state()?.1;
         let new = StoredMembership::new(Some(entry.log_id), new.clone());
-        let writes = roster::departures(&known, &new);
+        let writes = roster::removal_writes(&known, &new);
         if !writes.is_empty() {
             let result = Ok(Response::ClusterRecord);
             applied.push(Applied { revision, result, writes, events: Vec::new() });
@@ -170,9 +170,9 @@ impl Machine {
     }
 
     /// Lets everyone know who the members are.
-    pub fn publish_roster(&self) -> Result<(), io::Error> {
-        let roster = Roster::read(&self.keyspace.view()).map_err(io::Error::other)?;
-        self.roster.send_replace(Arc::new(roster));
+    pub fn publish_cluster_members(&self) -> Result<(), io::Error> {
+        let cluster_members = ClusterMembers::read(&self.keyspace.view()).map_err(io::Error::other)?;
+        self.cluster_members.send_replace(Arc::new(cluster_members));
         Ok(())
     }
 
@@ -210,7 +210,7 @@ impl Machine {
 
     /// A snapshot without files: the keyspace itself.
     fn make_durable(&self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
-        self.waiting.admit()?;
+        self.space_waiters.check_simulated_full()?;
         let (last_log_id, last_membership) = self.applied_state()?;
         self.keyspace.make_durable().map_err(disk_error)?;
         let meta = SnapshotMeta { last_log_id, last_membership };
@@ -223,11 +223,11 @@ impl Machine {
             let machine = self.clone();
             async move { blocking(move || machine.checkpoint()).await? }
         };
-        self.waiting.until_room(attempt).await
+        self.space_waiters.wait_for_space(attempt).await
     }
 
     fn checkpoint(&self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
-        self.waiting.admit()?;
+        self.space_waiters.check_simulated_full()?;
         create_private_dirs(&self.snapshots_dir)?;
         let dir = TemporaryDir(self.next_snapshot_dir("checkpoint"));
         let checkpoint = self.keyspace.checkpoint(&dir.0).map_err(disk_error)?;
@@ -246,11 +246,11 @@ impl Machine {
     }
 
     fn install(&self, files: &SnapshotFiles) -> Result<(), io::Error> {
-        self.waiting.admit()?;
+        self.space_waiters.check_simulated_full()?;
         self.keyspace.install_checkpoint(&files.dir.0, &files.checkpoint).map_err(disk_error)?;
         let view = self.keyspace.view();
         let revision = view.current_revision();
-        self.publish_roster()?;
+        self.publish_cluster_members()?;
         self.feed.change_events(|events| events.reset(revision));
         self.feed.publish(revision, view.position().map_or(0, |position| position.index));
         self.compacted.notify_one();
@@ -318,16 +318,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let wanted = responders.iter().any(Option::is_some);
             machine.note_growth(chunk.len() as u64, bytes);
             let is_short = count <= AT_ONCE_COMMANDS_MAX && bytes <= AT_ONCE_BYTES_MAX;
-            let at_once = || machine.under_watch(|| machine.commit_at_once(&chunk, wanted));
+            let at_once = || machine.timed(|| machine.commit_at_once(&chunk, wanted));
             let outcomes = match is_short.then(at_once).flatten() {
                 Some(outcomes) => outcomes,
                 None => {
                     let chunk = Arc::new(chunk);
                     let attempt = || {
                         let (machine, chunk) = (machine.clone(), chunk.clone());
-                        async move { blocking(move || machine.under_watch(|| machine.commit(&chunk, wanted))).await? }
+                        async move { blocking(move || machine.timed(|| machine.commit(&chunk, wanted))).await? }
                     };
-                    machine.waiting.until_room(attempt).await?
+                    machine.space_waiters.wait_for_space(attempt).await?
                 }
             };
             for (responder, outcomes) in responders.into_iter().zip(outcomes) {
@@ -361,7 +361,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             async move { blocking(move || machine.install(&files)).await? }
         };
         let _installing = self.0.counts.snapshots_installing.hold();
-        self.0.waiting.until_room(attempt).await
+        self.0.space_waiters.wait_for_space(attempt).await
     }
 
     /// What a snapshot would be of, without files. Whoever sends one makes them ([`Machine::snapshot_to_send`]): openraft asks for
@@ -385,6 +385,6 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             let machine = self.0.clone();
             async move { blocking(move || machine.make_durable()).await? }
         };
-        self.0.waiting.until_room(attempt).await
+        self.0.space_waiters.wait_for_space(attempt).await
     }
 }

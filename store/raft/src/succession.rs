@@ -32,26 +32,26 @@ const CALLS_MAX: usize = 3;
 /// Time for the leader's answer, or for that of a voter.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 /// Pause before the next call to a leader that is held open.
-const LINE_PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// Each next voter leaves so much time to the one before it: two that stand at once may both fail.
-const TURN: Duration = Duration::from_millis(80);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(80);
 /// Rounds of asking for votes: the others notice a death a little earlier or later.
 const ROUNDS_MAX: usize = 5;
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
 
 /// Where a member stands: its vote, and the end of its log.
-type Standing = (Vote, Option<LogId>);
+type VoteState = (Vote, Option<LogId>);
 
 impl Member {
     /// Sees to it that a dead leader has a successor.
-    pub(crate) async fn succeed_dead_leaders(self) {
+    pub(crate) async fn replace_dead_leaders(self) {
         let mut leaders = self.leaders();
         loop {
             let other = (*leaders.borrow_and_update()).filter(|leader| *leader != self.id());
-            let vigil = async {
+            let disconnected = async {
                 match other {
-                    Some(leader) => self.hold_line(leader).await,
+                    Some(leader) => self.wait_for_disconnect(leader).await,
                     None => std::future::pending().await,
                 }
             };
@@ -60,19 +60,19 @@ impl Member {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
-                () = vigil => {}
+                () = disconnected => {}
             }
-            if let Some(leader) = self.find_leader_gone().await {
+            if let Some(leader) = self.detect_dead_leader().await {
                 tracing::info!(leader = format!("{leader:x}"), "the leader's process is gone");
-                self.stand_after(leader).await;
+                self.campaign_after(leader).await;
             }
             // Whoever lives and hangs up all the same is not called without a pause.
-            sleep(LINE_PAUSE).await;
+            sleep(RECONNECT_PAUSE).await;
         }
     }
 
     /// Returns when a call to the leader ends: a replication stream without entries, the other way round.
-    async fn hold_line(&self, leader: MemberId) {
+    async fn wait_for_disconnect(&self, leader: MemberId) {
         let Some(node) = self.node_of(leader) else { return };
         let Ok(mut client) = self.peers().raft(leader, &node, Purpose::Heartbeat) else { return };
         if let Ok(answer) = client.append(stream::pending()).await {
@@ -82,12 +82,12 @@ impl Member {
     }
 
     /// The leader, if it refuses connections.
-    async fn find_leader_gone(&self) -> Option<MemberId> {
+    async fn detect_dead_leader(&self) -> Option<MemberId> {
         let leader = (*self.leaders().borrow()).filter(|leader| *leader != self.id())?;
         for _ in 0..CALLS_MAX {
             match timeout(ANSWER_TIMEOUT, self.ask(leader, ReadIndexRequest::default())).await {
                 Ok(Err(status)) if was_not_sent(&status) => {
-                    return self.heard().count_as_gone(leader).then_some(leader);
+                    return self.leader_contact().count_as_gone(leader).then_some(leader);
                 }
                 Ok(Err(_)) => {}
                 Ok(Ok(_)) | Err(_) => return None,
@@ -97,14 +97,14 @@ impl Member {
     }
 
     /// Stands for election in this member's turn, if nobody has before and a quorum would vote for it.
-    async fn stand_after(&self, leader: MemberId) {
+    async fn campaign_after(&self, leader: MemberId) {
         let configs = self.voter_sets();
         let others: BTreeSet<MemberId> = configs.iter().flatten().copied().filter(|voter| *voter != leader).collect();
         let Some(turn) = others.iter().position(|voter| *voter == self.id()) else { return };
-        sleep(TURN * u32::try_from(turn).unwrap_or(u32::MAX)).await;
+        sleep(CAMPAIGN_STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
         for _ in 0..ROUNDS_MAX {
-            let Some((vote, last)) = self.orphaned().await else { return };
-            if self.is_held_up() {
+            let Some((vote, last)) = self.vote_state_if_leader_dead().await else { return };
+            if self.is_unfit_to_lead() {
                 return;
             }
             let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, self.id()), last);
@@ -125,10 +125,10 @@ impl Member {
     }
 
     /// Where this member stands, if its leader is gone and it has voted for nobody since.
-    pub(crate) async fn orphaned(&self) -> Option<Standing> {
-        let gone = self.heard().gone()?;
-        let standing = self.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
-        standing.await.ok().filter(|(vote, _)| vote.committed && vote.leader_id.voted_for == gone)
+    pub(crate) async fn vote_state_if_leader_dead(&self) -> Option<VoteState> {
+        let gone = self.leader_contact().gone()?;
+        let state = self.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+        state.await.ok().filter(|(vote, _)| vote.committed && vote.leader_id.voted_for == gone)
     }
 
     /// Who would vote for this member, itself included.
@@ -154,14 +154,14 @@ impl Member {
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<VoteResponse<TypeConfig>> {
-        let standing = self.orphaned().await?;
-        let granted = would_grant(&standing, request);
-        Some(VoteResponse::new(standing.0, standing.1, granted))
+        let state = self.vote_state_if_leader_dead().await?;
+        let granted = would_grant(&state, request);
+        Some(VoteResponse::new(state.0, state.1, granted))
     }
 }
 
 /// Raft's rule for votes, leases aside.
-fn would_grant((vote, last): &Standing, request: &VoteRequest<TypeConfig>) -> bool {
+fn would_grant((vote, last): &VoteState, request: &VoteRequest<TypeConfig>) -> bool {
     request.last_log_id >= *last && request.vote.leader_id.term > vote.leader_id.term
 }
 

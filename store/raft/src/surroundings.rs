@@ -6,7 +6,7 @@ use xebec_store_core::EventLogOptions;
 use xebec_store_disk::{CompactionListener, TABLE_BYTES_MAX};
 use xebec_store_log::{Files, LocalFiles, LogOptions};
 
-use crate::room::{Room, UnknownRoom};
+use crate::room::{NoReclaimer, SpaceReclaimer};
 
 /// Entries applied after which the log is worth compacting.
 const SNAPSHOT_ENTRIES: u64 = 50_000;
@@ -76,7 +76,7 @@ impl Retention {
 
 /// The file system of the log, and the bounds of what is kept: the machine's and the usual ones, or a simulator's.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct StorageEnv {
     /// Where the log's files are.
     pub log_files: Arc<dyn Files>,
     /// How much is kept.
@@ -88,10 +88,10 @@ pub struct Surroundings {
     /// Who is told of the keyspace's tables before they are deleted.
     pub replaced_tables: Option<Arc<dyn CompactionListener>>,
     /// The space on the keyspace's disk.
-    pub room: Arc<dyn Room>,
+    pub room: Arc<dyn SpaceReclaimer>,
 }
 
-impl Default for Surroundings {
+impl Default for StorageEnv {
     fn default() -> Self {
         Self {
             log_files: Arc::new(LocalFiles),
@@ -99,12 +99,12 @@ impl Default for Surroundings {
             compacts_inline: false,
             table_bytes_max: TABLE_BYTES_MAX,
             replaced_tables: None,
-            room: Arc::new(UnknownRoom),
+            room: Arc::new(NoReclaimer),
         }
     }
 }
 
-impl Surroundings {
+impl StorageEnv {
     /// On a disk of so many bytes, if that is known.
     pub(crate) fn on_disk(disk_bytes: Option<u64>) -> Self {
         match disk_bytes {
@@ -124,9 +124,9 @@ mod tests {
 
     #[test]
     fn only_a_small_disk_makes_bounds_smaller() {
-        let small = Surroundings::on_disk(Some(256 << 20));
+        let small = StorageEnv::on_disk(Some(256 << 20));
         assert_eq!((small.retention.snapshot_bytes, small.table_bytes_max), (8 << 20, 2 << 20));
-        let large = Surroundings::on_disk(Some(8 << 30));
+        let large = StorageEnv::on_disk(Some(8 << 30));
         let usual = Retention::default();
         assert_eq!(large.table_bytes_max, TABLE_BYTES_MAX);
         assert_eq!(large.retention.snapshot_bytes, usual.snapshot_bytes);

@@ -6,11 +6,11 @@ use crate::{
     member::Member,
     reconfiguration::ReconfigurationLimits,
     start::{MemberConfig, start_here},
-    surroundings::Surroundings,
+    surroundings::StorageEnv,
 };
 
 /// The only member of its cluster.
-pub(crate) async fn lone_member(data_dir: &Path, election_millis: u64, surroundings: Surroundings) -> Member {
+pub(crate) async fn lone_member(data_dir: &Path, election_millis: u64, storage_env: StorageEnv) -> Member {
     let config = MemberConfig {
         name: "m0".to_owned(),
         data_dir: data_dir.to_owned(),
@@ -23,5 +23,5 @@ pub(crate) async fn lone_member(data_dir: &Path, election_millis: u64, surroundi
         election_millis,
         dialer: Arc::new(|_: &[String]| Err("there is nobody else".to_owned())),
     };
-    start_here(config, surroundings).await.unwrap()
+    start_here(config, storage_env).await.unwrap()
 }

@@ -7,7 +7,7 @@ use xebec_store_core::{AlarmKind, ReadView};
 use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
 
 use crate::{
-    blocking::{blocking, giving_way},
+    blocking::{blocking, periodic_yield},
     member::Member,
     room::disk_error,
     types::TypeConfig,
@@ -20,7 +20,7 @@ const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
 /// is much, steps follow each other sooner, so that versions do not come faster than they go.
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
 /// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
-const GIVING_WAY_MAX: Duration = Duration::from_millis(10);
+const YIELD_TIME_MAX: Duration = Duration::from_millis(10);
 /// From one step of a client's physical compaction to the next while there are writes: a step's millisecond leaves them most of a core.
 const AWAITED_PERIOD: Duration = Duration::from_millis(8);
 /// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
@@ -35,7 +35,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Member {
     /// Makes the keyspace durable and purges the log, when the log has grown.
-    pub(crate) async fn shorten_log(self) {
+    pub(crate) async fn purge_log(self) {
         loop {
             self.machine().log_grown.notified().await;
             let applied = *self.feed().applied().borrow();
@@ -66,7 +66,7 @@ impl Member {
     }
 
     /// Makes the keyspace durable and shortens the log soon, for the space that gives.
-    pub fn shorten_log_soon(&self) {
+    pub fn purge_log_soon(&self) {
         self.machine().log_grown.notify_one();
     }
 
@@ -80,7 +80,7 @@ impl Member {
             pace.keep_up_with(keyspace.revisions_to_clean());
             let patience = if is_awaited { Duration::ZERO } else { pace.period(COMPACTION_STEP_EVENTS_MAX) };
             let begun = Instant::now();
-            match self.clean_step(patience.min(GIVING_WAY_MAX)).await {
+            match self.clean_step(patience.min(YIELD_TIME_MAX)).await {
                 Ok(CompactionStep::More { .. }) if is_awaited => {}
                 Ok(CompactionStep::More { looked_at, .. }) => sleep_until(begun + pace.period(looked_at)).await,
                 Ok(CompactionStep::Done) => {
@@ -114,7 +114,7 @@ impl Member {
         let mut seen = begun_at;
         loop {
             let next_step = Instant::now() + AWAITED_PERIOD;
-            if timeout(AWAITED_STEP_TIMEOUT, self.clean_step(GIVING_WAY_MAX)).await?? == CompactionStep::Done {
+            if timeout(AWAITED_STEP_TIMEOUT, self.clean_step(YIELD_TIME_MAX)).await?? == CompactionStep::Done {
                 break;
             }
             let latest = revision();
@@ -142,12 +142,12 @@ impl Member {
         let attempt = || {
             let machine = self.machine().clone();
             let step = move || {
-                machine.waiting.admit()?;
-                machine.keyspace.compact_step_pausing(giving_way(patience)).map_err(disk_error)
+                machine.space_waiters.check_simulated_full()?;
+                machine.keyspace.compact_step_pausing(periodic_yield(patience)).map_err(disk_error)
             };
             async move { blocking(step).await? }
         };
-        self.machine().waiting.until_room(attempt).await
+        self.machine().space_waiters.wait_for_space(attempt).await
     }
 
     /// Counts keys block by block, after a start all of them, so that no Range has to.

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use xebec_store_log::{DurationCounts, Durations};
 
-use crate::counts::Tally;
+use crate::counts::Counter;
 
 /// What has come of the snapshots that went one way, up to some moment.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,7 +25,7 @@ impl Default for TransferCounts {
 impl TransferCounts {
     /// How many are under way.
     #[must_use]
-    pub fn under_way(&self) -> u64 {
+    pub fn in_flight(&self) -> u64 {
         self.begun.saturating_sub(self.failed + self.took.count)
     }
 }
@@ -33,14 +33,14 @@ impl TransferCounts {
 /// Snapshots that go one way.
 #[derive(Debug)]
 pub struct Transfers {
-    begun: Tally,
-    failed: Tally,
+    begun: Counter,
+    failed: Counter,
     took: Durations,
 }
 
 impl Default for Transfers {
     fn default() -> Self {
-        Self { begun: Tally::default(), failed: Tally::default(), took: Durations::of_snapshots() }
+        Self { begun: Counter::default(), failed: Counter::default(), took: Durations::of_snapshots() }
     }
 }
 
@@ -92,13 +92,13 @@ mod tests {
     async fn a_snapshot_is_under_way_until_it_has_arrived_or_is_given_up() {
         let transfers = Transfers::default();
         let [arriving, refused, given_up, _under_way] = std::array::from_fn(|_| transfers.begin());
-        assert_eq!(transfers.counts().under_way(), 4);
+        assert_eq!(transfers.counts().in_flight(), 4);
         tokio::time::advance(Duration::from_millis(1_500)).await;
         arriving.end(true);
         refused.end(false);
         drop(given_up);
         let counts = transfers.counts();
-        assert_eq!((counts.begun, counts.failed, counts.under_way()), (4, 2, 1));
+        assert_eq!((counts.begun, counts.failed, counts.in_flight()), (4, 2, 1));
         assert_eq!((counts.took.count, counts.took.sum_seconds), (1, 1.5));
         assert_eq!(counts.took.buckets[3..6], [(0.8, 0), (1.6, 1), (3.2, 0)]);
         assert_eq!(counts.took.buckets.last(), Some(&(51.2, 0)));

@@ -39,13 +39,13 @@ const F_SETSIG: libc::c_int = 10;
 
 /// Where files are held. With the last handle, all that is left of them is freed.
 #[derive(Clone, Debug)]
-pub(crate) struct Trash(SyncSender<Held>);
+pub(crate) struct DeleteScheduler(SyncSender<Held>);
 
-impl Trash {
+impl DeleteScheduler {
     /// Starts its thread.
     pub fn start() -> io::Result<Self> {
         let (sender, arrivals) = mpsc::sync_channel(HELD_FILES_MAX);
-        thread::Builder::new().name("trash".to_owned()).spawn(move || empty(&arrivals))?;
+        thread::Builder::new().name("trash".to_owned()).spawn(move || run(&arrivals))?;
         Ok(Self(sender))
     }
 
@@ -59,14 +59,14 @@ impl Trash {
     }
 }
 
-impl CompactionListener for Trash {
+impl CompactionListener for DeleteScheduler {
     fn expect_deletion(&self, table: &Path) {
         self.hold(table);
     }
 }
 
 /// The thread's work. It sleeps while nothing is held.
-fn empty(arrivals: &Receiver<Held>) {
+fn run(arrivals: &Receiver<Held>) {
     while let Ok(first) = arrivals.recv() {
         let mut files = VecDeque::from([first]);
         while !files.is_empty() {
@@ -149,20 +149,20 @@ mod tests {
 
     const FILE_BYTES: u64 = 3 * STEP_BYTES_MIN;
 
-    struct Scene {
+    struct Fixture {
         dir: TempDir,
         now: Instant,
         files: VecDeque<Held>,
     }
 
-    impl Scene {
+    impl Fixture {
         fn holding(names: &[&str]) -> Self {
-            let mut scene = Self { dir: TempDir::new().unwrap(), now: Instant::now(), files: VecDeque::new() };
+            let mut fixture = Self { dir: TempDir::new().unwrap(), now: Instant::now(), files: VecDeque::new() };
             for name in names {
-                File::create(scene.path(name)).unwrap().set_len(FILE_BYTES).unwrap();
-                scene.files.extend(Held::open(&scene.path(name), scene.now).unwrap());
+                File::create(fixture.path(name)).unwrap().set_len(FILE_BYTES).unwrap();
+                fixture.files.extend(Held::open(&fixture.path(name), fixture.now).unwrap());
             }
-            scene
+            fixture
         }
 
         fn path(&self, name: &str) -> PathBuf {
@@ -182,56 +182,56 @@ mod tests {
 
     #[test]
     fn deleted_files_are_cut_step_by_step_and_one_after_the_other() {
-        let mut scene = Scene::holding(&["first", "second"]);
-        scene.delete("second");
-        scene.delete("first");
-        let left: Vec<_> = (0..6).map(|_| scene.step()).collect();
+        let mut fixture = Fixture::holding(&["first", "second"]);
+        fixture.delete("second");
+        fixture.delete("first");
+        let left: Vec<_> = (0..6).map(|_| fixture.step()).collect();
         assert_eq!(left, [&[2, 3][..], &[1, 3], &[3], &[2], &[1], &[]]);
     }
 
     #[test]
     fn a_file_stays_whole_while_it_has_any_name_and_holds_no_other_up() {
-        let mut scene = Scene::holding(&["table", "other"]);
-        assert_eq!(scene.step(), [3, 3]);
-        fs::hard_link(scene.path("table"), scene.path("in a checkpoint")).unwrap();
-        scene.delete("table");
-        scene.delete("other");
-        assert_eq!(scene.step(), [3, 2]);
-        scene.delete("in a checkpoint");
-        assert_eq!(scene.step(), [2, 2]);
+        let mut fixture = Fixture::holding(&["table", "other"]);
+        assert_eq!(fixture.step(), [3, 3]);
+        fs::hard_link(fixture.path("table"), fixture.path("in a checkpoint")).unwrap();
+        fixture.delete("table");
+        fixture.delete("other");
+        assert_eq!(fixture.step(), [3, 2]);
+        fixture.delete("in a checkpoint");
+        assert_eq!(fixture.step(), [2, 2]);
     }
 
     #[test]
     fn a_deleted_file_stays_whole_while_somebody_reads_it() {
-        let mut scene = Scene::holding(&["segment"]);
-        let reader = File::open(scene.path("segment")).unwrap();
-        scene.delete("segment");
-        assert_eq!(scene.step(), [3]);
+        let mut fixture = Fixture::holding(&["segment"]);
+        let reader = File::open(fixture.path("segment")).unwrap();
+        fixture.delete("segment");
+        assert_eq!(fixture.step(), [3]);
         drop(reader);
-        assert_eq!(scene.step(), [2]);
+        assert_eq!(fixture.step(), [2]);
     }
 
     #[test]
     fn a_file_that_is_not_deleted_after_all_is_let_go_as_it_is() {
-        let mut scene = Scene::holding(&["table"]);
-        scene.now += HELD_TIME_MAX;
-        assert!(scene.step().is_empty());
-        assert_eq!(fs::metadata(scene.path("table")).unwrap().len(), FILE_BYTES);
+        let mut fixture = Fixture::holding(&["table"]);
+        fixture.now += HELD_TIME_MAX;
+        assert!(fixture.step().is_empty());
+        assert_eq!(fs::metadata(fixture.path("table")).unwrap().len(), FILE_BYTES);
     }
 
     #[test]
     fn nothing_is_held_on_a_disk_that_is_short_of_space() {
-        let mut scene = Scene::holding(&["first", "second"]);
-        scene.delete("first");
-        step(&mut scene.files, scene.now, u64::MAX);
-        assert!(scene.files.is_empty());
+        let mut fixture = Fixture::holding(&["first", "second"]);
+        fixture.delete("first");
+        step(&mut fixture.files, fixture.now, u64::MAX);
+        assert!(fixture.files.is_empty());
     }
 
     #[test]
     fn what_the_log_removes_loses_its_name_at_once_and_is_held_unless_it_is_small() {
         let dir = TempDir::new().unwrap();
         let (sender, arrivals) = mpsc::sync_channel(HELD_FILES_MAX);
-        let files = ReservedFiles::new(Reserve::of(dir.path()), Trash(sender));
+        let files = ReservedFiles::new(Reserve::of(dir.path()), DeleteScheduler(sender));
         for bytes in [STEP_BYTES_MIN, FILE_BYTES] {
             let path = dir.path().join("segment");
             files.create(&path).unwrap().set_len(bytes).unwrap();

@@ -34,7 +34,7 @@ use crate::{
 const LEFTOVER_MAX: Duration = Duration::from_secs(1);
 
 /// What a leader can say of itself, without knowing whether it still is one.
-struct Claim {
+struct Unconfirmed {
     term: u64,
     /// Covers every write that it has acknowledged, those of the leaders before it, and whatever any reader has seen.
     index: u64,
@@ -56,7 +56,7 @@ impl Member {
     ///   from this leader that it is committed ([`Peers::commit_told`](crate::peers::Peers::commit_told)).
     /// - What earlier leaders committed lies before the first entry of the own term. Until that is applied, all that there is covers it.
     /// - A turn changes the voters by one step at most, and a majority before the step has a member in common with every majority after it.
-    fn claim(&self) -> Option<Claim> {
+    fn unconfirmed(&self) -> Option<Unconfirmed> {
         let term = self.term_of_vote();
         let voters = {
             let metrics = self.raft().metrics();
@@ -71,34 +71,34 @@ impl Member {
             Some(applied) => applied.index.max(self.peers().commit_told()),
             None => self.machine().log.last_index()?,
         };
-        Some(Claim { term, index, voters })
+        Some(Unconfirmed { term, index, voters })
     }
 
     /// An index that covers every write acknowledged before `follower` found itself in `term`; `None` if this member does not lead in that
     /// term, or is no quorum with that follower.
-    pub(crate) fn vouched_index(&self, follower: MemberId, term: u64) -> Option<u64> {
-        let claim = self.claim()?;
+    pub(crate) fn read_index_for_follower(&self, follower: MemberId, term: u64) -> Option<u64> {
+        let unconfirmed = self.unconfirmed()?;
         let both = BTreeSet::from([self.id(), follower]);
-        (claim.term == term && is_quorum(&claim.voters, &both)).then_some(claim.index)
+        (unconfirmed.term == term && is_quorum(&unconfirmed.voters, &both)).then_some(unconfirmed.index)
     }
 
     /// An index that covers every write acknowledged before the call; `None` if this member does not lead (any more), or too few answer.
     pub(crate) async fn confirmed_index(&self) -> Option<u64> {
-        let Claim { term, index, voters } = self.claim()?;
-        let mut loyal = BTreeSet::from([self.id()]);
-        let everybody: BTreeSet<MemberId> = voters.iter().flatten().copied().collect();
+        let Unconfirmed { term, index, voters } = self.unconfirmed()?;
+        let mut acknowledged = BTreeSet::from([self.id()]);
+        let all_voters: BTreeSet<MemberId> = voters.iter().flatten().copied().collect();
         let is_in_contact = |voter: &MemberId| *voter == self.id() || self.traffic().with(*voter).is_in_contact();
-        let near: BTreeSet<MemberId> = everybody.iter().copied().filter(is_in_contact).collect();
+        let connected: BTreeSet<MemberId> = all_voters.iter().copied().filter(is_in_contact).collect();
         // Who hangs is not asked over and over, as long as there are enough others.
-        let asked = if is_quorum(&voters, &near) { near } else { everybody };
+        let asked = if is_quorum(&voters, &connected) { connected } else { all_voters };
         let ask = |voter: MemberId| {
             let member = self.clone();
             async move { (voter, member.ask(voter, TermRequest {}).await) }
         };
         let mut answers: FuturesUnordered<_> = asked.into_iter().filter(|voter| *voter != self.id()).map(ask).collect();
-        while !is_quorum(&voters, &loyal) {
+        while !is_quorum(&voters, &acknowledged) {
             match answers.next().await? {
-                (voter, Ok(answer)) if answer.term <= term => drop(loyal.insert(voter)),
+                (voter, Ok(answer)) if answer.term <= term => drop(acknowledged.insert(voter)),
                 (_, Ok(_)) => return None,
                 (_, Err(_)) => {}
             }

@@ -26,7 +26,7 @@ fn member(info: &MemberInfo) -> pb::Member {
 
 impl ClusterService {
     fn members(&self) -> Vec<pb::Member> {
-        self.0.member.roster().members().iter().map(member).collect()
+        self.0.member.cluster_members().members().iter().map(member).collect()
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
@@ -87,7 +87,7 @@ impl Cluster for ClusterService {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
         let pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request.into_inner();
         // An unknown member is the first thing that is wrong.
-        if self.0.member.roster().members().iter().any(|member| member.id == id) {
+        if self.0.member.cluster_members().members().iter().any(|member| member.id == id) {
             check_urls(&peer_urls)?;
         }
         self.change(MembershipChange::Update { id, peer_urls }).await?;

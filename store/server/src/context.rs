@@ -136,7 +136,7 @@ impl Context {
     pub async fn apply_here(&self) {
         let mut applied = pin!(self.member.linearizable());
         // It may be this very change for which room is lacking.
-        while !self.member.lacks_room() {
+        while !self.member.is_out_of_space() {
             match timeout(CATCH_UP_MAX, &mut applied).await {
                 Ok(Ok(())) => return,
                 Ok(Err(failure)) => {
@@ -211,11 +211,11 @@ impl Context {
     pub async fn check_quota(&self, added_bytes: usize) -> Result<(), Status> {
         let is_raised = || self.member.keyspace().view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
         // It may have been taken back at another member, which this one has not heard of.
-        if is_raised() && (self.member.lacks_room() || self.member.linearizable().await.is_err() || is_raised()) {
+        if is_raised() && (self.member.is_out_of_space() || self.member.linearizable().await.is_err() || is_raised()) {
             // What would be refused when it is applied need not fill the log.
             return Err(RequestError::NoSpace.into_status());
         }
-        if self.member.lacks_room() && self.member.leads() {
+        if self.member.is_out_of_space() && self.member.leads() {
             // The disk was filled by somebody else, faster than an alarm can be raised or another member lead. A follower
             // that is full passes on what the others have room for.
             return Err(RequestError::NoSpace.into_status());

@@ -192,7 +192,7 @@ impl Check {
                 // Not in `/health`, by which some restart a member: it would come back with the same disk, or not at all. And who is
                 // alone has nobody to send clients to.
                 let has_others =
-                    context.member.roster().members().iter().filter(|member| !member.is_learner).count() > 1;
+                    context.member.cluster_members().members().iter().filter(|member| !member.is_learner).count() > 1;
                 match keyspace.damage().filter(|_| has_others) {
                     Some(damage) => Err(format!("this member's disk is damaged: {damage}")),
                     None => Ok(()),

@@ -166,7 +166,7 @@ impl Lease for LeaseService {
         let request = request.into_inner();
         let id = LeaseId(request.id);
         self.0.authorize(&credentials, Demand::Known).await?;
-        let life = self.0.member.lease_life(id).await.map_err(IntoStatus::into_status)?;
+        let life = self.0.member.lease_ttl(id).await.map_err(IntoStatus::into_status)?;
         let (view, caller) = self.0.view_as(&credentials, !request.keys).await?;
         if request.keys {
             permit_lease_sight(&*view, &caller, id)

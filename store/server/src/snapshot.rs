@@ -181,8 +181,8 @@ fn contents(context: &Context, view: &Arc<View>) -> Result<Contents, Status> {
         seconds.clamp(1, lease.ttl_seconds.max(1))
     };
     let leases = view.leases().map_err(IntoStatus::into_status)?;
-    let roster = context.member.roster();
-    let members = roster.members().iter().cloned().map(|member| MemberRecord {
+    let cluster_members = context.member.cluster_members();
+    let members = cluster_members.members().iter().cloned().map(|member| MemberRecord {
         id: member.id,
         peer_urls: member.peer_urls,
         is_learner: member.is_learner,
@@ -211,7 +211,7 @@ fn contents(context: &Context, view: &Arc<View>) -> Result<Contents, Status> {
             .map(|alarm| AlarmRecord { member: alarm.member, alarm: alarm_number(alarm.kind) })
             .collect(),
         members: members.collect(),
-        removed: roster.removed().collect(),
+        removed: cluster_members.removed().collect(),
         auth: auth_records::records(view.auth()),
     })
 }

@@ -23,7 +23,8 @@ use xebec_store::Flags;
 use xebec_store_core::EventLogOptions;
 use xebec_store_disk::TABLE_BYTES_MAX;
 use xebec_store_raft::{
-    Member, MemberConfig, PeerService, ReconfigurationLimits, Retention, Room, StartError, Surroundings, start_here,
+    Member, MemberConfig, PeerService, ReconfigurationLimits, Retention, SpaceReclaimer, StartError, StorageEnv,
+    start_here,
 };
 
 use xebec_store_rng::SeededRng;
@@ -62,7 +63,7 @@ const SMALL: Retention = Retention {
 #[derive(Debug, Clone, Default)]
 struct KeyspaceRoom(Arc<AtomicBool>);
 
-impl Room for KeyspaceRoom {
+impl SpaceReclaimer for KeyspaceRoom {
     fn is_full(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
@@ -215,7 +216,7 @@ impl Machine {
                 Ok(network.transport(from, to, Port::Peer))
             }),
         };
-        let surroundings = Surroundings {
+        let storage_env = StorageEnv {
             log_files: Arc::new(self.disk.clone()),
             retention: SMALL,
             compacts_inline: true,
@@ -223,7 +224,7 @@ impl Machine {
             replaced_tables: None,
             room: Arc::new(self.keyspace_room.clone()),
         };
-        let starting = runtime.spawn(start_here(config, surroundings));
+        let starting = runtime.spawn(start_here(config, storage_env));
         self.life = Life::Starting(runtime, starting);
         Ok(())
     }

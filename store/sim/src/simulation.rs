@@ -257,7 +257,7 @@ impl World {
         }
         for machine in self.machines.iter().filter(|machine| !self.faults.is_spare(machine.id)) {
             let Some(member) = machine.member() else { return false };
-            if member.lacks_room() {
+            if member.is_out_of_space() {
                 return false;
             }
             let view = member.keyspace().view();

@@ -234,7 +234,7 @@ fn a_lease_does_not_get_its_full_ttl_again_from_the_next_leader() {
         calm.until("a successor", |machines| Calm::leader(machines).is_some());
         let successor = Calm::leader(&calm.machines).unwrap();
         let member = calm.machines[successor].member().unwrap().clone();
-        let life = async move { member.lease_life(LeaseId(7)).await };
+        let life = async move { member.lease_ttl(LeaseId(7)).await };
         let asked = calm.machines[successor].runtime().unwrap().spawn(life);
         calm.until("an answer", |_| asked.is_finished());
         let life = calm.machines[successor].runtime().unwrap().block_on(asked).unwrap();

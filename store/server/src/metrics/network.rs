@@ -26,7 +26,7 @@ fn is_active(own: MemberId, leader: Option<MemberId>, peer: MemberId, answers: b
 }
 
 fn members(context: &Context, out: &mut Exposition) {
-    let (own, roster) = (context.member.id(), context.member.roster());
+    let (own, cluster_members) = (context.member.id(), context.member.cluster_members());
     let local = format!("{own:x}");
     let sample = |out: &mut Exposition, name: &str, remote: MemberId, value: u64| {
         out.sample(name, &[("Local", &local), ("Remote", &format!("{remote:x}"))], value);
@@ -35,13 +35,13 @@ fn members(context: &Context, out: &mut Exposition) {
     out.family(name, "gauge", "Whether a member is known: 0 once it was removed.");
     let peers = context.member.peer_counts();
     // As in etcd, only of those that were met since the start: the others that ever were are remembered for good.
-    let removed = peers.iter().map(|(id, _)| *id).filter(|id| roster.is_removed(*id));
-    let known = roster.members().iter().map(|member| (member.id, 1)).chain(removed.map(|id| (id, 0)));
+    let removed = peers.iter().map(|(id, _)| *id).filter(|id| cluster_members.is_removed(*id));
+    let known = cluster_members.members().iter().map(|member| (member.id, 1)).chain(removed.map(|id| (id, 0)));
     known.for_each(|(id, value)| sample(out, name, id, value));
     let name = "etcd_network_active_peers";
     out.family(name, "gauge", "Whether a member answers its leader, seen by the leader, or the leader is heard.");
     let leader = *context.member.leaders().borrow();
-    for member in roster.members().iter().filter(|member| member.id != own) {
+    for member in cluster_members.members().iter().filter(|member| member.id != own) {
         let answers = peers.iter().any(|(id, counts)| *id == member.id && counts.is_in_contact());
         if let Some(is_active) = is_active(own, leader, member.id, answers) {
             sample(out, name, member.id, u64::from(is_active));
@@ -100,8 +100,8 @@ fn transfers(way: &str, label: &str, members: &[(String, TransferCounts)], out: 
     each("success", "counter", &format!("Total number of successful snapshot {way}s"), arrived);
     let failed = |counts: &TransferCounts| Some(counts.failed).filter(|count| *count > 0);
     each("failures", "counter", &format!("Total number of snapshot {way} failures"), failed);
-    let under_way = |counts: &TransferCounts| (counts.begun > 0).then(|| counts.under_way());
-    each("inflights_total", "gauge", &format!("Total number of inflight snapshot {way}s"), under_way);
+    let in_flight = |counts: &TransferCounts| (counts.begun > 0).then(|| counts.in_flight());
+    each("inflights_total", "gauge", &format!("Total number of inflight snapshot {way}s"), in_flight);
     let name = format!("etcd_network_snapshot_{way}_total_duration_seconds");
     out.family(&name, "histogram", &format!("Total latency distributions of v3 snapshot {way}s"));
     for (id, counts) in members.iter().filter(|(_, counts)| counts.took.count > 0) {

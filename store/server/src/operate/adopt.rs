@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use xebec_store_raft::{ETCDS_MEMBER_DIR, ETCDS_MEMBER_DIR_MOVING, Seed, is_initialized};
+use xebec_store_raft::{ETCDS_MEMBER_DIR, ETCDS_MEMBER_DIR_MOVING, RestoredDataDir, is_initialized};
 use xebec_store_snapshot::{Contents, Database, WalSummary, check, contents_of, hash, read_versions, read_wal};
 
 use super::{OperateError, io_error, restore::plant};
@@ -90,7 +90,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     // The same at every member that was restored from the same snapshot, and at no other.
     let everything = hash(&contents, &mut |visit| read_versions(&database, visit))?;
     let token = format!("{:x}/{everything:08x}", wal.cluster);
-    let seed = Seed {
+    let seed = RestoredDataDir {
         data_dir: data_dir.to_owned(),
         name: own.name.clone(),
         initial_cluster,

@@ -16,7 +16,7 @@ use xebec_proto::{
 };
 use xebec_store_core::{ClusterTime, KeyValue, Lease, LeaseId, Revision, Write};
 use xebec_store_disk::Loader;
-use xebec_store_raft::SeedRevisions;
+use xebec_store_raft::RestoreRevisions;
 
 use super::{
     ClientFlags, NewMemberFlags, OperateError, blocking,
@@ -79,12 +79,12 @@ pub(super) async fn copy(
     let data_dir: PathBuf = seed.data_dir.clone();
     let (parts, mut arriving) = mpsc::channel(PAGES_AHEAD_MAX);
     let planting = blocking(move || {
-        seed.plant(|loader| -> Result<SeedRevisions, OperateError> {
+        seed.create(|loader| -> Result<RestoreRevisions, OperateError> {
             let mut sub = 0;
             loop {
                 match arriving.blocking_recv() {
                     Some(Ok(Some(part))) => load(part, loader, &mut sub)?,
-                    Some(Ok(None)) => return Ok(SeedRevisions { revision, compacted: revision, cleaned: revision }),
+                    Some(Ok(None)) => return Ok(RestoreRevisions { revision, compacted: revision, cleaned: revision }),
                     Some(Err(error)) => return Err(error),
                     None => return Err(OperateError::Plain("stopped".to_owned())),
                 }

@@ -115,7 +115,7 @@ pub enum OperateError {
     Snapshot(#[from] xebec_store_snapshot::SnapshotError),
     /// A data directory cannot be made.
     #[error(transparent)]
-    Seed(#[from] xebec_store_raft::SeedError),
+    Seed(#[from] xebec_store_raft::RestoreError),
     /// A keyspace cannot be read or filled.
     #[error(transparent)]
     Keyspace(#[from] xebec_store_disk::DiskError),

@@ -7,7 +7,7 @@ use std::{
 use clap::Args;
 use xebec_store_core::{Alarm, AlarmKind, ClusterTime, Lease, LeaseId, Revision, Write};
 use xebec_store_disk::Loader;
-use xebec_store_raft::{Identity, Seed, SeedRevisions};
+use xebec_store_raft::{Identity, RestoreRevisions, RestoredDataDir};
 use xebec_store_snapshot::{Contents, Database, SnapshotError, SnapshotFile, check, contents_of, read_versions};
 
 use super::OperateError;
@@ -112,7 +112,7 @@ pub(super) struct Planted {
 
 /// Makes a member's directory from a database, its revision raised by `bump`, if `last_look` allows it.
 pub(super) fn plant(
-    seed: &Seed,
+    seed: &RestoredDataDir,
     database: &Database,
     contents: &Contents,
     bump: i64,
@@ -120,21 +120,21 @@ pub(super) fn plant(
     last_look: impl FnOnce() -> Result<(), OperateError>,
 ) -> Result<Planted, OperateError> {
     let (mut versions, mut revision) = (0, Revision(0));
-    let identity = seed.plant(|loader| -> Result<SeedRevisions, OperateError> {
+    let identity = seed.create(|loader| -> Result<RestoreRevisions, OperateError> {
         versions = load_versions(database, loader)?;
         load_contents(contents, database.path(), loader)?;
         last_look()?;
         let latest = loader.revision().max(contents.compacted);
         revision = Revision(latest.0.saturating_add(bump));
         let compacted = if mark_compacted { revision } else { contents.compacted };
-        Ok(SeedRevisions { revision, compacted, cleaned: contents.cleaned })
+        Ok(RestoreRevisions { revision, compacted, cleaned: contents.cleaned })
     })?;
     Ok(Planted { identity, versions, revision })
 }
 
 impl NewMemberFlags {
     /// The member to be; `origin` names what it is made from.
-    pub(super) fn seed(&self, origin: &[u8]) -> Result<Seed, OperateError> {
+    pub(super) fn seed(&self, origin: &[u8]) -> Result<RestoredDataDir, OperateError> {
         let initial_cluster = match &self.initial_cluster {
             Some(text) => parse_cluster(text)?,
             None => BTreeMap::from([(self.name.clone(), self.initial_advertise_peer_urls.clone())]),
@@ -157,7 +157,7 @@ impl NewMemberFlags {
             write!(token, "{byte:02x}").expect("a String takes any text");
         }
         let (name, wal_dir) = (self.name.clone(), self.wal_dir.clone());
-        Ok(Seed { data_dir, name, initial_cluster, token, wal_dir, takes_over: false })
+        Ok(RestoredDataDir { data_dir, name, initial_cluster, token, wal_dir, takes_over: false })
     }
 }
 

@@ -20,7 +20,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_disk::{DiskError, Scrub, View};
-use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, giving_way};
+use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, periodic_yield};
 
 use crate::context::Context;
 use comparison::{Choice, Judgement, Published, Reading, Verdict, judge_digests, judge_readings};
@@ -33,7 +33,7 @@ const CHOICES_PASSED_OVER_MAX: u32 = 11;
 /// clusters are read whole each time; a gibibyte takes 21 minutes, and every thousand versions from before the last compaction five seconds more.
 const STRETCH_BYTES: u64 = 4 * 1024 * 1024;
 /// For so long at most a reading gives way to other threads. All members read at the same moment, so that no quorum is without one who does.
-const GIVING_WAY_MAX: Duration = Duration::from_millis(100);
+const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
 /// How often a member looks whether there is something to publish or to compare: all must have done so before the next
 /// choice. Costs a few reads.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -109,7 +109,7 @@ pub(super) async fn step_aside(context: &Context) {
         !is_damaged && !is_raised(context, Alarm { member, kind: AlarmKind::Corrupt })
     };
     if context.member.leads()
-        && let Some(successor) = context.member.successor_with_room(is_sound)
+        && let Some(successor) = context.member.successor_with_free_space(is_sound)
         && let Err(error) = context.member.move_leader(successor).await
     {
         tracing::warn!(%error, "this member's data is corrupt or damaged, and it still leads");
@@ -128,7 +128,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     }
     // On from where the last one ended, and then from the beginning again.
     let from = last.and_then(|last| last.stretch?.to).unwrap_or_default();
-    let stretch = told(blocking(move || view.hash_range(from, STRETCH_BYTES, giving_way(GIVING_WAY_MAX))).await);
+    let stretch = told(blocking(move || view.hash_range(from, STRETCH_BYTES, periodic_yield(YIELD_TIME_MAX))).await);
     record(context, COMPARISON_RECORD.to_owned(), &Choice { revision, stretch }).await;
     0
 }
@@ -184,8 +184,9 @@ impl Comparing {
 
     fn compare(&mut self, context: &Context, own: &Published) {
         let view = context.member.keyspace().view();
-        let roster = context.member.roster();
-        let voters: Vec<MemberId> = roster.members().iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
+        let cluster_members = context.member.cluster_members();
+        let voters: Vec<MemberId> =
+            cluster_members.members().iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
         let published: Vec<(MemberId, Published)> =
             voters.iter().filter_map(|id| Some((*id, read(&view, &member_name(*id))?))).collect();
         let agreeing = heed(context, &judge_digests(own, &published, voters.len()));
@@ -206,7 +207,7 @@ impl Comparing {
 async fn read_through(marked: Arc<View>) -> Option<Reading> {
     let stretch = read::<Choice>(&marked, COMPARISON_RECORD)?.stretch?;
     let index = marked.position()?.index;
-    let sums = told(blocking(move || marked.range_hashes(&stretch, giving_way(GIVING_WAY_MAX))).await)?;
+    let sums = told(blocking(move || marked.range_hashes(&stretch, periodic_yield(YIELD_TIME_MAX))).await)?;
     let program = blocking(program::own_name).await.map_err(|error| error.to_string());
     match program.and_then(|name| name.map_err(ToString::to_string)) {
         Ok(program) => Some(Reading { index, version: program.to_owned(), sums }),

@@ -59,15 +59,18 @@ fn decide(shortage: &Shortage) -> Order {
 }
 
 fn look(context: &Context) -> Shortage {
-    let (member, roster) = (&context.member, context.member.roster());
+    let (member, cluster_members) = (&context.member, context.member.cluster_members());
     let alarms = member.keyspace().view().alarms();
     let raised = alarms.iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace).map(|alarm| alarm.member);
     Shortage {
-        short: roster.voters_short_of_room().collect(),
-        can_take_writes: roster.can_take_writes(),
-        raised: raised.map(|id| (id, roster.is_short_of_room(id) || roster.is_removed(id))).collect(),
+        short: cluster_members.voters_low_on_space().collect(),
+        can_take_writes: cluster_members.can_take_writes(),
+        raised: raised.map(|id| (id, cluster_members.is_low_on_space(id) || cluster_members.is_removed(id))).collect(),
         is_within_quota: is_within_quota(context),
-        successor: roster.is_short_of_room(member.id()).then(|| member.successor_with_room(|_| true)).flatten(),
+        successor: cluster_members
+            .is_low_on_space(member.id())
+            .then(|| member.successor_with_free_space(|_| true))
+            .flatten(),
     }
 }
 

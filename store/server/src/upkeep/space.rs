@@ -7,7 +7,7 @@ use std::{io, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
-use xebec_store_raft::{DiskSpace, Reserve, blocking, room_command};
+use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
 
 use super::shortage::Relief;
 use crate::context::Context;
@@ -193,7 +193,7 @@ impl Space {
         let is_less = member.keyspace().view().live_bytes() < health.full_at_bytes.load(Ordering::Relaxed);
         let facts = Facts {
             disk,
-            is_told: self.told.unwrap_or_else(|| member.roster().is_short_of_room(member.id())),
+            is_told: self.told.unwrap_or_else(|| member.cluster_members().is_low_on_space(member.id())),
             is_just_told: self.told_short_at.is_some_and(|at| at.elapsed() < SHORT_MIN),
             is_raised,
             is_own: health.no_space_raised.load(Ordering::Relaxed),
@@ -218,7 +218,7 @@ impl Space {
         // Where writes go on there is always something to merge: then only a compaction makes it worth while.
         let is_due = compacted != self.reclaimed || (facts.is_raised && self.count.is_multiple_of(LOOKS_PER_RECLAIM));
         if (facts.is_raised || facts.is_told) && is_due && keyspace.is_clean() {
-            self.context.member.shorten_log_soon();
+            self.context.member.purge_log_soon();
             super::reclaim(&self.context);
             self.reclaimed = compacted;
         }
@@ -259,7 +259,7 @@ impl Space {
     }
 
     async fn tell(&mut self, is_short: bool) -> bool {
-        let is_done = propose(&self.context, room_command(self.own.member, is_short)).await;
+        let is_done = propose(&self.context, low_disk_space_command(self.own.member, is_short)).await;
         if is_done {
             self.told = Some(is_short);
         }
