@@ -66,7 +66,7 @@ pub fn main() {
     if let Err(error) = log::install(store.as_ref(), level).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
         if error.chain().any(xebec_store::is_stuck) {
-            eprintln!("xebec: failed to re-execute: {}", xebec_store::start_anew());
+            eprintln!("xebec: failed to re-execute: {}", xebec_store::reexec());
         }
         process::exit(1);
     }

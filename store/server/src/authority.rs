@@ -31,35 +31,35 @@ const HEADERS: u8 = 1;
 const BEFORE_FIELDS: [(u8, usize); 2] = [(0x08, 1), (0x20, 5)];
 
 /// A client's connection, whose requests are read with an `:authority` that is one. Writes pass through.
-pub(crate) struct Mending<S> {
+pub(crate) struct Rewriting<S> {
     stream: S,
     /// `None` once there is nothing to mend.
-    mender: Option<Mender>,
+    rewriter: Option<AuthorityRewriter>,
 }
 
-impl<S> Mending<S> {
+impl<S> Rewriting<S> {
     pub fn new(stream: S) -> Self {
-        Self { stream, mender: Some(Mender::default()) }
+        Self { stream, rewriter: Some(AuthorityRewriter::default()) }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Mending<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Rewriting<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        while let Some(mender) = &mut this.mender {
-            if !mender.ready.is_empty() {
-                into.put_slice(&mender.ready.split_to(mender.ready.len().min(into.remaining())));
+        while let Some(rewriter) = &mut this.rewriter {
+            if !rewriter.ready.is_empty() {
+                into.put_slice(&rewriter.ready.split_to(rewriter.ready.len().min(into.remaining())));
                 return Poll::Ready(Ok(()));
             }
-            if mender.stage == Stage::Over {
-                this.mender = None;
+            if rewriter.stage == Stage::Over {
+                this.rewriter = None;
                 break;
             }
             let before = into.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, into))?;
             match &into.filled()[before..] {
-                [] => mender.end(),
-                received => mender.feed(received),
+                [] => rewriter.end(),
+                received => rewriter.feed(received),
             }
             into.set_filled(before);
         }
@@ -67,7 +67,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Mending<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Mending<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Rewriting<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.get_mut().stream).poll_write(cx, bytes)
     }
@@ -90,21 +90,21 @@ enum Stage {
     /// It is, and has not made a request.
     BeforeRequests,
     /// Its first request was mended. Later ones refer to that, or spell the authority out again.
-    Mending,
+    Rewriting,
     /// Everything passes.
     Over,
 }
 
 /// Turns what a client sends into what the server reads.
 #[derive(Default)]
-struct Mender {
+struct AuthorityRewriter {
     stage: Stage,
     /// The beginning of the preface or of a frame, of which the server could make nothing either.
     held: BytesMut,
     ready: BytesMut,
 }
 
-impl Mender {
+impl AuthorityRewriter {
     fn feed(&mut self, received: &[u8]) {
         self.held.extend_from_slice(received);
         if self.stage == Stage::Preface {
@@ -115,7 +115,7 @@ impl Mender {
                 self.stage = Stage::Over;
             }
         }
-        while matches!(self.stage, Stage::BeforeRequests | Stage::Mending)
+        while matches!(self.stage, Stage::BeforeRequests | Stage::Rewriting)
             && let [high, middle, low, kind, ..] = self.held[..]
         {
             let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
@@ -144,18 +144,18 @@ impl Mender {
 
     fn pass_request(&mut self, frame_bytes: usize) {
         let frame = self.held.split_to(frame_bytes);
-        let mended = mend(&frame);
+        let rewritten = rewrite(&frame);
         if self.stage == Stage::BeforeRequests {
-            self.stage = if mended.is_some() { Stage::Mending } else { Stage::Over };
+            self.stage = if rewritten.is_some() { Stage::Rewriting } else { Stage::Over };
         }
-        self.ready.extend_from_slice(mended.as_deref().unwrap_or(&frame));
+        self.ready.extend_from_slice(rewritten.as_deref().unwrap_or(&frame));
     }
 }
 
 /// A whole HEADERS frame with a host's name in place of an authority that is none; `None` if it spells out no such thing.
 ///
 /// The name is as long as what it replaces: by the lengths of fields, both ends work out which of them they still know (RFC 7541, 4.4).
-fn mend(frame: &[u8]) -> Option<Vec<u8>> {
+fn rewrite(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = frame[LENGTH_BYTES + 1];
     let before: usize = BEFORE_FIELDS.iter().filter(|(flag, _)| flags & flag != 0).map(|(_, bytes)| bytes).sum();
     let hpack::Literal { place, text } = hpack::authority(frame, HEAD_BYTES + before)?;
@@ -163,20 +163,20 @@ fn mend(frame: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
     let name: Vec<u8> = text.iter().map(|&byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' }).collect();
-    let mut mended = frame[..place.start].to_vec();
-    hpack::put_literal(&mut mended, &name);
-    mended.extend_from_slice(&frame[place.end..]);
-    let payload_bytes = mended.len() - HEAD_BYTES;
-    (&mut mended[..LENGTH_BYTES]).put_uint(payload_bytes as u64, LENGTH_BYTES);
-    Some(mended)
+    let mut rewritten = frame[..place.start].to_vec();
+    hpack::put_literal(&mut rewritten, &name);
+    rewritten.extend_from_slice(&frame[place.end..]);
+    let payload_bytes = rewritten.len() - HEAD_BYTES;
+    (&mut rewritten[..LENGTH_BYTES]).put_uint(payload_bytes as u64, LENGTH_BYTES);
+    Some(rewritten)
 }
 
 /// What the server reads of a connection that brings these pieces and ends.
 pub fn mend_authorities<'p>(pieces: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
-    let mut mender = Mender::default();
-    pieces.into_iter().for_each(|piece| mender.feed(piece));
-    mender.end();
-    mender.ready.into()
+    let mut rewriter = AuthorityRewriter::default();
+    pieces.into_iter().for_each(|piece| rewriter.feed(piece));
+    rewriter.end();
+    rewriter.ready.into()
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
     const URL: &str = "http://127.0.0.1:2379";
-    const URL_MENDED: &str = "http---127-0-0-1-2379";
+    const URL_REWRITTEN: &str = "http---127-0-0-1-2379";
 
     /// Header fields with an authority that both ends are to remember.
     fn fields(authority: &str) -> Vec<u8> {
@@ -223,7 +223,7 @@ mod tests {
                 seen.try_send(request.uri().host().map(str::len)).unwrap();
                 async { Ok::<_, Infallible>(Response::new(String::new())) }
             });
-            let server = TokioIo::new(Mending::new(server));
+            let server = TokioIo::new(Rewriting::new(server));
             tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(server, service));
             for _ in 0..3 {
                 let host_bytes = timeout(PATIENCE, hosts.recv()).await.expect("the request is not refused");
@@ -242,7 +242,7 @@ mod tests {
         };
         let sent = with(URL);
         for piece_bytes in 1..=sent.len() {
-            assert_eq!(mend_authorities(sent.chunks(piece_bytes)), with(URL_MENDED), "pieces of {piece_bytes}");
+            assert_eq!(mend_authorities(sent.chunks(piece_bytes)), with(URL_REWRITTEN), "pieces of {piece_bytes}");
         }
     }
 
@@ -259,9 +259,9 @@ mod tests {
         let too_long = connection(&[frame(DATA, 0, 1, &[0; PAYLOAD_BYTES_MAX + 1])]);
         let sound = connection(&[request(1, "[::1]:2379"), request(3, URL)]);
         for sent in [b"PUT / HTTP/1.0\r\n\r\n", &sound[..sound.len() - 1], &too_long[..100]] {
-            let mut mender = Mender::default();
-            mender.feed(sent);
-            assert_eq!((mender.stage, &mender.ready[..]), (Stage::Over, sent));
+            let mut rewriter = AuthorityRewriter::default();
+            rewriter.feed(sent);
+            assert_eq!((rewriter.stage, &rewriter.ready[..]), (Stage::Over, sent));
         }
     }
 
@@ -270,7 +270,7 @@ mod tests {
         let whole = connection(&[request(1, URL)]);
         for sent in [&whole[..5], &whole[..whole.len() - 1]] {
             let mut read = Vec::new();
-            Mending::new(sent).read_to_end(&mut read).await.unwrap();
+            Rewriting::new(sent).read_to_end(&mut read).await.unwrap();
             assert_eq!(read, sent);
         }
     }

@@ -21,12 +21,12 @@ use xebec_store_raft::Member;
 
 use crate::{
     auth::Authenticator,
-    hot_lists::HotLists,
+    background::Health,
+    list_cache::ListCache,
     metrics::Metrics,
     proposal::Proposal,
     response_budget::ResponseBudget,
     status::{self, IntoStatus},
-    upkeep::Health,
     watch_queue,
     watch_wire::Deliveries,
 };
@@ -68,7 +68,7 @@ pub(crate) struct Context {
     /// What waits for slow watchers.
     pub watch_responses: ResponseBudget,
     /// Lists that are asked for often.
-    pub lists: Arc<HotLists>,
+    pub lists: Arc<ListCache>,
     /// What watchers were told a moment ago.
     pub deliveries: Arc<Deliveries>,
     /// What the member's upkeep has found.
@@ -232,7 +232,7 @@ impl Context {
 
     /// While space is short, refuses a deletion that needs more than there is: the end of every key is written down, and a command is
     /// applied as a whole.
-    pub async fn check_room_to_delete(&self, command: &Command) -> Result<(), Status> {
+    pub async fn check_space_to_delete(&self, command: &Command) -> Result<(), Status> {
         let view = self.member.keyspace().view();
         if view.alarms().is_empty() {
             return Ok(());

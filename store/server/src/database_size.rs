@@ -31,13 +31,13 @@ impl DatabaseSize {
         let keyspace = context.member.keyspace().clone();
         let sizes = blocking(move || keyspace.sizes().map_err(IntoStatus::into_status)).await?;
         let quota_bytes = u64::try_from(context.limits.quota_bytes).ok().filter(|quota| *quota > 0);
-        Ok(Self::of(&sizes, quota_bytes, context.health.room_bytes()))
+        Ok(Self::of(&sizes, quota_bytes, context.health.available_bytes()))
     }
 
     /// A quota counts what is stored, as it was before compression: so does the size then. Without one the disk is the
     /// limit, where files count: the store can have theirs and the room beside them. What is stored may be more than its
     /// files, being compressed in them or not in them yet.
-    fn of(sizes: &Sizes, quota_bytes: Option<u64>, room_bytes: Option<u64>) -> Self {
+    fn of(sizes: &Sizes, quota_bytes: Option<u64>, available_bytes: Option<u64>) -> Self {
         let Sizes { live_bytes, disk_bytes, keys } = *sizes;
         // Never 0, as etcd's is not: JSON leaves a 0 out, and whoever asks an empty store would miss the field.
         let live_bytes = live_bytes.max(1);
@@ -51,7 +51,7 @@ impl DatabaseSize {
             None => Self {
                 total_bytes: disk_bytes,
                 in_use_bytes: live_bytes.min(disk_bytes),
-                limit_bytes: room_bytes.map(|room_bytes| disk_bytes.saturating_add(room_bytes)),
+                limit_bytes: available_bytes.map(|available_bytes| disk_bytes.saturating_add(available_bytes)),
                 keys,
             },
         }

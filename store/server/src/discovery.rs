@@ -117,7 +117,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
     let registry = format!("/_etcd/registry/{}", discovery.discovery_token);
     let id = member_id(&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
     let urls = flags.initial_advertise_peer_urls.iter().map(|url| format!("{}={url}", flags.name));
-    let meeting = Meeting {
+    let meeting = Rendezvous {
         size_key: format!("{registry}/_config/size"),
         members: format!("{registry}/members/"),
         own_key: format!("{registry}/members/{id:x}"),
@@ -126,7 +126,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
     };
     loop {
         let failed = match discovery.client().connect().await {
-            Ok((_, connection)) => match meeting.attend(connection).await {
+            Ok((_, connection)) => match meeting.register_and_wait(connection).await {
                 Ok(cluster) => {
                     tracing::info!(cluster, "found the first members");
                     flags.initial_cluster = Some(cluster);
@@ -156,7 +156,7 @@ impl From<Status> for Failure {
 }
 
 /// Where the first members meet, and what this one says there.
-struct Meeting {
+struct Rendezvous {
     size_key: String,
     members: String,
     own_key: String,
@@ -193,7 +193,7 @@ pub(crate) fn read_answers(
     members: RangeResponse,
     own_key: &str,
 ) -> Result<Option<String>, String> {
-    let meeting = Meeting {
+    let meeting = Rendezvous {
         size_key: String::new(),
         members: String::new(),
         own_key: own_key.to_owned(),
@@ -207,7 +207,7 @@ pub(crate) fn read_answers(
     })
 }
 
-impl Meeting {
+impl Rendezvous {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.request_timeout);
@@ -215,7 +215,7 @@ impl Meeting {
     }
 
     /// Registers this member, and waits until all are there.
-    async fn attend(&self, connection: Connection) -> Result<String, Failure> {
+    async fn register_and_wait(&self, connection: Connection) -> Result<String, Failure> {
         let mut kv = KvClient::new(connection.clone());
         let size = self.size(&mut kv).await?;
         let present = self.present(&mut kv).await?;

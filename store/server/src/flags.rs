@@ -1,34 +1,34 @@
 //! etcd's command line (etcd `server/embed/config.go`), as far as it means something here.
 
+mod background;
+mod command_line;
+#[cfg(test)]
+mod command_line_tests;
 mod config_file;
 mod connections;
 mod duration;
-mod elsewhere;
+mod etcd_compat;
 mod gates;
 mod http;
-mod line;
-#[cfg(test)]
-mod lines_tests;
 mod log;
 mod tls;
-mod upkeep;
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{ArgAction, Args, Command, FromArgMatches as _, builder::ArgPredicate};
 
+pub use background::BackgroundTaskFlags;
+pub(crate) use command_line::{Environment, Line, MEMBER_PREFIX, find, is_switch, split, unrecognized};
 pub(crate) use config_file::{check, from_words, parse as parse_config, read as read_config_file};
 pub(crate) use connections::CONCURRENT_STREAMS_DEFAULT;
 pub use connections::ConnectionFlags;
 pub(crate) use duration::{parse as parse_duration, parse_or_seconds as parse_duration_or_seconds};
-pub use elsewhere::Elsewhere;
+pub use etcd_compat::EtcdCompatFlags;
 pub use gates::FeatureGates;
 pub(crate) use gates::features;
 pub use http::HttpFlags;
-pub(crate) use line::{Environment, Line, MEMBER_PREFIX, find, is_switch, split, unrecognized};
 pub use log::{LogFlags, LogFormat, LogLevel};
 pub use tls::TlsFlags;
-pub use upkeep::UpkeepFlags;
 
 use crate::{
     auth::{BCRYPT_COST_DEFAULT, TOKEN_TTL_SECONDS_DEFAULT},
@@ -175,10 +175,10 @@ pub struct Flags {
     pub feature_gates: FeatureGates,
     /// Compaction, and checks of the data.
     #[command(flatten)]
-    pub upkeep: UpkeepFlags,
+    pub upkeep: BackgroundTaskFlags,
     /// Flags of etcd's without a meaning here. Last, so that whatever has one comes before.
     #[command(flatten)]
-    pub elsewhere: Elsewhere,
+    pub elsewhere: EtcdCompatFlags,
 }
 
 impl Flags {

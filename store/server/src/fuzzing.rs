@@ -18,13 +18,11 @@ use crate::{
     Error, Flags, MAX_TXN_OPS_DEFAULT,
     auth::{self, Authenticator, TokenChecker},
     context::Context,
-    convert,
-    direct::Direct,
-    discovery,
+    convert, discovery,
     endpoint::Endpoint,
-    flags,
-    front::Front,
-    gateway, initial,
+    fast_path::FastPath,
+    flags, gateway, initial,
+    mux::Mux,
     operate::{self, NewMemberFlags, RestoreFlags},
     run::{client_router, limits},
 };
@@ -89,8 +87,8 @@ pub fn front(member: &Member, flags: &Flags) -> Result<Router, Error> {
     let authenticator = Arc::new(Authenticator::new(flags)?);
     let context = Context::new(member.clone(), limits(flags), authenticator);
     let services = client_router(&context);
-    let direct = Direct::new(context.clone());
-    Ok(direct.before(Front::new(context, flags.http.clone(), services).both(false)))
+    let direct = FastPath::new(context.clone());
+    Ok(direct.before(Mux::new(context, flags.http.clone(), services).both(false)))
 }
 
 /// The paths of the JSON gateway, and the full name of the method that each calls.

@@ -8,10 +8,10 @@ use xebec_store_raft::Member;
 use crate::{
     Error, Flags,
     auth::Authenticator,
+    background,
     context::Context,
-    direct::Direct,
+    fast_path::FastPath,
     run::{client_router, limits},
-    upkeep,
 };
 
 /// What a member serves on its client port, with the limits that the flags give. From here on it also compares what it holds
@@ -22,7 +22,7 @@ use crate::{
 pub fn client_services(member: &Member, flags: &Flags) -> Result<Router, Error> {
     let authenticator = Arc::new(Authenticator::new(flags)?);
     let context = Context::new(member.clone(), limits(flags), authenticator);
-    member.raft_runtime().spawn(upkeep::compare(context.clone(), Duration::ZERO));
+    member.raft_runtime().spawn(background::compare(context.clone(), Duration::ZERO));
     let router = client_router(&context);
-    Ok(Direct::new(context).before(router))
+    Ok(FastPath::new(context).before(router))
 }

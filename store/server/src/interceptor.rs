@@ -131,7 +131,7 @@ impl http_body::Body for Answer {
             && let Some(ending) = &mut self.ending
             && let Poll::Ready(status) = ending.as_mut().poll(cx)
         {
-            return Poll::Ready(Some(Ok(self.send_away(&status))));
+            return Poll::Ready(Some(Ok(self.end_leaderless(&status))));
         }
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
         match &polled {
@@ -168,7 +168,7 @@ impl http_body::Body for Answer {
 
 impl Answer {
     /// Ends the stream with an error.
-    fn send_away(&mut self, status: &Status) -> Frame<Bytes> {
+    fn end_leaderless(&mut self, status: &Status) -> Frame<Bytes> {
         self.is_over = true;
         self.inner = Body::empty();
         self.shares = None;

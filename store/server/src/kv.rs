@@ -70,7 +70,7 @@ impl KvService {
         if has_put {
             self.0.check_quota(request_bytes).await?;
         } else {
-            self.0.check_room_to_delete(&command).await?;
+            self.0.check_space_to_delete(&command).await?;
         }
         let share = metered::reserve_answer(&self.0, credentials, &command).await?;
         match self.0.propose_as(credentials, Proposal::of(command, request_bytes)).await? {
@@ -139,7 +139,7 @@ impl Kv for KvService {
         let delete = convert::delete_range(request);
         validate::delete_range(&delete).map_err(IntoStatus::into_status)?;
         let command = Command::DeleteRange(delete);
-        self.0.check_room_to_delete(&command).await?;
+        self.0.check_space_to_delete(&command).await?;
         let share = metered::reserve_answer(&self.0, &credentials, &command).await?;
         let outcome = self.0.propose_as(&credentials, Proposal::of(command, bytes)).await?;
         let Outcome::DeleteRange(response) = outcome else {

@@ -7,27 +7,27 @@ mod access;
 mod auth;
 mod auth_records;
 mod authority;
+mod background;
 mod client_versions;
 mod cluster;
 mod concurrency;
 mod context;
 mod convert;
 mod database_size;
-mod direct;
+mod deprecated;
 mod discovery;
 mod downgrade;
 mod encode;
 mod endpoint;
 mod exposition;
+mod fast_path;
 mod flags;
 mod fragments;
 #[cfg(test)]
 mod frames;
-mod front;
 pub mod fuzzing;
 mod gateway;
 mod health;
-mod hot_lists;
 mod http;
 mod in_process;
 mod initial;
@@ -35,15 +35,17 @@ mod interceptor;
 mod kv;
 mod learner;
 mod lease;
+mod list_cache;
 mod listen;
 mod maintenance;
 mod message_limit;
 mod messages;
 mod metered;
 mod metrics;
+mod mux;
 mod operate;
 mod peer_dialer;
-mod peer_origin;
+mod peer_san;
 mod process;
 mod proposal;
 mod range_read;
@@ -52,21 +54,21 @@ mod response_budget;
 mod run;
 mod snapshot;
 mod status;
-mod supervisor;
+mod systemd;
 mod tls;
-mod upkeep;
 mod version;
 mod watch;
 mod watch_queue;
 mod watch_wire;
 
+pub use deprecated::*;
 pub use discovery::DiscoveryFlags;
 pub use flags::{
-    ConnectionFlags, Elsewhere, FeatureGates, Flags, HttpFlags, LogFlags, LogFormat, LogLevel,
-    MAX_REQUEST_BYTES_DEFAULT, MAX_TXN_OPS_DEFAULT, TlsFlags, UpkeepFlags,
+    BackgroundTaskFlags, ConnectionFlags, EtcdCompatFlags, FeatureGates, Flags, HttpFlags, LogFlags, LogFormat,
+    LogLevel, MAX_REQUEST_BYTES_DEFAULT, MAX_TXN_OPS_DEFAULT, TlsFlags,
 };
 pub use in_process::client_services;
 pub use initial::MembershipFlags;
 pub use operate::{OperateError, StoreCommand, command, command_line};
 pub use response_budget::RESPONSE_BYTES_IN_FLIGHT_DEFAULT;
-pub use run::{Error, is_stuck, run, start_anew};
+pub use run::{Error, is_stuck, reexec, run};

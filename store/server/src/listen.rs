@@ -26,11 +26,11 @@ use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{
     auth::CommonName,
-    authority::Mending,
-    direct::Door,
+    authority::Rewriting,
     endpoint::{Listener, Port, Security, Wire},
+    fast_path::ConnectionService,
     flags::{CONCURRENT_STREAMS_DEFAULT, ConnectionFlags},
-    peer_origin::{self, Misplaced},
+    peer_san::{self, SanMismatch},
 };
 
 /// Files that no port takes from the process: as many tables as RocksDB keeps open (`store/disk/src/options.rs`), and for the rest what
@@ -110,8 +110,8 @@ fn connections_max(files: u64) -> usize {
 pub(crate) struct Service {
     /// `client` or `peer`, for the log.
     pub kind: &'static str,
-    pub plain: Door,
-    pub encrypted: Door,
+    pub plain: ConnectionService,
+    pub encrypted: ConnectionService,
     pub limits: ConnectionLimits,
     /// Whether who shows a certificate has to come from where it says.
     pub checks_origin: bool,
@@ -222,8 +222,8 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
             {
                 return tracing::warn!(remote_addr = from, %error, "rejected connection on {} endpoint", service.kind);
             }
-            let door = service.encrypted.for_client(common_name(&stream));
-            speak(stream, door, service.limits, stop).await;
+            let connection_service = service.encrypted.for_client(common_name(&stream));
+            speak(stream, connection_service, service.limits, stop).await;
         }
         // Balancers look whether a port is open, and go.
         Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => tracing::debug!(from, %error, "no handshake"),
@@ -247,13 +247,13 @@ async fn begins_tls(wire: &Wire) -> io::Result<bool> {
 
 /// Whether the client's certificate, if it has shown one, belongs where it comes from. Who comes through the file system comes from
 /// this machine.
-async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), Misplaced> {
+async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), SanMismatch> {
     let (wire, session) = stream.get_ref();
     let (Either::Left(wire), Some([certificate, ..])) = (wire, session.peer_certificates()) else {
         return Ok(());
     };
     let address = wire.peer_addr()?.ip();
-    peer_origin::check(certificate, address).await
+    peer_san::check(certificate, address).await
 }
 
 /// Whom the client's certificate names, if it has shown one. The handshake has verified it.
@@ -270,7 +270,7 @@ fn common_name(stream: &TlsStream<Wire>) -> Option<CommonName> {
 
 async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     stream: S,
-    door: Door,
+    connection_service: ConnectionService,
     limits: ConnectionLimits,
     stop: CancellationToken,
 ) {
@@ -288,8 +288,8 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .keep_alive_interval(limits.probe_after)
         .keep_alive_timeout(limits.probe_timeout);
     builder.http1().timer(TokioTimer::new());
-    let stream = Mending::new(CoalescingStream::new(stream));
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), door);
+    let stream = Rewriting::new(CoalescingStream::new(stream));
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), connection_service);
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
@@ -326,8 +326,8 @@ mod tests {
         // The server finds all of it there when it first looks.
         let (mut client, server) = duplex(sent.len());
         client.write_all(&sent).await.unwrap();
-        let door = Door::from(axum::Router::<()>::new());
-        tokio::spawn(speak(server, door, ConnectionLimits::default(), CancellationToken::new()));
+        let connection_service = ConnectionService::from(axum::Router::<()>::new());
+        tokio::spawn(speak(server, connection_service, ConnectionLimits::default(), CancellationToken::new()));
         loop {
             let mut head = [0; 9];
             client.read_exact(&mut head).await.unwrap();

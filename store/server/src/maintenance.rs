@@ -14,11 +14,11 @@ use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Response as Outcome,
 
 use crate::{
     auth::{Credentials, Demand},
+    background,
     context::{Context, blocking},
     database_size::DatabaseSize,
     downgrade, snapshot,
     status::{self, IntoStatus},
-    upkeep,
     version::SERVER_VERSION,
 };
 
@@ -147,7 +147,7 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
         // RocksDB needs no defragmentation; this merely gives back space soon that it would give back in time.
-        upkeep::reclaim(&self.0);
+        background::reclaim(&self.0);
         // As etcd answers it: without a header.
         Ok(Response::new(pb::DefragmentResponse::default()))
     }

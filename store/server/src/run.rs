@@ -21,13 +21,13 @@ use xebec_store_raft::{Member, PeerService, StartError, start};
 use crate::{
     Flags,
     auth::{self, AuthService, Authenticator},
+    background,
     cluster::ClusterService,
     concurrency::{ElectionService, LockService},
     context::{Context, Limits},
-    direct::Door,
     discovery,
     endpoint::{Endpoint, Port, Purpose, bind},
-    front::Front,
+    fast_path::ConnectionService,
     initial,
     kv::KvService,
     learner,
@@ -35,8 +35,9 @@ use crate::{
     listen::{self, ConnectionLimits, Service},
     maintenance::{HealthService, MaintenanceService},
     metrics,
+    mux::Mux,
     operate::{self, OperateError},
-    peer_dialer, supervisor, tls, upkeep,
+    peer_dialer, systemd, tls,
     watch::WatchService,
     watch_wire::WatchServer,
 };
@@ -94,7 +95,7 @@ pub fn is_stuck(error: &(dyn std::error::Error + 'static)) -> bool {
 ///
 /// `--force-new-cluster` stays on that line, and is not obeyed again: the data directory remembers it. Without the flag it
 /// would forget, and the next start with the whole line, by a service say, would expel whoever has joined since.
-pub fn start_anew() -> io::Error {
+pub fn reexec() -> io::Error {
     match env::current_exe() {
         Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
         Err(error) => error,
@@ -141,7 +142,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         },
     };
     let member = start(initial::member_config(&flags, peer_dialer::dialer(&flags)?)?).await?;
-    let served = match upkeep::initial_check(&member, &flags).await {
+    let served = match background::initial_check(&member, &flags).await {
         Ok(()) => serve(&flags, &member, authenticator, client_ports, &peer_endpoints, peer_tls.as_ref(), &stop).await,
         Err(error) => Err(error),
     };
@@ -196,10 +197,10 @@ async fn serve(
     }
     let context = Context::new(member.clone(), limits(flags), authenticator);
     tokio::spawn(metrics::follow_leaders(context.clone()));
-    upkeep::spawn(&context, flags);
+    background::spawn(&context, flags);
     tokio::spawn(auth::expire_tokens(member.clone()));
-    let front = Front::new(context.clone(), flags.http.clone(), client_router(&context));
-    let clients = serve_clients(&front, ConnectionLimits::of(&flags.connections), client_ports);
+    let mux = Mux::new(context.clone(), flags.http.clone(), client_router(&context));
+    let clients = serve_clients(&mux, ConnectionLimits::of(&flags.connections), client_ports);
     tokio::spawn(announce(member.clone(), flags.clone(), stop.clone()));
     tracing::info!(
         member = format!("{:x}", member.id()),
@@ -220,7 +221,7 @@ async fn announce(member: Member, flags: Flags, stop: CancellationToken) {
     if !stop.is_cancelled() && !member.stopped().is_cancelled() {
         // In etcd's words (`server/embed/serve.go`): scripts wait for them.
         tracing::info!(name = flags.name, clients = ?flags.listen_client_urls, "ready to serve client requests");
-        supervisor::tell_ready();
+        systemd::notify_ready();
     }
 }
 
@@ -256,24 +257,24 @@ pub(crate) fn client_router(context: &Context) -> Router {
 }
 
 /// Serves clients until the member stops, on each port by itself.
-fn serve_clients(front: &Front, limits: ConnectionLimits, ports: ClientPorts) -> JoinSet<()> {
+fn serve_clients(mux: &Mux, limits: ConnectionLimits, ports: ClientPorts) -> JoinSet<()> {
     let mut serving = JoinSet::new();
     let separate = !ports.http.is_empty();
-    let mut serve = |port: Port, plain: Door, encrypted: Door| {
+    let mut serve = |port: Port, plain: ConnectionService, encrypted: ConnectionService| {
         let service = Service { kind: "client", plain, encrypted, limits, checks_origin: false };
-        serving.spawn(listen::serve(port, service, front.stopped().clone()));
+        serving.spawn(listen::serve(port, service, mux.stopped().clone()));
     };
     for port in ports.client {
         match separate {
-            true => serve(port, front.grpc_door(), front.grpc_door()),
-            false => serve(port, front.door(false), front.door(true)),
+            true => serve(port, mux.grpc_service(), mux.grpc_service()),
+            false => serve(port, mux.service(false), mux.service(true)),
         }
     }
     for port in ports.http {
-        serve(port, front.http(false).into(), front.http(true).into());
+        serve(port, mux.http(false).into(), mux.http(true).into());
     }
     for port in ports.metrics {
-        serve(port, front.metrics().into(), front.metrics().into());
+        serve(port, mux.metrics().into(), mux.metrics().into());
     }
     serving
 }

@@ -21,7 +21,7 @@ pub(crate) fn for_clients(flags: &Flags) -> Result<Option<Arc<ServerConfig>>, Er
     match files.server(&policy)? {
         None if flags.tls.auto_tls => {
             let urls = flags.listen_client_urls.iter().chain(&flags.http.listen_client_http_urls);
-            Ok(Some(files.unvouched(flags, urls, &policy)?))
+            Ok(Some(files.self_signed(flags, urls, &policy)?))
         }
         config => Ok(config),
     }
@@ -38,7 +38,9 @@ pub(crate) fn for_peers(flags: &Flags) -> Result<Option<Arc<ServerConfig>>, Erro
     };
     let policy = flags.tls.peer_policy();
     match files.server(&policy)? {
-        None if flags.tls.peer_auto_tls => Ok(Some(files.unvouched(flags, flags.listen_peer_urls.iter(), &policy)?)),
+        None if flags.tls.peer_auto_tls => {
+            Ok(Some(files.self_signed(flags, flags.listen_peer_urls.iter(), &policy)?))
+        }
         config => Ok(config),
     }
 }
@@ -78,7 +80,7 @@ impl Files<'_> {
     }
 
     /// `--auto-tls`, `--peer-auto-tls`. etcd forgets the authorities that are named beside it; here they are missed.
-    fn unvouched<'u>(
+    fn self_signed<'u>(
         &self,
         flags: &Flags,
         urls: impl Iterator<Item = &'u String>,

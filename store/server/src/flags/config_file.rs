@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::Value;
 
-use super::{CLIENT_URL_DEFAULT, Flags, elsewhere::todays_name};
+use super::{CLIENT_URL_DEFAULT, Flags, etcd_compat::current_name};
 
 /// Sections, and the prefix that their keys have as flags.
 const SECTIONS: [(&str, &str); 3] =
@@ -83,7 +83,7 @@ fn argument(flag: &str, value: &Value) -> Result<Option<String>, String> {
 
 fn is_duration(flag: &str) -> bool {
     flag.starts_with("grpc-keepalive-")
-        || matches!(todays_name(flag), "watch-progress-notify-interval" | "corrupt-check-time")
+        || matches!(current_name(flag), "watch-progress-notify-interval" | "corrupt-check-time")
 }
 
 /// Checks what clap cannot.
@@ -112,7 +112,7 @@ pub(crate) fn check(flags: &Flags) -> Result<(), String> {
         return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".to_owned());
     }
     flags.feature_gates.explain();
-    flags.elsewhere.judge()
+    flags.elsewhere.check()
 }
 
 #[cfg(test)]

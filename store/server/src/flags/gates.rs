@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::line::truth;
+use super::command_line::truth;
 
 /// What becomes of a gate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

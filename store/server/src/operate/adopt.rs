@@ -13,7 +13,7 @@ use std::{
 use xebec_store_raft::{ETCDS_MEMBER_DIR, ETCDS_MEMBER_DIR_MOVING, RestoredDataDir, is_initialized};
 use xebec_store_snapshot::{Contents, Database, WalSummary, check, contents_of, hash, read_versions, read_wal};
 
-use super::{OperateError, io_error, restore::plant};
+use super::{OperateError, io_error, restore::create_data_dir};
 
 /// Takes the directory over if it is etcd's. etcd's own files stay beside ours, under [`ETCDS_MEMBER_DIR`], and under `--wal-dir`
 /// where it is given.
@@ -90,7 +90,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     // The same at every member that was restored from the same snapshot, and at no other.
     let everything = hash(&contents, &mut |visit| read_versions(&database, visit))?;
     let token = format!("{:x}/{everything:08x}", wal.cluster);
-    let seed = RestoredDataDir {
+    let restored_dir = RestoredDataDir {
         data_dir: data_dir.to_owned(),
         name: own.name.clone(),
         initial_cluster,
@@ -99,11 +99,11 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         takes_over: true,
     };
     // etcd's directory keeps its name until ours is complete, so that etcd goes on with it if this is interrupted.
-    let planted = plant(&seed, &database, &contents, 0, false, || Ok(()))?;
+    let restored = create_data_dir(&restored_dir, &database, &contents, 0, false, || Ok(()))?;
     fs::rename(&moving, &kept).map_err(io_error(&moving))?;
     tracing::info!(
-        versions = planted.versions,
-        revision = planted.revision.0,
+        versions = restored.versions,
+        revision = restored.revision.0,
         etcds_files = %kept.display(),
         "took over a data directory of etcd's; its own files are kept, and can be removed"
     );

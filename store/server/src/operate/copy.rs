@@ -48,19 +48,19 @@ enum Part {
 
 /// What was copied, and what was not.
 #[derive(Default)]
-struct Tally {
+struct Totals {
     keys: u64,
     keys_without_lease: u64,
     leases: u64,
 }
 
-/// Copies what begins with `prefix` into a new member's data directory, if `last_look` allows it, which comes when
+/// Copies what begins with `prefix` into a new member's data directory, if `final_check` allows it, which comes when
 /// everything is read and nothing counts yet.
 pub(super) async fn copy(
     client: &ClientFlags,
     member: NewMemberFlags,
     prefix: &str,
-    last_look: impl Future<Output = Result<(), OperateError>>,
+    final_check: impl Future<Output = Result<(), OperateError>>,
 ) -> Result<(), OperateError> {
     let (endpoint, connection) = client.connect().await?;
     let mut source = Source {
@@ -75,56 +75,59 @@ pub(super) async fn copy(
     // A watch may still begin at the compacted revision itself, and what was deleted at the source's last one is not known.
     let revision = Revision(header.revision.saturating_add(1));
     let origin: Vec<u8> = header.cluster_id.to_be_bytes().into_iter().chain(revision.0.to_be_bytes()).collect();
-    let seed = member.seed(&origin)?;
-    let data_dir: PathBuf = seed.data_dir.clone();
+    let restored_dir = member.restored_dir(&origin)?;
+    let data_dir: PathBuf = restored_dir.data_dir.clone();
     let (parts, mut arriving) = mpsc::channel(PAGES_AHEAD_MAX);
-    let planting = blocking(move || {
-        seed.create(|loader| -> Result<RestoreRevisions, OperateError> {
-            let mut sub = 0;
-            loop {
-                match arriving.blocking_recv() {
-                    Some(Ok(Some(part))) => load(part, loader, &mut sub)?,
-                    Some(Ok(None)) => return Ok(RestoreRevisions { revision, compacted: revision, cleaned: revision }),
-                    Some(Err(error)) => return Err(error),
-                    None => return Err(OperateError::Plain("stopped".to_owned())),
+    let restoring = blocking(move || {
+        restored_dir
+            .create(|loader| -> Result<RestoreRevisions, OperateError> {
+                let mut sub = 0;
+                loop {
+                    match arriving.blocking_recv() {
+                        Some(Ok(Some(part))) => load(part, loader, &mut sub)?,
+                        Some(Ok(None)) => {
+                            return Ok(RestoreRevisions { revision, compacted: revision, cleaned: revision });
+                        }
+                        Some(Err(error)) => return Err(error),
+                        None => return Err(OperateError::Plain("stopped".to_owned())),
+                    }
                 }
-            }
-        })
-        .map(drop)
+            })
+            .map(drop)
     });
     let reading = async {
         let outcome = match source.read(first, header.revision, &parts).await {
-            Ok(tally) => last_look.await.map(|()| tally),
+            Ok(totals) => final_check.await.map(|()| totals),
             Err(error) => Err(error),
         };
-        let (end, tally) = match outcome {
-            Ok(tally) => (Ok(None), tally),
-            Err(error) => (Err(error), Tally::default()),
+        let (end, totals) = match outcome {
+            Ok(totals) => (Ok(None), totals),
+            Err(error) => (Err(error), Totals::default()),
         };
         if parts.send(end).await.is_err() {
             tracing::debug!("nobody waits for the end of the copy");
         }
         drop(parts);
-        tally
+        totals
     };
-    let (planted, tally) = tokio::join!(planting, reading);
-    planted?;
-    tell(&source.endpoint, &data_dir, header.revision, &tally);
+    let (restored, totals) = tokio::join!(restoring, reading);
+    restored?;
+    tell(&source.endpoint, &data_dir, header.revision, &totals);
     Ok(())
 }
 
-fn tell(endpoint: &str, data_dir: &std::path::Path, revision: i64, tally: &Tally) {
+fn tell(endpoint: &str, data_dir: &std::path::Path, revision: i64, totals: &Totals) {
     println!(
         "Copied {} keys and {} leases of {endpoint} as of revision {revision} into {}",
-        tally.keys,
-        tally.leases,
+        totals.keys,
+        totals.leases,
         data_dir.display()
     );
     println!("Not copied: versions before revision {revision}, users and roles. Watches from before it are cancelled.");
-    if tally.keys_without_lease > 0 {
+    if totals.keys_without_lease > 0 {
         println!(
             "{} keys had a lease that is gone or could not be asked for: they will not expire by themselves",
-            tally.keys_without_lease
+            totals.keys_without_lease
         );
     }
 }
@@ -181,9 +184,9 @@ impl Source {
         first: RangeResponse,
         revision: i64,
         parts: &mpsc::Sender<Result<Option<Part>, OperateError>>,
-    ) -> Result<Tally, OperateError> {
+    ) -> Result<Totals, OperateError> {
         let gone = |_| OperateError::Plain("the copy has ended early".to_owned());
-        let mut tally = Tally::default();
+        let mut totals = Totals::default();
         let mut page = first;
         loop {
             let mut keys = page.kvs;
@@ -191,20 +194,20 @@ impl Source {
                 let is_new = !self.known.contains_key(&kv.lease);
                 match self.lease(kv.lease).await {
                     Some(lease) if is_new => {
-                        tally.leases += 1;
+                        totals.leases += 1;
                         parts.send(Ok(Some(Part::Lease(lease)))).await.map_err(gone)?;
                     }
                     Some(_) => {}
                     None => {
-                        tally.keys_without_lease += 1;
+                        totals.keys_without_lease += 1;
                         kv.lease = 0;
                     }
                 }
             }
-            tally.keys += keys.len() as u64;
+            totals.keys += keys.len() as u64;
             let next = keys.last().filter(|_| page.more).map(|kv| [kv.key.as_ref(), b"\0"].concat());
             parts.send(Ok(Some(Part::Keys(keys)))).await.map_err(gone)?;
-            let Some(next) = next else { return Ok(tally) };
+            let Some(next) = next else { return Ok(totals) };
             page = self.page(next.into(), revision).await?;
         }
     }

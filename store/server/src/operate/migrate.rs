@@ -99,7 +99,7 @@ pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
     };
     let client = source.as_ref().map_or(client, |source| source.client.clone());
     match without_history {
-        true => copy::copy(&client, member, &prefix, look_last(source.as_mut())).await?,
+        true => copy::copy(&client, member, &prefix, final_source_check(source.as_mut())).await?,
         false => restore_from(&client, member, source.as_mut()).await?,
     }
     if source.is_none() {
@@ -122,18 +122,18 @@ async fn restore_from(
     let file = snapshot.0.clone();
     let restore = RestoreFlags { file, member, bump_revision: 0, mark_compacted: false, skip_hash_check: false };
     // Restoring takes long, and may be in vain already.
-    require_still(source.as_deref_mut()).await?;
+    require_no_writes(source.as_deref_mut()).await?;
     let (loaded, is_loaded) = oneshot::channel();
     let (answer, answered) = oneshot::channel();
-    let last_look = move || -> Result<(), OperateError> {
+    let final_check = move || -> Result<(), OperateError> {
         // Whoever stops the command drops the other ends.
         let stopped = || OperateError::Plain("stopped".to_owned());
         loaded.send(()).map_err(|()| stopped())?;
         answered.blocking_recv().map_err(|_| stopped())?
     };
-    let restoring = blocking(move || restore_unless_refused(&restore, last_look));
+    let restoring = blocking(move || restore_unless_refused(&restore, final_check));
     let looking = async {
-        if is_loaded.await.is_ok() && answer.send(look_last(source).await).is_err() {
+        if is_loaded.await.is_ok() && answer.send(final_source_check(source).await).is_err() {
             tracing::debug!("nobody waits for the last look at the source");
         }
     };
@@ -159,16 +159,16 @@ fn require_one_member(member: &NewMemberFlags) -> Result<(), OperateError> {
     )))
 }
 
-/// As [`require_still`], when everything is copied.
-async fn look_last(source: Option<&mut Source>) -> Result<(), OperateError> {
+/// As [`require_no_writes`], when everything is copied.
+async fn final_source_check(source: Option<&mut Source>) -> Result<(), OperateError> {
     if let Some(source) = &source {
-        source.be_patient().await;
+        source.wait_minimum().await;
     }
-    require_still(source).await
+    require_no_writes(source).await
 }
 
 /// Refuses to go on if somebody has written to the source, where that matters.
-async fn require_still(source: Option<&mut Source>) -> Result<(), OperateError> {
+async fn require_no_writes(source: Option<&mut Source>) -> Result<(), OperateError> {
     let Some(source) = source else { return Ok(()) };
     let Some(write) = source.first_write().await? else { return Ok(()) };
     Err(OperateError::Plain(format!(

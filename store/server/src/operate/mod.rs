@@ -3,8 +3,8 @@
 mod adopt;
 mod check;
 mod client;
+mod command_line;
 mod copy;
-mod line;
 mod migrate;
 mod restore;
 mod save;
@@ -22,7 +22,7 @@ pub(crate) use adopt::adopt;
 pub use check::CheckFlags;
 pub use client::ClientFlags;
 pub(crate) use client::Connection;
-pub use line::command_line;
+pub use command_line::command_line;
 pub use migrate::MigrateFlags;
 pub use restore::RestoreFlags;
 pub(crate) use restore::{NewMemberFlags, restore};
@@ -169,10 +169,10 @@ fn io_error(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> OperateErr
 /// [`OperateError`].
 pub fn command(command: StoreCommand, stop: CancellationToken) -> BoxFuture<'static, Result<(), OperateError>> {
     // Boxed: compiled here once, and not into every program that waits for it.
-    carry_out(command, stop).boxed()
+    dispatch(command, stop).boxed()
 }
 
-async fn carry_out(command: StoreCommand, stop: CancellationToken) -> Result<(), OperateError> {
+async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), OperateError> {
     if command.version {
         // The first line is read by programs that look which etcd this is.
         println!("etcd Version: {SERVER_VERSION}\nXebec Version: {}", env!("CARGO_PKG_VERSION"));

@@ -69,10 +69,10 @@ pub(crate) fn restore(flags: &RestoreFlags) -> Result<(), OperateError> {
     restore_unless_refused(flags, || Ok(()))
 }
 
-/// Makes a member from a snapshot, if `last_look` allows it, which comes when everything is loaded and nothing counts yet.
+/// Makes a member from a snapshot, if `final_check` allows it, which comes when everything is loaded and nothing counts yet.
 pub(super) fn restore_unless_refused(
     flags: &RestoreFlags,
-    last_look: impl FnOnce() -> Result<(), OperateError>,
+    final_check: impl FnOnce() -> Result<(), OperateError>,
 ) -> Result<(), OperateError> {
     let file = SnapshotFile::verify(&flags.file, flags.skip_hash_check)?;
     let database = Database::open(&flags.file)?;
@@ -83,15 +83,15 @@ pub(super) fn restore_unless_refused(
     let mark_compacted = bump > 0 || flags.mark_compacted;
     // Members with other revisions must never find each other.
     let origin = [&file.sha256[..], &bump.to_be_bytes(), &[u8::from(mark_compacted)]].concat();
-    let seed = flags.member.seed(&origin)?;
-    let planted = plant(&seed, &database, &contents, bump, mark_compacted, last_look)?;
+    let restored_dir = flags.member.restored_dir(&origin)?;
+    let restored = create_data_dir(&restored_dir, &database, &contents, bump, mark_compacted, final_check)?;
     println!(
         "Restored {} versions up to revision {} into {}: member {:x} of cluster {:x}",
-        planted.versions,
-        planted.revision,
-        seed.data_dir.display(),
-        planted.identity.member,
-        planted.identity.cluster
+        restored.versions,
+        restored.revision,
+        restored_dir.data_dir.display(),
+        restored.identity.member,
+        restored.identity.cluster
     );
     if bump > 0 {
         println!(
@@ -104,37 +104,37 @@ pub(super) fn restore_unless_refused(
 }
 
 /// What has become of a snapshot.
-pub(super) struct Planted {
+pub(super) struct Restored {
     pub identity: Identity,
     pub versions: u64,
     pub revision: Revision,
 }
 
-/// Makes a member's directory from a database, its revision raised by `bump`, if `last_look` allows it.
-pub(super) fn plant(
-    seed: &RestoredDataDir,
+/// Makes a member's directory from a database, its revision raised by `bump`, if `final_check` allows it.
+pub(super) fn create_data_dir(
+    restored_dir: &RestoredDataDir,
     database: &Database,
     contents: &Contents,
     bump: i64,
     mark_compacted: bool,
-    last_look: impl FnOnce() -> Result<(), OperateError>,
-) -> Result<Planted, OperateError> {
+    final_check: impl FnOnce() -> Result<(), OperateError>,
+) -> Result<Restored, OperateError> {
     let (mut versions, mut revision) = (0, Revision(0));
-    let identity = seed.create(|loader| -> Result<RestoreRevisions, OperateError> {
+    let identity = restored_dir.create(|loader| -> Result<RestoreRevisions, OperateError> {
         versions = load_versions(database, loader)?;
         load_contents(contents, database.path(), loader)?;
-        last_look()?;
+        final_check()?;
         let latest = loader.revision().max(contents.compacted);
         revision = Revision(latest.0.saturating_add(bump));
         let compacted = if mark_compacted { revision } else { contents.compacted };
         Ok(RestoreRevisions { revision, compacted, cleaned: contents.cleaned })
     })?;
-    Ok(Planted { identity, versions, revision })
+    Ok(Restored { identity, versions, revision })
 }
 
 impl NewMemberFlags {
     /// The member to be; `origin` names what it is made from.
-    pub(super) fn seed(&self, origin: &[u8]) -> Result<RestoredDataDir, OperateError> {
+    pub(super) fn restored_dir(&self, origin: &[u8]) -> Result<RestoredDataDir, OperateError> {
         let initial_cluster = match &self.initial_cluster {
             Some(text) => parse_cluster(text)?,
             None => BTreeMap::from([(self.name.clone(), self.initial_advertise_peer_urls.clone())]),

@@ -9,8 +9,8 @@ use xebec_proto::etcdserverpb::{
 use crate::random::Random;
 use crate::step::{Step, Turn};
 
+mod maintenance;
 mod queues;
-mod upkeep;
 mod users;
 
 /// Clients with connections of their own.

@@ -16,8 +16,8 @@ use xebec_proto::etcdserverpb::{
 };
 
 use crate::{
+    background::noise,
     processes::{Cluster, get, wait_for},
-    upkeep::noise,
 };
 
 /// Bytes of a value by which it is found in a table.

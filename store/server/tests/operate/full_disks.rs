@@ -15,8 +15,8 @@ use xebec_proto::etcdserverpb::{
 };
 
 use crate::{
+    background::{SmallDisk, fill, fill_up, gather_crowd, noise, status, writes_again},
     processes::{Cluster, put, wait_for},
-    upkeep::{SmallDisk, fill, fill_up, gather_crowd, noise, status, writes_again},
     workload::{all_at, compact, revision},
 };
 

@@ -1,6 +1,7 @@
 //! Snapshots, restore, hashes and the operator's commands, judged by etcd's own tools.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod background;
 mod comparison;
 mod damage;
 mod endpoints;
@@ -14,5 +15,4 @@ mod processes;
 mod restore;
 mod snapshot;
 mod space;
-mod upkeep;
 mod workload;

@@ -29,19 +29,19 @@ pub(super) struct Source {
     /// Reaches one of its members only: another one may be behind.
     pub client: ClientFlags,
     /// Up to this revision nobody has written since the beginning.
-    still_until: i64,
+    unchanged_until: i64,
     began: Instant,
 }
 
 impl Source {
     pub async fn reach(client: ClientFlags) -> Result<Source, OperateError> {
         let (endpoint, connection) = client.connect().await?;
-        let (still_until, began) = (revision(&endpoint, &connection).await?, Instant::now());
-        Ok(Source { client: ClientFlags { endpoints: vec![endpoint], ..client }, still_until, began })
+        let (unchanged_until, began) = (revision(&endpoint, &connection).await?, Instant::now());
+        Ok(Source { client: ClientFlags { endpoints: vec![endpoint], ..client }, unchanged_until, began })
     }
 
     /// Waits until the source was watched for long enough to look at it for the last time.
-    pub async fn be_patient(&self) {
+    pub async fn wait_minimum(&self) {
         sleep_until(self.began + WATCHED_MIN).await;
     }
 
@@ -50,17 +50,17 @@ impl Source {
         // Anew: tokens do not live as long as a large snapshot takes.
         let (endpoint, connection) = self.client.connect().await?;
         let now = revision(&endpoint, &connection).await?;
-        if now <= self.still_until {
+        if now <= self.unchanged_until {
             return Ok(None);
         }
         let untold = |reason: &str| {
-            let since = self.still_until;
+            let since = self.unchanged_until;
             OperateError::Plain(format!("{endpoint} does not tell what was written since revision {since}: {reason}"))
         };
         let create = WatchCreateRequest {
             key: Bytes::from_static(EVERYTHING),
             range_end: Bytes::from_static(EVERYTHING),
-            start_revision: self.still_until + 1,
+            start_revision: self.unchanged_until + 1,
             prev_kv: true,
             ..WatchCreateRequest::default()
         };
@@ -70,7 +70,7 @@ impl Source {
         let mut client = WatchClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answers = client.watch(requests).await;
         let mut answers = answers.map_err(|status| refused(&endpoint, status))?.into_inner();
-        let mut seen = self.still_until;
+        let mut seen = self.unchanged_until;
         while seen < now {
             let answer = timeout(PATIENCE, answers.message()).await.map_err(|_| untold("no answer in time"))?;
             let answer =
@@ -85,7 +85,7 @@ impl Source {
             let last = answer.events.last().and_then(|event| event.kv.as_ref());
             seen = last.map_or(seen, |kv| kv.mod_revision);
         }
-        self.still_until = seen;
+        self.unchanged_until = seen;
         Ok(None)
     }
 }

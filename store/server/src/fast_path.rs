@@ -46,25 +46,25 @@ const ENCODED_HERE_MAX: usize = 2_000;
 
 /// What a connection is served with.
 #[derive(Clone)]
-pub(crate) struct Door {
+pub(crate) struct ConnectionService {
     /// Everything.
     router: Router,
     /// The calls that need not go through it.
-    direct: Option<Direct>,
+    fast_path: Option<FastPath>,
     /// Whom the client's certificate names.
     name: Option<CommonName>,
 }
 
-impl From<Router> for Door {
+impl From<Router> for ConnectionService {
     fn from(router: Router) -> Self {
-        Self { router, direct: None, name: None }
+        Self { router, fast_path: None, name: None }
     }
 }
 
-impl Door {
+impl ConnectionService {
     /// A port that has the gRPC services, beside what else `router` has.
-    pub fn with_direct(router: Router, direct: Direct) -> Self {
-        Self { router, direct: Some(direct), name: None }
+    pub fn with_fast_path(router: Router, fast_path: FastPath) -> Self {
+        Self { router, fast_path: Some(fast_path), name: None }
     }
 
     /// For a client whose certificate has this name.
@@ -73,7 +73,7 @@ impl Door {
     }
 }
 
-impl hyper::service::Service<Request<Incoming>> for Door {
+impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<Reply>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -82,11 +82,11 @@ impl hyper::service::Service<Request<Incoming>> for Door {
         if let Some(name) = &self.name {
             request.extensions_mut().insert(name.clone());
         }
-        if let Some(direct) = &self.direct
+        if let Some(fast_path) = &self.fast_path
             && let Some(call) = Kind::of(&request)
         {
-            let direct = direct.clone();
-            return Box::pin(async move { Ok(direct.answer(call, request).await) });
+            let fast_path = fast_path.clone();
+            return Box::pin(async move { Ok(fast_path.answer(call, request).await) });
         }
         let router = self.router.clone();
         Box::pin(async move { Ok(router.oneshot(request).await?.map(Reply::General)) })
@@ -118,16 +118,19 @@ impl Kind {
 
 /// The service behind these calls. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Direct(Arc<KvService>);
+pub(crate) struct FastPath(Arc<KvService>);
 
 /// A request's body, from a connection or from elsewhere.
 trait RequestBody: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static {}
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static> RequestBody for B {}
 
-async fn answer_or_pass(State((direct, router)): State<(Direct, Router)>, request: Request<Body>) -> Response<Body> {
+async fn answer_or_pass(
+    State((fast_path, router)): State<(FastPath, Router)>,
+    request: Request<Body>,
+) -> Response<Body> {
     if let Some(kind) = Kind::of(&request) {
-        return direct.answer(kind, request).await.map(Body::new);
+        return fast_path.answer(kind, request).await.map(Body::new);
     }
     match router.oneshot(request).await {
         Ok(response) => response,
@@ -162,7 +165,7 @@ impl Answer {
     }
 }
 
-impl Direct {
+impl FastPath {
     pub fn new(context: Context) -> Self {
         Self(Arc::new(KvService(context)))
     }
@@ -217,7 +220,7 @@ impl Direct {
     }
 }
 
-impl Direct {
+impl FastPath {
     /// A Range, whose key-values are encoded as the store has them, or were before.
     async fn range(&self, request: tonic::Request<RangeRequest>, call: &mut Call) -> Result<Answer, Status> {
         let context = &self.0.0;

@@ -44,14 +44,14 @@ struct Lists {
 
 /// The lists of a server.
 #[derive(Default)]
-pub(crate) struct HotLists(Mutex<Lists>);
+pub(crate) struct ListCache(Mutex<Lists>);
 
 /// Whether a range may be kept: several keys, at the present.
 fn is_list(range: &Range) -> bool {
     !matches!(range.range, KeyRange::Key(_)) && range.revision.0 <= 0
 }
 
-impl HotLists {
+impl ListCache {
     /// The body of the answer to `range` at `revision`, if it is here. `is_unchanged` vouches that nothing of a range has changed after
     /// one revision through another (see [`EventLog::has_changed`](xebec_store_core::EventLog::has_changed)).
     pub fn find(
@@ -133,7 +133,7 @@ mod tests {
     fn a_list_is_kept_once_it_was_asked_for_twice_and_until_it_changes() {
         let mut store = MemoryStore::default();
         let mut events = EventLog::new(EventLogOptions::default(), store.current_revision());
-        let (lists, range) = (HotLists::default(), Range::new(KeyRange::prefix(b"a/")));
+        let (lists, range) = (ListCache::default(), Range::new(KeyRange::prefix(b"a/")));
         let body = Bytes::from_static(b"body");
         let find = |revision: Revision, events: &EventLog| {
             lists.find(&range, revision, |range, after, through| {
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn lists_have_a_bound() {
-        let lists = HotLists::default();
+        let lists = ListCache::default();
         let body = Bytes::from(vec![0; LIST_BYTES_MAX]);
         let range = |number: u8| Range::new(KeyRange::prefix(&[number]));
         for number in 0..20 {
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn lists_that_answer_nobody_any_more_are_forgotten() {
-        let lists = HotLists::default();
+        let lists = ListCache::default();
         let ranges = [b"a/", b"b/"].map(|prefix| Range::new(KeyRange::prefix(prefix)));
         for range in ranges.iter().chain(&ranges) {
             lists.offer(range, Revision(1), &Bytes::from_static(b"body"));

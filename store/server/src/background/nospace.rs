@@ -34,7 +34,7 @@ enum Order {
 
 /// What it knows.
 #[derive(Debug, Clone, Default)]
-struct Shortage {
+struct ClusterSpace {
     /// Voters whose disks are nearly full.
     short: Vec<MemberId>,
     /// Whether the others are a majority.
@@ -47,8 +47,8 @@ struct Shortage {
     successor: Option<MemberId>,
 }
 
-fn decide(shortage: &Shortage) -> Order {
-    let Shortage { short, can_take_writes, raised, is_within_quota, successor } = shortage;
+fn decide(shortage: &ClusterSpace) -> Order {
+    let ClusterSpace { short, can_take_writes, raised, is_within_quota, successor } = shortage;
     if !can_take_writes {
         return short.iter().find(|id| !raised.contains_key(id)).map_or(Order::Rest, |id| Order::Raise(*id));
     }
@@ -58,11 +58,11 @@ fn decide(shortage: &Shortage) -> Order {
     }
 }
 
-fn look(context: &Context) -> Shortage {
+fn look(context: &Context) -> ClusterSpace {
     let (member, cluster_members) = (&context.member, context.member.cluster_members());
     let alarms = member.keyspace().view().alarms();
     let raised = alarms.iter().filter(|alarm| alarm.kind == AlarmKind::NoSpace).map(|alarm| alarm.member);
-    Shortage {
+    ClusterSpace {
         short: cluster_members.voters_low_on_space().collect(),
         can_take_writes: cluster_members.can_take_writes(),
         raised: raised.map(|id| (id, cluster_members.is_low_on_space(id) || cluster_members.is_removed(id))).collect(),
@@ -76,12 +76,12 @@ fn look(context: &Context) -> Shortage {
 
 /// Sees to it that full disks stop writes only where they must, while this member leads.
 #[derive(Debug, Default)]
-pub(super) struct Relief {
+pub(super) struct NoSpaceMonitor {
     /// Since when it leads, or when it last tried to hand over.
     leads_since: Option<Instant>,
 }
 
-impl Relief {
+impl NoSpaceMonitor {
     /// Does what is to be done now.
     pub async fn look(&mut self, context: &Context) {
         if !context.member.leads() {
@@ -125,22 +125,24 @@ mod tests {
 
     #[test]
     fn one_full_disk_of_three_costs_its_member_the_lead_and_nobody_writes() {
-        let one = Shortage { short: vec![1], can_take_writes: true, is_within_quota: true, ..Shortage::default() };
+        let one =
+            ClusterSpace { short: vec![1], can_take_writes: true, is_within_quota: true, ..ClusterSpace::default() };
         assert_eq!(decide(&one), Order::Rest);
-        assert_eq!(decide(&Shortage { successor: Some(2), ..one }), Order::HandOver(2));
+        assert_eq!(decide(&ClusterSpace { successor: Some(2), ..one }), Order::HandOver(2));
     }
 
     #[test]
     fn nospace_is_raised_for_each_full_disk_while_no_majority_has_room() {
-        let two = Shortage { short: vec![1, 3], is_within_quota: true, successor: Some(2), ..Shortage::default() };
+        let two =
+            ClusterSpace { short: vec![1, 3], is_within_quota: true, successor: Some(2), ..ClusterSpace::default() };
         assert_eq!(decide(&two), Order::Raise(1));
-        assert_eq!(decide(&Shortage { raised: raised(&[(1, true)]), ..two.clone() }), Order::Raise(3));
-        assert_eq!(decide(&Shortage { raised: raised(&[(1, true), (3, true)]), ..two }), Order::Rest);
+        assert_eq!(decide(&ClusterSpace { raised: raised(&[(1, true)]), ..two.clone() }), Order::Raise(3));
+        assert_eq!(decide(&ClusterSpace { raised: raised(&[(1, true), (3, true)]), ..two }), Order::Rest);
     }
 
     #[test]
     fn the_leader_takes_back_what_those_without_room_and_those_that_left_cannot() {
-        let again = Shortage {
+        let again = ClusterSpace {
             short: vec![3],
             can_take_writes: true,
             raised: raised(&[(1, false), (3, true)]),
@@ -148,7 +150,7 @@ mod tests {
             successor: None,
         };
         assert_eq!(decide(&again), Order::TakeBack(3));
-        assert_eq!(decide(&Shortage { is_within_quota: false, ..again.clone() }), Order::Rest);
-        assert_eq!(decide(&Shortage { raised: raised(&[(1, false)]), ..again }), Order::Rest, "its member does");
+        assert_eq!(decide(&ClusterSpace { is_within_quota: false, ..again.clone() }), Order::Rest);
+        assert_eq!(decide(&ClusterSpace { raised: raised(&[(1, false)]), ..again }), Order::Rest, "its member does");
     }
 }

@@ -5,16 +5,16 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
 /// What becomes of a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum Handling {
     /// What it is called today. That is settled before clap looks (`line`).
-    Today(&'static str),
+    RenamedTo(&'static str),
     /// Accepted; why it has no effect.
     NoEffect(&'static str),
     /// Accepted with one of these values, which ask for nothing; refused with any other, and why.
     Only(&'static [&'static str], &'static str),
 }
 
-use Verdict::{NoEffect, Only, Today};
+use Handling::{NoEffect, Only, RenamedTo};
 
 const LOG_BY_BYTES: &str = "the log is shortened by its size, as soon as the keyspace is on disk";
 const NO_BBOLT: &str = "the keyspace is no bbolt file: it commits and frees space by itself";
@@ -32,7 +32,7 @@ const LONG_GONE: &str = "etcd does not read it any more, either";
 const OFF: &[&str] = &["false"];
 
 /// Name, whether it may come without a value, and what becomes of it.
-const TABLE: &[(&str, bool, Verdict)] = &[
+const TABLE: &[(&str, bool, Handling)] = &[
     ("snapshot-count", false, NoEffect(LOG_BY_BYTES)),
     ("snapshot-catchup-entries", false, NoEffect(LOG_BY_BYTES)),
     ("max-wals", false, NoEffect(LOG_BY_BYTES)),
@@ -91,7 +91,7 @@ const TABLE: &[(&str, bool, Verdict)] = &[
     ("next-cluster-version-compatible", true, NoEffect("a member joins no cluster of etcd's")),
     ("debug", true, NoEffect("it is --log-level=debug now")),
     ("log-package-levels", false, NoEffect("XEBEC_LOG chooses by module")),
-    ("log-output", false, Today("log-outputs")),
+    ("log-output", false, RenamedTo("log-outputs")),
     ("experimental-enable-v2v3", false, Only(&[], NO_V2)),
     ("experimental-enable-lease-checkpoint", true, NoEffect(LEASES)),
     ("experimental-enable-lease-checkpoint-persist", true, NoEffect(LEASES)),
@@ -102,26 +102,26 @@ const TABLE: &[(&str, bool, Verdict)] = &[
     // In configuration files only, the second as a misspelling.
     ("skip-client-san-verification", true, NoEffect("clients may call from anywhere")),
     ("experimental-snapshot-catch-up-entries", false, NoEffect(LOG_BY_BYTES)),
-    ("experimental-snapshot-catchup-entries", false, Today("snapshot-catchup-entries")),
-    ("experimental-backend-bbolt-freelist-type", false, Today("backend-bbolt-freelist-type")),
-    ("experimental-bootstrap-defrag-threshold-megabytes", false, Today("bootstrap-defrag-threshold-megabytes")),
-    ("experimental-compact-hash-check-time", false, Today("compact-hash-check-time")),
-    ("experimental-compaction-batch-limit", false, Today("compaction-batch-limit")),
-    ("experimental-compaction-sleep-interval", false, Today("compaction-sleep-interval")),
-    ("experimental-corrupt-check-time", false, Today("corrupt-check-time")),
-    ("experimental-distributed-tracing-address", false, Today("distributed-tracing-address")),
-    ("experimental-distributed-tracing-instance-id", false, Today("distributed-tracing-instance-id")),
-    ("experimental-distributed-tracing-sampling-rate", false, Today("distributed-tracing-sampling-rate")),
-    ("experimental-distributed-tracing-service-name", false, Today("distributed-tracing-service-name")),
-    ("experimental-downgrade-check-time", false, Today("downgrade-check-time")),
-    ("experimental-enable-distributed-tracing", true, Today("enable-distributed-tracing")),
-    ("experimental-initial-corrupt-check", true, Today("initial-corrupt-check")),
-    ("experimental-max-learners", false, Today("max-learners")),
-    ("experimental-memory-mlock", true, Today("memory-mlock")),
-    ("experimental-peer-skip-client-san-verification", true, Today("peer-skip-client-san-verification")),
-    ("experimental-warning-apply-duration", false, Today("warning-apply-duration")),
-    ("experimental-warning-unary-request-duration", false, Today("warning-unary-request-duration")),
-    ("experimental-watch-progress-notify-interval", false, Today("watch-progress-notify-interval")),
+    ("experimental-snapshot-catchup-entries", false, RenamedTo("snapshot-catchup-entries")),
+    ("experimental-backend-bbolt-freelist-type", false, RenamedTo("backend-bbolt-freelist-type")),
+    ("experimental-bootstrap-defrag-threshold-megabytes", false, RenamedTo("bootstrap-defrag-threshold-megabytes")),
+    ("experimental-compact-hash-check-time", false, RenamedTo("compact-hash-check-time")),
+    ("experimental-compaction-batch-limit", false, RenamedTo("compaction-batch-limit")),
+    ("experimental-compaction-sleep-interval", false, RenamedTo("compaction-sleep-interval")),
+    ("experimental-corrupt-check-time", false, RenamedTo("corrupt-check-time")),
+    ("experimental-distributed-tracing-address", false, RenamedTo("distributed-tracing-address")),
+    ("experimental-distributed-tracing-instance-id", false, RenamedTo("distributed-tracing-instance-id")),
+    ("experimental-distributed-tracing-sampling-rate", false, RenamedTo("distributed-tracing-sampling-rate")),
+    ("experimental-distributed-tracing-service-name", false, RenamedTo("distributed-tracing-service-name")),
+    ("experimental-downgrade-check-time", false, RenamedTo("downgrade-check-time")),
+    ("experimental-enable-distributed-tracing", true, RenamedTo("enable-distributed-tracing")),
+    ("experimental-initial-corrupt-check", true, RenamedTo("initial-corrupt-check")),
+    ("experimental-max-learners", false, RenamedTo("max-learners")),
+    ("experimental-memory-mlock", true, RenamedTo("memory-mlock")),
+    ("experimental-peer-skip-client-san-verification", true, RenamedTo("peer-skip-client-san-verification")),
+    ("experimental-warning-apply-duration", false, RenamedTo("warning-apply-duration")),
+    ("experimental-warning-unary-request-duration", false, RenamedTo("warning-unary-request-duration")),
+    ("experimental-watch-progress-notify-interval", false, RenamedTo("watch-progress-notify-interval")),
     ("cluster-active-size", true, NoEffect(LONG_GONE)),
     ("cluster-remove-delay", true, NoEffect(LONG_GONE)),
     ("cluster-sync-interval", true, NoEffect(LONG_GONE)),
@@ -140,45 +140,45 @@ const TABLE: &[(&str, bool, Verdict)] = &[
 ];
 
 /// What a flag is called today.
-pub(super) fn todays_name(name: &str) -> &str {
+pub(super) fn current_name(name: &str) -> &str {
     match TABLE.iter().find(|row| row.0 == name) {
-        Some((.., Today(today))) => today,
+        Some((.., RenamedTo(today))) => today,
         _ => name,
     }
 }
 
 /// What a flag was called in earlier releases.
 pub(super) fn older_names(name: &str) -> impl Iterator<Item = &str> {
-    TABLE.iter().filter(move |row| matches!(row.2, Today(today) if today == name)).map(|row| row.0)
+    TABLE.iter().filter(move |row| matches!(row.2, RenamedTo(today) if today == name)).map(|row| row.0)
 }
 
 /// The flags of the table that were given.
 #[derive(Debug, Clone, Default)]
-pub struct Elsewhere {
+pub struct EtcdCompatFlags {
     given: Vec<(&'static str, String)>,
 }
 
-impl Elsewhere {
+impl EtcdCompatFlags {
     /// Says what has no effect.
     ///
     /// # Errors
     /// The first flag that is refused, in a sentence.
-    pub(crate) fn judge(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         for (name, value) in &self.given {
-            let verdict = TABLE.iter().find(|row| row.0 == *name).map(|row| row.2);
-            match verdict {
+            let handling = TABLE.iter().find(|row| row.0 == *name).map(|row| row.2);
+            match handling {
                 Some(Only(allowed, reason)) if !allowed.contains(&value.as_str()) => {
                     return Err(format!("--{name}={value} is not supported: {reason}"));
                 }
                 Some(NoEffect(reason)) => tracing::info!(flag = name, value, reason, "a flag has no effect"),
-                Some(Only(..) | Today(_)) | None => {}
+                Some(Only(..) | RenamedTo(_)) | None => {}
             }
         }
         Ok(())
     }
 }
 
-impl FromArgMatches for Elsewhere {
+impl FromArgMatches for EtcdCompatFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let given = TABLE.iter().filter_map(|(name, ..)| {
             // An older name is no argument of its own.
@@ -194,9 +194,9 @@ impl FromArgMatches for Elsewhere {
     }
 }
 
-impl Args for Elsewhere {
+impl Args for EtcdCompatFlags {
     fn augment_args(command: Command) -> Command {
-        let rows = TABLE.iter().filter(|row| !matches!(row.2, Today(_)));
+        let rows = TABLE.iter().filter(|row| !matches!(row.2, RenamedTo(_)));
         rows.fold(command, |command, (name, is_switch, _)| {
             let arg = Arg::new(*name).long(*name).hide(true).action(ArgAction::Set);
             command.arg(match is_switch {
@@ -216,8 +216,8 @@ mod tests {
     use super::*;
     use crate::Flags;
 
-    fn judged(flag: &str) -> Result<(), String> {
-        Flags::read([flag], []).map_err(|error| error.to_string())?.elsewhere.judge()
+    fn checked(flag: &str) -> Result<(), String> {
+        Flags::read([flag], []).map_err(|error| error.to_string())?.elsewhere.check()
     }
 
     #[test]
@@ -225,16 +225,16 @@ mod tests {
         for accepted in
             ["--snapshot-count=10000", "-pre-vote=0", "--enable-pprof", "--enable-v2=F", "--proxy=off", "-vv"]
         {
-            assert_eq!(judged(accepted), Ok(()), "{accepted}");
+            assert_eq!(checked(accepted), Ok(()), "{accepted}");
         }
         for refused in
             ["--enable-log-rotation", "--enable-v2=1", "--proxy=on", "--discovery=https://discovery.etcd.io/x"]
         {
-            let reason = judged(refused).unwrap_err();
+            let reason = checked(refused).unwrap_err();
             let name = refused.split('=').next().unwrap();
             assert!(reason.starts_with(name) && reason.contains("is not supported: "), "{reason}");
         }
-        assert!(judged("--no-such-flag").unwrap_err().contains("--no-such-flag"));
+        assert!(checked("--no-such-flag").unwrap_err().contains("--no-such-flag"));
     }
 
     #[test]
@@ -245,8 +245,8 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), count);
         let command = Flags::augment_args(Command::new("store"));
-        for (name, _, verdict) in TABLE {
-            if let Today(today) = verdict {
+        for (name, _, handling) in TABLE {
+            if let RenamedTo(today) = handling {
                 assert!(command.get_arguments().any(|arg| arg.get_long() == Some(today)), "{name}");
             }
         }

@@ -13,7 +13,7 @@ const TOOLS_COMMAND: &str = "snapshot";
 const TOOLS_PREFIX: &str = "ETCDCTL_";
 /// Flags of etcd's tools that ask for nothing here, and whether they may come without a value (etcd `etcdctl/ctlv3/ctl.go`,
 /// `etcdutl/ctl.go`, `etcdutl/etcdutl/snapshot_command.go`).
-const UNCONCERNED: &[(&str, bool)] = &[
+const IGNORED_FLAGS: &[(&str, bool)] = &[
     ("debug", true),
     ("hex", true),
     ("insecure-discovery", true),
@@ -70,7 +70,7 @@ fn of_tool(command: &Command, tools: &Command, words: Vec<OsString>, environment
 fn tools() -> Command {
     let command = ClientFlags::augment_args(Command::new("etcdctl"));
     let command = command.arg(Arg::new("write-out").short('w').long("write-out"));
-    UNCONCERNED.iter().fold(command, |command, (name, is_switch)| {
+    IGNORED_FLAGS.iter().fold(command, |command, (name, is_switch)| {
         let arg = Arg::new(*name).long(*name);
         command.arg(if *is_switch { arg.num_args(0..=1) } else { arg })
     })

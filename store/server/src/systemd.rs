@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Says that the member serves, to whoever asked for that.
-pub(crate) fn tell_ready() {
+pub(crate) fn notify_ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send_ready(&socket) {
         tracing::warn!(?socket, %error, "the service manager cannot be told that the member serves");

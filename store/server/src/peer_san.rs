@@ -17,13 +17,13 @@ const LOOKUPS_AT_ONCE: usize = 8;
 
 /// Why a peer is turned away.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Misplaced {
+pub(crate) enum SanMismatch {
     #[error(transparent)]
     Unreadable(#[from] xebec_pki::Error),
     #[error("the address is gone: {0}")]
     Gone(#[from] io::Error),
     #[error("the certificate names other addresses only (--peer-skip-client-san-verification lets it in)")]
-    Elsewhere,
+    OtherAddresses,
     #[error("the address is none of the certificate's {0} (--peer-skip-client-san-verification lets it in)")]
     NoneOf(String),
     #[error("DNS did not say in {limit:?} whether the address is one of the certificate's {0}", limit = LOOKUPS_TIMEOUT)]
@@ -33,20 +33,20 @@ pub(crate) enum Misplaced {
 }
 
 /// Compares a verified certificate with the address it came from. DNS is asked only if the certificate does not name the address.
-pub(crate) async fn check(certificate: &[u8], address: IpAddr) -> Result<(), Misplaced> {
+pub(crate) async fn check(certificate: &[u8], address: IpAddr) -> Result<(), SanMismatch> {
     let hosts = match Origin::of(certificate, address)? {
         Origin::Confirmed => return Ok(()),
-        Origin::Denied => return Err(Misplaced::Elsewhere),
+        Origin::Denied => return Err(SanMismatch::OtherAddresses),
         Origin::Hosts(hosts) => hosts,
     };
     let address = address.to_canonical();
     let names = || hosts.join(", ");
-    let resolver = resolver().map_err(|error| Misplaced::NoDns(names(), error))?;
+    let resolver = resolver().map_err(|error| SanMismatch::NoDns(names(), error))?;
     match timeout(LOOKUPS_TIMEOUT, is_one_of(&resolver, address, &hosts)).await {
         Ok(Ok(true)) => Ok(()),
-        Ok(Ok(false)) => Err(Misplaced::NoneOf(names())),
-        Ok(Err(error)) => Err(Misplaced::NoDns(names(), error)),
-        Err(_) => Err(Misplaced::Unknown(names())),
+        Ok(Ok(false)) => Err(SanMismatch::NoneOf(names())),
+        Ok(Err(error)) => Err(SanMismatch::NoDns(names(), error)),
+        Err(_) => Err(SanMismatch::Unknown(names())),
     }
 }
 

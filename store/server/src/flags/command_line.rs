@@ -12,7 +12,7 @@ use std::{
 
 use clap::{Arg, ArgAction, Command};
 
-use super::elsewhere::{older_names, todays_name};
+use super::etcd_compat::{current_name, older_names};
 
 /// Variables of the environment.
 pub(crate) type Environment = BTreeMap<OsString, OsString>;
@@ -109,7 +109,7 @@ pub(crate) fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
 
 /// The flag that has this name, or had it in an earlier release of etcd.
 pub(crate) fn find<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
-    let name = todays_name(name);
+    let name = current_name(name);
     let is_letter = |arg: &Arg| arg.get_short().is_some_and(|letter| name.chars().eq([letter]));
     command.get_arguments().find(|arg| arg.get_long() == Some(name) || is_letter(arg))
 }

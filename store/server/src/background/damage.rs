@@ -16,7 +16,7 @@ use super::corruption;
 use crate::context::Context;
 
 /// How often is looked whether anybody has met damage.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a leader with a damaged disk looks for another that could lead.
 const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// Bytes a second at which tables are read through: a gibibyte takes a minute, and fsyncs find the disk free.
@@ -32,7 +32,7 @@ pub(super) async fn run(context: Context) {
 
 /// Says what was found, once, and lets another lead.
 async fn watch(context: &Context) {
-    let mut looks = interval(LOOK_INTERVAL);
+    let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut told, mut last_offer) = (None::<Arc<str>>, None::<Instant>);
     loop {
@@ -43,7 +43,7 @@ async fn watch(context: &Context) {
             told = damage;
         }
         if told.is_some() && last_offer.is_none_or(|at| at.elapsed() >= OFFER_INTERVAL) {
-            corruption::step_aside(context).await;
+            corruption::step_down(context).await;
             last_offer = Some(Instant::now());
         }
     }

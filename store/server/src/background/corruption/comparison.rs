@@ -61,7 +61,7 @@ pub(super) enum Verdict {
 
 /// A verdict and what it is about.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Judgement {
+pub(super) struct Comparison {
     pub verdict: Verdict,
     /// Voters that hold the same as the member that is judged.
     pub agreeing: usize,
@@ -70,7 +70,7 @@ pub(super) struct Judgement {
 }
 
 /// Judges `own` by what the voters have published, of which there are so many; absent ones have not published yet.
-fn judge<T: Ord>(own: &T, published: &[T], voters: usize) -> Verdict {
+fn verdict_of<T: Ord>(own: &T, published: &[T], voters: usize) -> Verdict {
     let mut counts: BTreeMap<&T, usize> = BTreeMap::new();
     for found in published {
         *counts.entry(found).or_default() += 1;
@@ -89,13 +89,13 @@ fn judge<T: Ord>(own: &T, published: &[T], voters: usize) -> Verdict {
 }
 
 /// Compares the digests of the living data at the revision that `own` is of.
-pub(super) fn judge_digests(own: &Published, published: &[(MemberId, Published)], voters: usize) -> Judgement {
+pub(super) fn compare_digests(own: &Published, published: &[(MemberId, Published)], voters: usize) -> Comparison {
     let comparable: Vec<(MemberId, u64)> =
         published.iter().filter(|(_, it)| it.revision == own.revision).map(|(id, it)| (*id, it.digest)).collect();
     let digests: Vec<u64> = comparable.iter().map(|(_, digest)| *digest).collect();
     let listed: Vec<String> = comparable.iter().map(|(id, digest)| format!("{id:x}: {digest:016x}")).collect();
-    Judgement {
-        verdict: judge(&own.digest, &digests, voters),
+    Comparison {
+        verdict: verdict_of(&own.digest, &digests, voters),
         agreeing: digests.iter().filter(|digest| **digest == own.digest).count(),
         found: format!(
             "its digest at revision {} is {:016x}, the members have {}",
@@ -107,7 +107,7 @@ pub(super) fn judge_digests(own: &Published, published: &[(MemberId, Published)]
 }
 
 /// Compares what was read of the whole state after the log entry that `own` is of.
-pub(super) fn judge_readings(own: &Reading, published: &[(MemberId, Published)], voters: usize) -> Judgement {
+pub(super) fn compare_readings(own: &Reading, published: &[(MemberId, Published)], voters: usize) -> Comparison {
     let readings = published.iter().filter_map(|(id, it)| Some((*id, it.reading.as_ref()?)));
     let comparable: Vec<(MemberId, &RangeHashes)> =
         readings.filter(|(_, it)| it.is_comparable(own)).map(|(id, it)| (id, &it.sums)).collect();
@@ -115,8 +115,8 @@ pub(super) fn judge_readings(own: &Reading, published: &[(MemberId, Published)],
     let listed = comparable.iter().filter(|(_, sums)| **sums != own.sums);
     let listed: Vec<String> =
         listed.map(|(id, sums)| format!("{id:x} has other {}", own.sums.differing(sums).join(", other "))).collect();
-    Judgement {
-        verdict: judge(&&own.sums, &sums, voters),
+    Comparison {
+        verdict: verdict_of(&&own.sums, &sums, voters),
         agreeing: sums.iter().filter(|sums| ***sums == own.sums).count(),
         found: format!("after log entry {} member {}", own.index, listed.join("; member ")),
     }
@@ -130,13 +130,13 @@ mod tests {
 
     #[test]
     fn who_is_not_with_the_majority_differs() {
-        assert_eq!(judge(&1, &[1, 1, 1], 3), Verdict::Sound);
-        assert_eq!(judge(&2, &[1, 1, 2], 3), Verdict::Differs);
-        assert_eq!(judge(&1, &[1, 1, 2], 3), Verdict::OthersDiffer);
-        assert_eq!(judge(&1, &[1, 2], 3), Verdict::Sound, "the third has not published yet");
-        assert_eq!(judge(&1, &[1, 2, 3], 3), Verdict::Differs, "nobody can be believed");
-        assert_eq!(judge(&1, &[1, 2], 2), Verdict::Differs);
-        assert_eq!(judge(&1, &[], 3), Verdict::Sound);
+        assert_eq!(verdict_of(&1, &[1, 1, 1], 3), Verdict::Sound);
+        assert_eq!(verdict_of(&2, &[1, 1, 2], 3), Verdict::Differs);
+        assert_eq!(verdict_of(&1, &[1, 1, 2], 3), Verdict::OthersDiffer);
+        assert_eq!(verdict_of(&1, &[1, 2], 3), Verdict::Sound, "the third has not published yet");
+        assert_eq!(verdict_of(&1, &[1, 2, 3], 3), Verdict::Differs, "nobody can be believed");
+        assert_eq!(verdict_of(&1, &[1, 2], 2), Verdict::Differs);
+        assert_eq!(verdict_of(&1, &[], 3), Verdict::Sound);
     }
 
     fn published(index: u64, version: &str, leases: u64) -> Published {
@@ -150,13 +150,13 @@ mod tests {
         let own = published(40, "1.0", 2);
         let reading = own.reading.clone().unwrap();
         let others = [(0xa, published(40, "1.0", 1)), (0xb, published(40, "1.0", 1)), (0xc, own.clone())];
-        let judgement = judge_readings(&reading, &others, 3);
-        assert_eq!((judgement.verdict, judgement.agreeing), (Verdict::Differs, 1));
-        assert_eq!(judgement.found, "after log entry 40 member a has other leases; member b has other leases");
-        assert_eq!(judge_digests(&own, &others, 3).verdict, Verdict::Sound);
+        let comparison = compare_readings(&reading, &others, 3);
+        assert_eq!((comparison.verdict, comparison.agreeing), (Verdict::Differs, 1));
+        assert_eq!(comparison.found, "after log entry 40 member a has other leases; member b has other leases");
+        assert_eq!(compare_digests(&own, &others, 3).verdict, Verdict::Sound);
         // During a rolling upgrade, and of a member that is behind.
         let others = [(0xa, published(40, "1.1", 1)), (0xb, published(39, "1.0", 1)), (0xc, own)];
-        assert_eq!(judge_readings(&reading, &others, 3).verdict, Verdict::Sound);
+        assert_eq!(compare_readings(&reading, &others, 3).verdict, Verdict::Sound);
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(choice, Choice { revision: 5, stretch: None });
         let old: Published = from_str(r#"{"revision":9,"digest":7}"#).unwrap();
         let reading = published(40, "1.0", 1).reading.unwrap();
-        assert_eq!(judge_readings(&reading, &[(1, old.clone()), (2, old)], 3).verdict, Verdict::Sound);
+        assert_eq!(compare_readings(&reading, &[(1, old.clone()), (2, old)], 3).verdict, Verdict::Sound);
         let new = to_value(published(40, "1.0", 1)).unwrap();
         assert!(new["revision"] == 9 && new["digest"] == 7, "{new}");
     }

@@ -9,11 +9,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Revision};
 use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
 
-use super::shortage::Relief;
+use super::nospace::NoSpaceMonitor;
 use crate::context::Context;
 
 /// How often the disk is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// While the alarm is raised, space is reclaimed again after so many looks (10 s): what RocksDB had no room to merge before
 /// may fit by now, and where nothing is left to merge it costs nothing.
 const LOOKS_PER_RECLAIM: u32 = 50;
@@ -131,17 +131,17 @@ pub(super) async fn propose(context: &Context, command: Command) -> bool {
 pub(super) async fn run(context: Context, data_dir: PathBuf) {
     let own = Alarm { member: context.member.id(), kind: AlarmKind::NoSpace };
     let reclaimed = context.member.keyspace().view().compacted_revision();
-    let (reserve, relief) = (Reserve::of(&data_dir), Relief::default());
+    let (reserve, nospace_monitor) = (Reserve::of(&data_dir), NoSpaceMonitor::default());
     let (told, told_short_at, raised_at) = (None, None, None);
     let space = Space { reserve, own, told, told_short_at, raised_at, count: 0, reclaimed, context: context.clone() };
-    tokio::join!(find_old_alarm(&context, own), space.watch(relief));
+    tokio::join!(find_old_alarm(&context, own), space.watch(nospace_monitor));
 }
 
 /// An alarm that was raised before a restart is this member's to take back. It may be in the log only: the keyspace comes back as it
 /// was last flushed.
 async fn find_old_alarm(context: &Context, own: Alarm) {
     while context.member.linearizable().await.is_err() {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     if context.member.keyspace().view().alarms().contains(&own) {
         context.health.note_no_space();
@@ -164,13 +164,13 @@ struct Space {
 }
 
 impl Space {
-    async fn watch(mut self, mut relief: Relief) {
-        let mut looks = interval(LOOK_INTERVAL);
+    async fn watch(mut self, mut nospace_monitor: NoSpaceMonitor) {
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
             self.look().await;
-            relief.look(&self.context).await;
+            nospace_monitor.look(&self.context).await;
         }
     }
 
@@ -186,7 +186,7 @@ impl Space {
         let (member, health) = (&self.context.member, &self.context.health);
         let spare_bytes = (disk.free_bytes + disk.reserved_bytes) / DELETION_SPARE_PART;
         health.spare_bytes.store(spare_bytes, Ordering::Relaxed);
-        health.room_bytes.store(disk.free_bytes.saturating_sub(margin_bytes(&disk)), Ordering::Relaxed);
+        health.available_bytes.store(disk.free_bytes.saturating_sub(margin_bytes(&disk)), Ordering::Relaxed);
         let is_raised = member.keyspace().view().alarms().contains(&self.own);
         self.raised_at = is_raised.then(|| self.raised_at.unwrap_or_else(Instant::now));
         // One large value may be refused while there is room for small ones: then the alarm would come and go.

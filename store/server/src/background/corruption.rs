@@ -6,7 +6,7 @@
 //! majority raises CORRUPT and stops serving, after a restart too as long as that alarm stands.
 //!
 //! The digests find at the next choice who has applied something else. The readings find what has changed on disk, and what the
-//! digests leave out, when its turn comes: see [`STRETCH_BYTES`].
+//! digests leave out, when its turn comes: see [`HASH_RANGE_BYTES`].
 
 mod comparison;
 mod program;
@@ -23,7 +23,7 @@ use xebec_store_disk::{DiskError, Scrub, View};
 use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, periodic_yield};
 
 use crate::context::Context;
-use comparison::{Choice, Judgement, Published, Reading, Verdict, judge_digests, judge_readings};
+use comparison::{Choice, Comparison, Published, Reading, Verdict, compare_digests, compare_readings};
 
 /// How often the leader chooses. A comparison of three members costs four small entries of the log.
 const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,12 +31,12 @@ const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
 const CHOICES_PASSED_OVER_MAX: u32 = 11;
 /// Bytes of everything that are read for one comparison, by every member: some milliseconds of a core every five seconds. Small
 /// clusters are read whole each time; a gibibyte takes 21 minutes, and every thousand versions from before the last compaction five seconds more.
-const STRETCH_BYTES: u64 = 4 * 1024 * 1024;
+const HASH_RANGE_BYTES: u64 = 4 * 1024 * 1024;
 /// For so long at most a reading gives way to other threads. All members read at the same moment, so that no quorum is without one who does.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
 /// How often a member looks whether there is something to publish or to compare: all must have done so before the next
 /// choice. Costs a few reads.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PREFIX: &str = "digest/member/";
 
 /// What a pass has found.
@@ -56,15 +56,15 @@ pub(crate) fn run(context: Context, pass_interval: Duration) -> impl Future<Outp
 }
 
 async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
-    let mut looks = interval(LOOK_INTERVAL);
+    let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut was_raised = was_found_out(&context, own, &mut looks).await;
+    let mut was_raised = was_corrupt_before_start(&context, own, &mut looks).await;
     if was_raised {
-        declare(&context, "this member's data was found corrupt before it was restarted, and its alarm stands");
+        mark_corrupt(&context, "this member's data was found corrupt before it was restarted, and its alarm stands");
     }
     let (mut last_pass, mut last_choice, mut last_offer) = (Instant::now(), Instant::now(), None);
     let mut passed_over = 0;
-    let mut comparing = Comparing::default();
+    let mut checker = ConsistencyChecker::default();
     loop {
         looks.tick().await;
         if context.health.is_corrupt() {
@@ -73,7 +73,7 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
             // Once it has stood, the alarm is the operator's to take back; a restart then makes this member serve.
             was_raised = was_raised || is_raised(&context, own) || raise(&context, own).await;
             if last_offer.is_none_or(|at: Instant| at.elapsed() >= CHOICE_INTERVAL) {
-                step_aside(&context).await;
+                step_down(&context).await;
                 last_offer = Some(Instant::now());
             }
             continue;
@@ -86,23 +86,23 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
             passed_over = choose(&context, passed_over).await;
             last_choice = Instant::now();
         }
-        comparing.look(&context).await;
+        checker.look(&context).await;
     }
 }
 
 async fn pass(context: &Context) {
     let keyspace = context.member.keyspace().clone();
-    match told(blocking(move || keyspace.scrub()).await) {
+    match log_read_error(blocking(move || keyspace.scrub()).await) {
         Some(scrub) if scrub.kept == scrub.found => {
             tracing::info!(revision = scrub.revision.0, "the living data is what was written");
         }
-        Some(scrub) => declare(context, &explain(&scrub)),
+        Some(scrub) => mark_corrupt(context, &explain(&scrub)),
         None => {}
     }
 }
 
 /// Lets another member lead: what a leader's data says is the answer to everybody's writes, and what newcomers are sent.
-pub(super) async fn step_aside(context: &Context) {
+pub(super) async fn step_down(context: &Context) {
     let is_sound = |member| {
         let published: Option<Published> = read(&context.member.keyspace().view(), &member_name(member));
         let is_damaged = published.is_some_and(|published| published.is_damaged);
@@ -128,13 +128,14 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     }
     // On from where the last one ended, and then from the beginning again.
     let from = last.and_then(|last| last.stretch?.to).unwrap_or_default();
-    let stretch = told(blocking(move || view.hash_range(from, STRETCH_BYTES, periodic_yield(YIELD_TIME_MAX))).await);
+    let stretch =
+        log_read_error(blocking(move || view.hash_range(from, HASH_RANGE_BYTES, periodic_yield(YIELD_TIME_MAX))).await);
     record(context, COMPARISON_RECORD.to_owned(), &Choice { revision, stretch }).await;
     0
 }
 
 /// What was read; what cannot be read is told. Should that be for damage, it is known by now: see [`damage`](super::damage).
-fn told<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>) -> Option<T> {
+fn log_read_error<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>) -> Option<T> {
     match read {
         Ok(Ok(read)) => return Some(read),
         Ok(Err(error)) => tracing::warn!(%error, "this member's state could not be read, and is not compared"),
@@ -145,7 +146,7 @@ fn told<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>) -> Optio
 
 /// This member's part in comparisons.
 #[derive(Default)]
-struct Comparing {
+struct ConsistencyChecker {
     /// What was read after the newest choice.
     reading: Option<Reading>,
     /// What was published last since the start. This member may see it much later: with a full disk it applies nothing, and would
@@ -156,7 +157,7 @@ struct Comparing {
     agreeing_readings: usize,
 }
 
-impl Comparing {
+impl ConsistencyChecker {
     /// Publishes what this member has come to, and compares what others have published.
     async fn look(&mut self, context: &Context) {
         if let Some(marked) = context.member.keyspace().take_marked() {
@@ -189,13 +190,13 @@ impl Comparing {
             cluster_members.members().iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
         let published: Vec<(MemberId, Published)> =
             voters.iter().filter_map(|id| Some((*id, read(&view, &member_name(*id))?))).collect();
-        let agreeing = heed(context, &judge_digests(own, &published, voters.len()));
+        let agreeing = act_on(context, &compare_digests(own, &published, voters.len()));
         if agreeing > self.agreeing && agreeing > 1 {
             tracing::info!(revision = own.revision, members = agreeing, "the members hold the same");
         }
         self.agreeing = self.agreeing.max(agreeing);
         let Some(reading) = &own.reading else { return };
-        let agreeing = heed(context, &judge_readings(reading, &published, voters.len()));
+        let agreeing = act_on(context, &compare_readings(reading, &published, voters.len()));
         if agreeing > self.agreeing_readings && agreeing > 1 {
             tracing::info!(index = reading.index, members = agreeing, "the members have read the same");
         }
@@ -207,7 +208,7 @@ impl Comparing {
 async fn read_through(marked: Arc<View>) -> Option<Reading> {
     let stretch = read::<Choice>(&marked, COMPARISON_RECORD)?.stretch?;
     let index = marked.position()?.index;
-    let sums = told(blocking(move || marked.range_hashes(&stretch, periodic_yield(YIELD_TIME_MAX))).await)?;
+    let sums = log_read_error(blocking(move || marked.range_hashes(&stretch, periodic_yield(YIELD_TIME_MAX))).await)?;
     let program = blocking(program::own_name).await.map_err(|error| error.to_string());
     match program.and_then(|name| name.map_err(ToString::to_string)) {
         Ok(program) => Some(Reading { index, version: program.to_owned(), sums }),
@@ -219,15 +220,15 @@ async fn read_through(marked: Arc<View>) -> Option<Reading> {
 }
 
 /// Does what a judgement asks for; answers with how many voters agree.
-fn heed(context: &Context, judgement: &Judgement) -> usize {
-    match judgement.verdict {
+fn act_on(context: &Context, comparison: &Comparison) -> usize {
+    match comparison.verdict {
         Verdict::Sound => {}
         Verdict::OthersDiffer => {
-            tracing::error!(found = judgement.found, "another member's data differs from the majority's");
+            tracing::error!(found = comparison.found, "another member's data differs from the majority's");
         }
-        Verdict::Differs => declare(context, &format!("this member's data is corrupt: {}", judgement.found)),
+        Verdict::Differs => mark_corrupt(context, &format!("this member's data is corrupt: {}", comparison.found)),
     }
-    judgement.agreeing
+    comparison.agreeing
 }
 
 fn member_name(id: MemberId) -> String {
@@ -235,7 +236,7 @@ fn member_name(id: MemberId) -> String {
 }
 
 /// From here on this member answers nobody.
-fn declare(context: &Context, reason: &str) {
+fn mark_corrupt(context: &Context, reason: &str) {
     let member = format!("{:x}", context.member.id());
     tracing::error!(
         member,
@@ -250,14 +251,14 @@ fn is_raised(context: &Context, own: Alarm) -> bool {
 }
 
 /// Whether this member's alarm stands since before it was started: a restart mends nothing.
-async fn was_found_out(context: &Context, own: Alarm, looks: &mut Interval) -> bool {
+async fn was_corrupt_before_start(context: &Context, own: Alarm, looks: &mut Interval) -> bool {
     // What was committed last may not be applied yet: it may have raised the alarm, or taken it back.
     while context.member.linearizable().await.is_err() {
         looks.tick().await;
     }
-    let was_found_out = is_raised(context, own);
-    context.health.suspect.store(was_found_out, Ordering::Relaxed);
-    was_found_out
+    let was_corrupt_before_start = is_raised(context, own);
+    context.health.suspect.store(was_corrupt_before_start, Ordering::Relaxed);
+    was_corrupt_before_start
 }
 
 /// Raises the alarm; whether it was.

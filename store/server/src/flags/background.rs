@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 
 use super::duration;
-use crate::upkeep::Compaction;
+use crate::background::Compaction;
 
 /// etcd's flags for upkeep (etcd `server/embed/config.go`).
 #[derive(Debug, Clone, Args)]
-pub struct UpkeepFlags {
+pub struct BackgroundTaskFlags {
     /// How --auto-compaction-retention is meant: a time, or a number of revisions.
     #[arg(long, default_value = "periodic", value_parser = ["periodic", "revision"])]
     pub auto_compaction_mode: String,
@@ -35,7 +35,7 @@ pub enum Retention {
     Time(Duration),
 }
 
-impl UpkeepFlags {
+impl BackgroundTaskFlags {
     pub(crate) fn compaction(&self) -> Option<Compaction> {
         const HOUR: Duration = Duration::from_secs(3600);
         match (self.auto_compaction_mode.as_str(), self.auto_compaction_retention) {
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_retention_is_hours_a_time_or_revisions() {
-        let flags = |mode: &str, text: &str| UpkeepFlags {
+        let flags = |mode: &str, text: &str| BackgroundTaskFlags {
             auto_compaction_mode: mode.to_owned(),
             auto_compaction_retention: retention(text).unwrap(),
             initial_corrupt_check: false,

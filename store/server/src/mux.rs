@@ -14,7 +14,7 @@ use tower::ServiceExt;
 use crate::{
     access::{self, Access},
     context::Context,
-    direct::{Direct, Door},
+    fast_path::{ConnectionService, FastPath},
     flags::HttpFlags,
     gateway, http as endpoints,
     interceptor::intercept,
@@ -22,13 +22,13 @@ use crate::{
 
 /// What clients are served with.
 #[derive(Clone)]
-pub(crate) struct Front {
+pub(crate) struct Mux {
     context: Context,
     flags: HttpFlags,
     services: Router,
 }
 
-impl Front {
+impl Mux {
     /// `services` are the gRPC services.
     pub fn new(context: Context, flags: HttpFlags, services: Router) -> Self {
         let services = services.layer(from_fn_with_state(context.clone(), intercept));
@@ -40,14 +40,14 @@ impl Front {
         self.context.member.stopped()
     }
 
-    /// As [`Front::grpc`], with the short way for the commonest calls.
-    pub fn grpc_door(&self) -> Door {
-        Door::with_direct(self.grpc(), Direct::new(self.context.clone()))
+    /// As [`Mux::grpc`], with the short way for the commonest calls.
+    pub fn grpc_service(&self) -> ConnectionService {
+        ConnectionService::with_fast_path(self.grpc(), FastPath::new(self.context.clone()))
     }
 
-    /// As [`Front::both`], with the short way for the commonest calls.
-    pub fn door(&self, is_tls: bool) -> Door {
-        Door::with_direct(self.both(is_tls), Direct::new(self.context.clone()))
+    /// As [`Mux::both`], with the short way for the commonest calls.
+    pub fn service(&self, is_tls: bool) -> ConnectionService {
+        ConnectionService::with_fast_path(self.both(is_tls), FastPath::new(self.context.clone()))
     }
 
     /// gRPC only.

@@ -3,7 +3,7 @@
 mod auto_compaction;
 mod corruption;
 mod damage;
-mod shortage;
+mod nospace;
 mod space;
 
 use std::{
@@ -40,7 +40,7 @@ pub(crate) struct Health {
     /// Bytes that one deletion may take, as the disk was when it was last looked at.
     spare_bytes: AtomicU64,
     /// Bytes that may be written before NOSPACE is raised, as of then; `u64::MAX` before the first look.
-    room_bytes: AtomicU64,
+    available_bytes: AtomicU64,
 }
 
 impl Default for Health {
@@ -52,7 +52,7 @@ impl Default for Health {
             full_at_bytes: AtomicU64::new(u64::MAX),
             reclaiming: AtomicBool::new(false),
             spare_bytes: AtomicU64::new(u64::MAX),
-            room_bytes: AtomicU64::new(u64::MAX),
+            available_bytes: AtomicU64::new(u64::MAX),
         }
     }
 }
@@ -88,13 +88,13 @@ impl Health {
     }
 
     /// Bytes that may be written before the disk counts as full, once it was looked at.
-    pub fn room_bytes(&self) -> Option<u64> {
-        Some(self.room_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
+    pub fn available_bytes(&self) -> Option<u64> {
+        Some(self.available_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
 
     /// Whether it counts as full.
     pub fn is_disk_full(&self) -> bool {
-        self.room_bytes() == Some(0)
+        self.available_bytes() == Some(0)
     }
 
     /// Whether space is being given back to the file system right now.
@@ -103,14 +103,14 @@ impl Health {
     }
 }
 
-/// Starts the member's upkeep; it ends with the member.
+/// Starts the member's background; it ends with the member.
 pub(crate) fn spawn(context: &Context, flags: &Flags) {
     let stopped = context.member.stopped().clone();
     let (for_space, for_compaction, for_corruption) = (context.clone(), context.clone(), context.clone());
     let (for_damage, for_lists) = (context.clone(), context.clone());
     let data_dir = flags.data_dir();
     let upkeep = flags.upkeep.clone();
-    let comparing = corruption::run(for_corruption, upkeep.corrupt_check_time);
+    let checker = corruption::run(for_corruption, upkeep.corrupt_check_time);
     tokio::spawn(async move {
         tokio::select! {
             () = stopped.cancelled() => {}
@@ -118,7 +118,7 @@ pub(crate) fn spawn(context: &Context, flags: &Flags) {
                 tokio::join!(
                     space::run(for_space, data_dir),
                     auto_compaction::run(for_compaction, upkeep.compaction()),
-                    comparing,
+                    checker,
                     damage::run(for_damage),
                     forget_lists(for_lists),
                 )
