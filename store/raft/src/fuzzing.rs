@@ -1,7 +1,12 @@
 //! Entrances for `fuzz/`: every decoder of this crate that takes bytes from another member or from the disk, as it
 //! is used, without a member around it.
 
-use std::{collections::BTreeMap, path::Path, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -23,11 +28,13 @@ use xebec_store_disk::{Checkpoint, CheckpointFile};
 use xebec_store_log::{Files, Log, LogEntry, LogOptions};
 
 use crate::{
-    identity::{Identity, MemberMetadata},
-    log_store::StoredEntry,
-    membership::MembershipOutcome,
-    reconfiguration::MembershipChange,
-    snapshot,
+    cluster::{
+        identity::{Identity, MemberMetadata},
+        reconfiguration::MembershipChange,
+    },
+    membership::reconfigurator::MembershipOutcome,
+    state::snapshot,
+    storage::log_store::StoredEntry,
     types::{AppendResult, Batch, Entry, LogId, MemberNode, Outcome, SnapshotMeta, StoredMembership, TypeConfig, Vote},
     wire,
 };

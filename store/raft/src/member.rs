@@ -24,22 +24,27 @@ use xebec_store_disk::Keyspace;
 use xebec_store_log::DurationCounts;
 
 use crate::{
-    counts::Counts,
-    departure::ExitSignal,
+    cluster::{metadata_file::MemberMetadataFile, reconfiguration::ReconfigurationLimits},
     error::RequestFailure,
-    feed::Feed,
-    leases::{self, LeaseTtl, Lessor},
-    papers::MemberMetadataFile,
-    peers::{Dialer, PeerChannel, Peers},
-    proposals::{Proposals, Reply},
-    proposer::{self, limited, pause},
-    quorum::{LeaderContact, reachable_leader},
-    reader::{self, Readers},
-    reconfiguration::ReconfigurationLimits,
-    renewals::{self, Renewal},
-    state_machine::{Machine, StateMachine},
-    traffic::{PeerCounts, Traffic},
+    lease::renewals::{self, Renewal},
+    membership::removal::ExitSignal,
+    metrics::{
+        counts::Counts,
+        traffic::{PeerCounts, Traffic},
+    },
+    node::leader_contact::{LeaderContact, reachable_leader},
+    read::queue::Readers,
+    state::{
+        feed::Feed,
+        lessor::{LeaseTtl, Lessor},
+        machine::{Machine, StateMachine},
+    },
+    transport::peers::{Dialer, PeerChannel, Peers},
     types::{MemberId, MemberNode, Outcome, TypeConfig},
+    write::{
+        proposer::{self, limited, pause},
+        queue::{Proposals, Reply},
+    },
 };
 
 /// How long a request may take, a change of leader included (etcd: 5 s plus two election timeouts).
@@ -471,9 +476,9 @@ impl Member {
         let feed = self.feed().clone();
         self.spawn_on(&self.0.callers, async move { feed.fan_out().await });
         self.spawn(proposer::run(self.clone()));
-        self.spawn(reader::run(self.clone()));
+        self.spawn(crate::read::queue::run(self.clone()));
         self.spawn(renewals::run(self.clone(), renewals));
-        self.spawn(leases::run(self.clone()));
+        self.spawn(crate::state::lessor::run(self.clone()));
         self.spawn(self.clone().follow_leadership());
         self.spawn(self.clone().follow_leases());
         self.spawn(self.clone().purge_log());

@@ -26,13 +26,15 @@ use tonic::{Code, Response, Status};
 use xebec_proto::xebec::peer::v1::{Frame, raft_client::RaftClient};
 
 use crate::{
-    peers::{PeerChannel, Peers, Purpose},
-    proposals::Proposals,
-    snapshot::{self, SnapshotData},
-    state_machine::Machine,
-    traffic::PeerCounts,
+    metrics::traffic::PeerCounts,
+    state::{
+        machine::Machine,
+        snapshot::{self, SnapshotData},
+    },
+    transport::peers::{PeerChannel, Peers, Purpose},
     types::{AppendResult, MemberId, MemberNode, TypeConfig, Vote, position},
     wire,
+    write::queue::Proposals,
 };
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -394,8 +396,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        proposals::Reply,
         types::{Entry, log_id},
+        write::queue::Reply,
     };
 
     fn request(committed: u64, entries: usize) -> AppendEntriesRequest<TypeConfig> {

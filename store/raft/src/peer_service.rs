@@ -23,21 +23,21 @@ use xebec_proto::xebec::peer::v1::{
 use xebec_store_core::{Command, LeaseId, LogPosition};
 
 use crate::{
-    admission::BootstrapService,
     error::RequestFailure,
-    log_store::wait_for_space,
+    lease::renewals::RENEWALS_PER_ROUND_MAX,
     member::{Member, REQUEST_TIMEOUT},
+    membership::bootstrap::BootstrapService,
+    metrics::traffic::PeerCounts,
     network::frame,
-    peers::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
-    proposals::BATCH_COMMANDS_MAX,
-    proposer::limited,
-    questions::{REQUESTS_IN_FLIGHT_MAX, refusal},
-    renewals::RENEWALS_PER_ROUND_MAX,
-    room::SNAPSHOT_WAIT_MAX,
-    snapshot,
-    traffic::PeerCounts,
+    state::snapshot,
+    storage::{disk_space::SNAPSHOT_WAIT_MAX, log_store::wait_for_space},
+    transport::{
+        peer_rpc::{REQUESTS_IN_FLIGHT_MAX, refusal},
+        peers::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
+    },
     types::{AppendResult, MemberId, TypeConfig, log_id},
     wire,
+    write::{proposer::limited, queue::BATCH_COMMANDS_MAX},
 };
 
 /// Where answers that say something new come in shorter succession, those that do not are left out.

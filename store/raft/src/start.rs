@@ -24,33 +24,41 @@ use xebec_store_disk::{Keyspace, Options};
 use xebec_store_log::{Durations, Log, LogOptions, make_dirs};
 
 use crate::{
-    admission::{Joined, find_cluster},
     blocking::blocking,
-    counts::Counts,
-    data_dir::restrict_permissions,
-    departure::{ExitSignal, REMOVED},
+    cluster::{
+        identity::{Identity, MemberMetadata, Stage, cluster_id, member_dir, member_id},
+        members::ClusterMembers,
+        metadata_file::MemberMetadataFile,
+        reconfiguration::ReconfigurationLimits,
+    },
     error::StartError,
-    feed::Feed,
-    forced,
-    identity::{Identity, MemberMetadata, Stage, cluster_id, member_dir, member_id},
-    leases::Lessor,
-    log_dir::{LOG_DIR, find_log, holds_anything},
-    log_store::{LogStore, StoredEntry},
+    lease::renewals::RENEWALS_WAITING_MAX,
     member::{Inner, Member},
+    membership::{
+        bootstrap::{Joined, find_cluster},
+        force_new_cluster,
+        removal::{ExitSignal, REMOVED},
+    },
+    metrics::counts::Counts,
     network::Network,
-    papers::MemberMetadataFile,
-    peers::{Dialer, Peers},
-    proposals::Proposals,
-    quorum::LeaderContact,
-    reconfiguration::ReconfigurationLimits,
-    renewals::RENEWALS_WAITING_MAX,
-    reserve::{Reserve, ReservedFiles},
-    room::SpaceWaiters,
-    roster::ClusterMembers,
-    state_machine::{Machine, StateMachine},
-    surroundings::StorageEnv,
-    trash::DeleteScheduler,
+    node::leader_contact::LeaderContact,
+    state::{
+        feed::Feed,
+        lessor::Lessor,
+        machine::{Machine, StateMachine},
+    },
+    storage::{
+        delete_scheduler::DeleteScheduler,
+        disk_space::SpaceWaiters,
+        env::StorageEnv,
+        log_dir::{LOG_DIR, find_log, holds_anything},
+        log_store::{LogStore, StoredEntry},
+        permissions::restrict_permissions,
+        reserve::{Reserve, ReservedFiles},
+    },
+    transport::peers::{Dialer, Peers},
     types::{MemberId, MemberNode},
+    write::queue::Proposals,
 };
 
 /// Milliseconds between heartbeats, unless told otherwise: a fifth of the election timeout, as rare as etcd's rule allows.
@@ -178,7 +186,7 @@ async fn start_on(
     let opened = blocking(move || open(&opening, metadata.identity, storage_env, stop_waiting));
     let machine = opened.await.map_err(|error| StartError::Raft(error.to_string()))??;
     let machine = Arc::new(machine);
-    let metadata = forced::apply_flag(config.force_new_cluster, &machine, &dir, metadata).await?;
+    let metadata = force_new_cluster::apply_flag(config.force_new_cluster, &machine, &dir, metadata).await?;
 
     let raft_config = raft_config(&config)?;
     let exit_signal = Arc::new(ExitSignal::new());

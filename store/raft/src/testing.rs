@@ -3,10 +3,10 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use crate::{
+    cluster::reconfiguration::ReconfigurationLimits,
     member::Member,
-    reconfiguration::ReconfigurationLimits,
     start::{MemberConfig, start_here},
-    surroundings::StorageEnv,
+    storage::env::StorageEnv,
 };
 
 /// The only member of its cluster.

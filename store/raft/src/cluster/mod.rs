@@ -1,0 +1,6 @@
+//! Cluster identity and membership as data, and the rules for changing it. No networking.
+
+pub(crate) mod identity;
+pub(crate) mod members;
+pub(crate) mod metadata_file;
+pub(crate) mod reconfiguration;

@@ -1,0 +1,309 @@
+//! A disk that hangs, the log's or the keyspace's, or that is full: the member lets others lead for as long as it lasts.
+//!
+//! A leader whose fsync hangs would go on to send heartbeats, and could even commit by the others' disks; but it answers
+//! nobody that needs its own, and holds up whoever waits for it (etcd-io/etcd issue 15247). The log's writer shows how
+//! long it has been at one write. Beyond the bound a leader hands over to the voter with the longest log that answers,
+//! and the member does not stand for election until the disk is back. Should the hand-over get lost, the others elect by
+//! themselves: openraft sends no heartbeats while it hands over.
+//!
+//! A member whose keyspace is damaged leaves elections to the others, too. But it holds nobody up: where none of them can be
+//! elected, it stands.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::member::{Member, REQUEST_TIMEOUT};
+
+/// One write or fsync of the log that takes longer than this many election timeouts is a stall.
+const STALL_ELECTION_TIMEOUTS: u32 = 5;
+/// How often is looked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// For how long a member has waited for its disks.
+#[derive(Clone, Copy, Debug, Default)]
+struct Waits {
+    /// For one write or fsync of the log.
+    log: Duration,
+    /// For one commit to the keyspace.
+    commit: Duration,
+    /// For space.
+    space: Duration,
+}
+
+impl Waits {
+    /// A commit may be large and take its time, on every member alike: it is a stall once nobody waits for it any more.
+    fn are_too_long(self, bound: Duration) -> bool {
+        self.log > bound || self.space > bound || self.commit > bound.max(REQUEST_TIMEOUT)
+    }
+}
+
+impl Member {
+    /// Watches the log's writer and the commits.
+    pub(crate) async fn yield_when_stalled(self) {
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut is_stalled = false;
+        let (mut leads, mut transferred_at) = (false, None::<Instant>);
+        let (mut may_campaign, mut led_at) = (true, Instant::now());
+        loop {
+            ticks.tick().await;
+            // Who was just handed the lead keeps it for as long as who has just given it away: what is slow on every member, such as a
+            // large deletion, must not send it round.
+            if !std::mem::replace(&mut leads, self.leads()) && leads {
+                transferred_at = Some(Instant::now());
+            }
+            let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
+            if is_stalled != was_stalled {
+                if is_stalled {
+                    tracing::error!(waits = ?self.waits(), "a disk hangs or is full: others shall lead");
+                } else {
+                    tracing::info!("the disks are back");
+                }
+            }
+            if self.leaders().borrow().is_some() {
+                led_at = Instant::now();
+            }
+            // By then another would lead if one could.
+            let is_needed = led_at.elapsed() > self.stall_bound();
+            let could_campaign = std::mem::replace(&mut may_campaign, !is_stalled && (is_needed || !self.is_damaged()));
+            if may_campaign != could_campaign {
+                self.raft().runtime_config().elect(may_campaign);
+            }
+            // Not at every look: two members that are held up would pass the lead on to each other without end.
+            let has_just = transferred_at.is_some_and(|at| at.elapsed() < self.stall_bound());
+            if is_stalled && leads && !has_just && self.step_down().await {
+                transferred_at = Some(Instant::now());
+            }
+        }
+    }
+
+    fn waits(&self) -> Waits {
+        let machine = self.machine();
+        Waits {
+            log: machine.log.busy_for(),
+            commit: machine.committing_for(),
+            space: machine.space_waiters.out_of_space_for().unwrap_or_default(),
+        }
+    }
+
+    fn stall_bound(&self) -> Duration {
+        self.election_timeout() * STALL_ELECTION_TIMEOUTS
+    }
+
+    /// Whether a disk holds this member up for too long for it to lead.
+    fn is_stalled(&self) -> bool {
+        self.waits().are_too_long(self.stall_bound())
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.keyspace().damage().is_some()
+    }
+
+    /// Whether a disk keeps this member from taking a dead leader's place at once.
+    pub(crate) fn is_unfit_to_lead(&self) -> bool {
+        self.is_stalled() || self.is_damaged()
+    }
+
+    /// Lets another member lead; whether there was one to ask.
+    async fn step_down(&self) -> bool {
+        let cluster_members = self.cluster_members();
+        let Some(target) = self.leader_view(&cluster_members).stall_successor() else {
+            // That others shall lead was told already, and this comes at every look.
+            tracing::debug!("nobody else can lead");
+            return false;
+        };
+        if let Err(error) = self.transfer_leadership(target).await {
+            tracing::warn!(%error, "leadership was not handed over");
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io,
+        path::{Path, PathBuf},
+        sync::{Arc, mpsc},
+        thread::{self, JoinHandle},
+    };
+
+    use parking_lot::Mutex;
+    use tokio::{
+        sync::oneshot,
+        time::{interval, timeout},
+    };
+    use xebec_store_log::{File, Files, LocalFiles, Lock, Work};
+
+    use super::*;
+    use crate::{storage::env::StorageEnv, testing::lone_member, types::Batch};
+
+    /// Short, since a stall is measured by it, in real time.
+    const ELECTION_MILLIS: u64 = 100;
+    /// Longest wait for anything.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    /// The machine's files, on a disk that hangs when it is told to.
+    #[derive(Clone, Debug, Default)]
+    struct HangingFiles(Arc<Mutex<Option<mpsc::Receiver<()>>>>);
+
+    #[derive(Debug)]
+    struct HangingFile {
+        file: Arc<dyn File>,
+        files: HangingFiles,
+    }
+
+    impl HangingFiles {
+        /// The next fsync of entries hangs until the answer is dropped. A test that fails drops it, too: a log that is closed waits
+        /// for its writer.
+        fn hang(&self) -> mpsc::Sender<()> {
+            let (hanging, released) = mpsc::channel();
+            *self.0.lock() = Some(released);
+            hanging
+        }
+
+        fn guard(&self, file: Arc<dyn File>) -> Arc<dyn File> {
+            Arc::new(HangingFile { file, files: self.clone() })
+        }
+    }
+
+    impl File for HangingFile {
+        fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+            self.file.write_all_at(bytes, offset)
+        }
+
+        fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+            self.file.read_exact_at(bytes, offset)
+        }
+
+        fn set_len(&self, bytes: u64) -> io::Result<()> {
+            self.file.set_len(bytes)
+        }
+
+        fn prepare(&self, from: u64, to: u64) -> io::Result<()> {
+            self.file.prepare(from, to)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            let released = self.files.0.lock().take();
+            if let Some(released) = released {
+                assert!(released.recv().is_err(), "nothing is ever sent");
+            }
+            self.file.sync_data()
+        }
+
+        fn sync_all(&self) -> io::Result<()> {
+            self.file.sync_all()
+        }
+    }
+
+    impl Files for HangingFiles {
+        fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+            LocalFiles.create_dir_all(dir)
+        }
+
+        fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+            LocalFiles.list(dir)
+        }
+
+        fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+            LocalFiles.read(path)
+        }
+
+        fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+            LocalFiles.create(path).map(|file| self.guard(file))
+        }
+
+        fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn File>> {
+            LocalFiles.open(path, create).map(|file| self.guard(file))
+        }
+
+        fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+            LocalFiles.rename(from, to)
+        }
+
+        fn remove(&self, path: &Path) -> io::Result<()> {
+            LocalFiles.remove(path)
+        }
+
+        fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+            LocalFiles.sync_dir(dir)
+        }
+
+        fn lock(&self, path: &Path) -> io::Result<Option<Lock>> {
+            LocalFiles.lock(path)
+        }
+
+        fn start(&self, writer: Box<dyn Work>) -> io::Result<Option<JoinHandle<()>>> {
+            LocalFiles.start(writer)
+        }
+    }
+
+    /// Looks until the condition holds.
+    async fn until(what: &str, holds: impl Fn() -> bool) {
+        let mut ticks = interval(POLL_INTERVAL);
+        let wait = async {
+            while !holds() {
+                ticks.tick().await;
+            }
+        };
+        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("waited for {PATIENCE:?}: {what}"));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_commit_that_hangs_is_noticed_until_it_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let member = lone_member(dir.path(), ELECTION_MILLIS, StorageEnv::default()).await;
+        until("it leads", || member.leads()).await;
+        let (hanging, released) = mpsc::channel::<()>();
+        let (ticks, looking) = oneshot::channel();
+        let feed = member.feed().clone();
+        // Who looks at the events holds up the commit that brings more.
+        let looker = thread::spawn(move || {
+            feed.with_events(|_| {
+                ticks.send(()).unwrap();
+                assert!(released.recv().is_err(), "nothing is ever sent");
+            });
+        });
+        looking.await.unwrap();
+        let writer = member.clone();
+        let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
+        until("it takes long", || member.waits().commit > POLL_INTERVAL).await;
+        assert!(!write.is_finished());
+        drop(hanging);
+        looker.join().unwrap();
+        until("it has ended", || member.waits().commit.is_zero()).await;
+        assert!(write.await.unwrap().is_ok());
+        member.stop().await;
+    }
+
+    #[test]
+    fn a_commit_has_as_long_as_clients_wait() {
+        let (bound, long) = (Duration::from_secs(2), Duration::from_secs(3));
+        assert!(Waits { log: long, ..Waits::default() }.are_too_long(bound));
+        assert!(Waits { space: long, ..Waits::default() }.are_too_long(bound));
+        assert!(!Waits { commit: long, ..Waits::default() }.are_too_long(bound));
+        assert!(Waits { commit: REQUEST_TIMEOUT + long, ..Waits::default() }.are_too_long(bound));
+    }
+
+    /// The log's writer has a thread of its own, so that the member goes on beside it.
+    #[tokio::test]
+    async fn a_member_is_held_up_as_long_as_its_log_hangs_in_an_fsync() {
+        let (dir, files) = (tempfile::tempdir().unwrap(), HangingFiles::default());
+        let storage_env = StorageEnv { log_files: Arc::new(files.clone()), ..StorageEnv::default() };
+        let member = lone_member(dir.path(), ELECTION_MILLIS, storage_env).await;
+        until("it leads", || member.leads()).await;
+        let hanging = files.hang();
+        // Not by `Member::propose`, whose patience could end before a slow machine has seen the stall.
+        let writer = member.clone();
+        let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
+        until("it is held up", || member.is_unfit_to_lead()).await;
+        assert!(!write.is_finished());
+        drop(hanging);
+        until("it is held up no longer", || !member.is_unfit_to_lead()).await;
+        until("an answer", || write.is_finished()).await;
+        assert!(write.await.unwrap().is_ok());
+        member.stop().await;
+    }
+}

@@ -1,0 +1,3 @@
+//! Lease renewal and expiry on the leader.
+
+pub(crate) mod renewals;

@@ -1,0 +1,126 @@
+//! A forced new cluster: the last surviving member goes on alone (etcd `--force-new-cluster`,
+//! `server/etcdserver/bootstrap.go`).
+//!
+//! A membership of this member alone is appended to its log, in a term of its own, before Raft looks at it. Nothing else
+//! changes: what was in the log stays, acknowledged or not (etcd drops what it does not know to be committed, which may
+//! have been acknowledged). Applying the membership records the others as removed, so that any of them that comes back
+//! and speaks to this member is told so and ends. Invariant: a forced membership never shrinks the log.
+//!
+//! A flag that is given stays given: in a service's unit, or when the process starts itself anew. That must not expel
+//! members that have joined the survivor meanwhile, with what they acknowledged without it. So the data directory
+//! remembers the flag (`MemberMetadata::is_force_spent`). Invariant: of several starts with it in a row only the first forces.
+
+use std::path::Path;
+
+use openraft::{EntryPayload, Membership, impls::leader_id_std::LeaderId};
+
+use crate::{
+    cluster::{
+        identity::{MemberMetadata, Stage},
+        members::ClusterMembers,
+    },
+    error::StartError,
+    state::machine::Machine,
+    storage::log_store::{StoredEntry, flushed},
+    types::{Entry, LogId, MemberId, MemberNode, StoredMembership, Vote, log_id},
+    wire,
+};
+
+/// Bytes of log read at once.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Does what `--force-new-cluster` asks for, unless the last start was with it, too; returns the passport that remembers
+/// this, as it is on disk. Raft must not run yet.
+pub(crate) async fn apply_flag(
+    is_given: bool,
+    machine: &Machine,
+    dir: &Path,
+    metadata: MemberMetadata,
+) -> Result<MemberMetadata, StartError> {
+    // Who has never taken part has nobody to leave, but may join others now: the flag is spent then, too.
+    if is_given && metadata.stage == Stage::Active {
+        if metadata.is_force_spent {
+            tracing::warn!(
+                "--force-new-cluster was given at the last start, too, and counts only once: members that have joined \
+                 since are kept. Leave it out. To force a new cluster again, start once without it, and then with it"
+            );
+        } else {
+            remove_other_members(machine, metadata.identity.member).await?;
+        }
+    }
+    if metadata.is_force_spent == is_given {
+        return Ok(metadata);
+    }
+    // Not earlier: who is interrupted while it forces has to finish that at the next start. Not later: as soon as Raft
+    // runs, members can be added.
+    let metadata = MemberMetadata { is_force_spent: is_given, ..metadata };
+    metadata.write(dir)?;
+    Ok(metadata)
+}
+
+/// Leaves all members but this one behind, unless it is alone already.
+async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), StartError> {
+    let failed = |error: &dyn std::error::Error| StartError::Raft(format!("forced new cluster: {error}"));
+    let membership = effective_membership(machine)?;
+    let Some(node) = membership.membership().get_node(&own) else {
+        return Err(StartError::Config(format!("forced new cluster: {own:x} is no member of its own cluster")));
+    };
+    let node = MemberNode { is_voter_to_be: false, ..node.clone() };
+    let alone =
+        Membership::new(vec![[own].into()], [(own, node)].into_iter().collect::<std::collections::BTreeMap<_, _>>())
+            .map_err(|error| failed(&error))?;
+    if *membership.membership() == alone {
+        return Ok(());
+    }
+    let vote: Option<Vote> =
+        machine.log.vote().map(|bytes| wire::decode(&bytes)).transpose().map_err(|e| failed(&e))?;
+    let applied = machine.keyspace.view().position();
+    if let Some(applied) = &applied
+        && machine.log.last_index().is_none_or(|last| last < applied.index)
+    {
+        // The keyspace is ahead of the log (see `LogEnd` in `start.rs`). Raft goes on behind it, and finds the membership only there.
+        let marker = wire::encode(&log_id(applied)).map_err(|error| failed(&error))?;
+        machine.log.purge(applied.index, marker)?;
+    }
+    let known = last_term(machine)?.max(applied.map_or(0, |applied| applied.term));
+    let term = vote.map_or(0, |vote| vote.leader_id.term).max(known) + 1;
+    let vote = Vote { leader_id: LeaderId { term, voted_for: own }, committed: false };
+    let (done, voted) = flushed();
+    machine.log.save_vote(wire::encode(&vote).map_err(|error| failed(&error))?, done)?;
+    voted.await.map_err(|error| failed(&error))?;
+    let index = machine.log.last_index().map_or(0, |last| last + 1);
+    let at = LogId { leader_id: term.into(), index };
+    let (done, appended) = flushed();
+    machine.log.append(vec![StoredEntry(Entry { log_id: at, payload: EntryPayload::Membership(alone) })], done)?;
+    appended.await.map_err(|error| failed(&error))?;
+    let left: Vec<String> =
+        membership.membership().nodes().filter(|(id, _)| **id != own).map(|(id, _)| format!("{id:x}")).collect();
+    tracing::warn!(?left, term, index, "forced a new cluster of this member alone");
+    Ok(())
+}
+
+/// The last membership in the log, or else the applied one.
+fn effective_membership(machine: &Machine) -> Result<StoredMembership, StartError> {
+    let mut membership = ClusterMembers::clone(&machine.cluster_members.borrow()).membership;
+    let mut next = membership.log_id().map_or(0, |id| id.index + 1).max(machine.log.first_index());
+    loop {
+        let entries = machine.log.read(next..u64::MAX, READ_BYTES_MAX)?;
+        let Some(last) = entries.last() else {
+            return Ok(membership);
+        };
+        next = last.0.log_id.index + 1;
+        for entry in entries {
+            if let EntryPayload::Membership(found) = entry.0.payload {
+                membership = StoredMembership::new(Some(entry.0.log_id), found);
+            }
+        }
+    }
+}
+
+fn last_term(machine: &Machine) -> Result<u64, StartError> {
+    let Some(last) = machine.log.last_index() else {
+        return Ok(0);
+    };
+    let entries = machine.log.read(last..last + 1, READ_BYTES_MAX)?;
+    Ok(entries.first().map_or(0, |entry| entry.0.log_id.committed_leader_id().term))
+}

@@ -1,0 +1,6 @@
+//! Counters that the server exposes on `/metrics`.
+
+pub(crate) mod counts;
+pub(crate) mod promotions;
+pub(crate) mod traffic;
+pub(crate) mod transfers;

@@ -1,0 +1,195 @@
+//! What this member and each of the others say to each other, counted; and since when they have been in contact.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use xebec_store_log::Durations;
+
+use crate::{metrics::transfers::Transfers, types::MemberId};
+
+/// Heartbeats in a row that end a contact. One may get lost on a busy machine.
+const MISSED_MAX: u32 = 3;
+
+/// A contact that may have ended.
+#[derive(Debug)]
+struct Contact {
+    since: Option<Instant>,
+    missed: u32,
+    /// How often it has ended.
+    ended: u64,
+}
+
+/// Counts of one other member. Bytes are those of Raft's messages, without what gRPC adds; the files of snapshots are not
+/// among them.
+#[derive(Debug)]
+pub struct PeerCounts {
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
+    heartbeats_failed: AtomicU64,
+    round_trips: Durations,
+    contact: Mutex<Contact>,
+    /// Snapshots sent to it.
+    pub snapshots_sent: Transfers,
+    /// Snapshots received from it.
+    pub snapshots_received: Transfers,
+}
+
+impl Contact {
+    /// Forgets what was missed; whether the contact begins with that.
+    fn renew(&mut self) -> bool {
+        self.missed = 0;
+        let is_new = self.since.is_none();
+        self.since.get_or_insert_with(Instant::now);
+        is_new
+    }
+}
+
+impl PeerCounts {
+    /// Of a member that counts as in contact since `since` until it misses heartbeats: only leaders send them, and whoever has just
+    /// begun to lead knows nothing against the others.
+    fn new(since: Instant) -> Self {
+        Self {
+            sent_bytes: AtomicU64::new(0),
+            received_bytes: AtomicU64::new(0),
+            heartbeats_failed: AtomicU64::new(0),
+            round_trips: Durations::of_round_trips(),
+            contact: Mutex::new(Contact { since: Some(since), missed: 0, ended: 0 }),
+            snapshots_sent: Transfers::default(),
+            snapshots_received: Transfers::default(),
+        }
+    }
+
+    /// Forgets what an earlier leadership had against it.
+    pub(crate) fn begin(&self) {
+        self.contact.lock().renew();
+    }
+
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn received(&self, bytes: usize) {
+        self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Whether a contact has begun with it.
+    pub(crate) fn heartbeat_answered(&self, took: Duration) -> bool {
+        self.round_trips.observe(took);
+        self.contact.lock().renew()
+    }
+
+    /// Whether a contact has ended with it.
+    pub(crate) fn heartbeat_failed(&self) -> bool {
+        self.heartbeats_failed.fetch_add(1, Ordering::Relaxed);
+        let mut contact = self.contact.lock();
+        contact.missed += 1;
+        let has_ended = contact.missed >= MISSED_MAX && contact.since.take().is_some();
+        contact.ended += u64::from(has_ended);
+        has_ended
+    }
+
+    /// How long it has answered without a break.
+    pub(crate) fn in_contact_for(&self) -> Duration {
+        self.contact.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Whether it answers heartbeats, as far as this member knows: only leaders send them.
+    #[must_use]
+    pub fn is_in_contact(&self) -> bool {
+        self.contact.lock().since.is_some()
+    }
+
+    /// How often it has stopped answering heartbeats.
+    #[must_use]
+    pub fn contacts_ended(&self) -> u64 {
+        self.contact.lock().ended
+    }
+
+    /// Bytes sent to it.
+    #[must_use]
+    pub fn sent_bytes(&self) -> u64 {
+        self.sent_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Bytes received from it.
+    #[must_use]
+    pub fn received_bytes(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Heartbeats that it did not answer.
+    #[must_use]
+    pub fn heartbeats_failed(&self) -> u64 {
+        self.heartbeats_failed.load(Ordering::Relaxed)
+    }
+
+    /// How long its answers to heartbeats took.
+    #[must_use]
+    pub fn round_trips(&self) -> &Durations {
+        &self.round_trips
+    }
+}
+
+/// Counts by member.
+#[derive(Debug)]
+pub(crate) struct Traffic {
+    began: Instant,
+    counts: Mutex<BTreeMap<MemberId, Arc<PeerCounts>>>,
+}
+
+impl Default for Traffic {
+    fn default() -> Self {
+        Self { began: Instant::now(), counts: Mutex::default() }
+    }
+}
+
+impl Traffic {
+    /// Another member's counts.
+    pub fn with(&self, id: MemberId) -> Arc<PeerCounts> {
+        self.counts.lock().entry(id).or_insert_with(|| Arc::new(PeerCounts::new(self.began))).clone()
+    }
+
+    /// All others' that were met since the start.
+    pub fn all(&self) -> Vec<(MemberId, Arc<PeerCounts>)> {
+        self.counts.lock().iter().map(|(id, counts)| (*id, counts.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_contact_lasts_until_heartbeats_are_missed_in_a_row() {
+        let (traffic, second) = (Traffic::default(), Duration::from_secs(1));
+        tokio::time::advance(second).await;
+        let peer = traffic.with(7);
+        assert_eq!(peer.in_contact_for(), second, "nothing is known against it");
+        for _ in 0..MISSED_MAX {
+            // One that is answered in between makes up for those before it.
+            (1..MISSED_MAX).for_each(|_| assert!(!peer.heartbeat_failed()));
+            assert!(!peer.heartbeat_answered(Duration::ZERO));
+        }
+        assert_eq!(peer.in_contact_for(), second);
+        let ended: Vec<bool> = (0..=MISSED_MAX).map(|_| peer.heartbeat_failed()).collect();
+        assert_eq!(ended, [false, false, true, false], "told once");
+        assert_eq!((peer.is_in_contact(), peer.contacts_ended()), (false, 1));
+        tokio::time::advance(second).await;
+        assert_eq!(peer.in_contact_for(), Duration::ZERO);
+        peer.heartbeat_answered(Duration::ZERO);
+        tokio::time::advance(second).await;
+        peer.heartbeat_answered(Duration::ZERO);
+        assert_eq!(peer.in_contact_for(), second, "from the first answer on");
+        assert_eq!((0..MISSED_MAX).filter(|_| peer.heartbeat_failed()).count(), 1);
+        peer.begin();
+        assert!(peer.is_in_contact() && !peer.heartbeat_failed(), "another leadership");
+    }
+}

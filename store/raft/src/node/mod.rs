@@ -1,0 +1,4 @@
+//! The running Raft node, on which reads, writes, leases and membership build.
+
+pub(crate) mod leader_contact;
+pub(crate) mod timeout_cause;

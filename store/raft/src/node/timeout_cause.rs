@@ -1,0 +1,138 @@
+//! Why a request may have taken too long. etcd has three answers for that, and so has this store (etcd
+//! `server/etcdserver/server.go`, `parseProposeCtxErr`): the leader before this one failed, a connection was lost, or neither is known.
+//!
+//! A follower hears its leader and nobody else. So of a leader that was just elected it cannot tell since when the two have been
+//! connected, where etcd can: it speaks of a lost connection only if it had lost this very leader, or cannot call it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::{error::RequestFailure, failover::fast_failover::is_quorum, member::Member, types::MemberId};
+
+/// So many election timeouts before a leader is elected, the one before it may have been lost already.
+const LOST_ELECTION_TIMEOUTS: u32 = 2;
+
+/// What a member remembers of who has led.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PastLeaders {
+    last: Option<MemberId>,
+    /// When this member was elected for the last time.
+    elected_at: Option<Instant>,
+    /// When the last leader was back, if this member had lost it and has followed nobody else since.
+    back_at: Option<Instant>,
+}
+
+impl PastLeaders {
+    /// Notes that another leads from `now` on, or nobody, as member `own` sees it.
+    pub fn note(&mut self, leader: Option<MemberId>, own: MemberId, now: Instant) {
+        let Some(leader) = leader else { return };
+        if leader == own {
+            self.elected_at = Some(now);
+        }
+        self.back_at = (self.last == Some(leader)).then_some(now);
+        self.last = Some(leader);
+    }
+}
+
+/// What a member knows when a request has taken too long.
+#[derive(Debug)]
+struct TimeoutContext {
+    begun: Instant,
+    election_timeout: Duration,
+    own: MemberId,
+    /// Who leads now.
+    leader: Option<MemberId>,
+    past: PastLeaders,
+    voters: Vec<BTreeSet<MemberId>>,
+    /// Who has answered this member ever since the request came, itself included; only a leader knows.
+    steady: BTreeSet<MemberId>,
+}
+
+impl TimeoutContext {
+    fn failure(&self) -> RequestFailure {
+        let elected_after = self.past.elected_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(self.begun));
+        if !elected_after.is_zero() && elected_after < self.election_timeout * LOST_ELECTION_TIMEOUTS {
+            return RequestFailure::TimeoutDueToLeaderFail;
+        }
+        let was_connected = match self.leader {
+            // That may be the connections' fault or the others': etcd does not say, either.
+            None => true,
+            Some(leader) if leader == self.own => is_quorum(&self.voters, &self.steady),
+            Some(_) => self.past.back_at.is_none_or(|at| at < self.begun),
+        };
+        if was_connected { RequestFailure::Timeout } else { RequestFailure::TimeoutDueToConnectionLost }
+    }
+}
+
+impl Member {
+    /// Adds to a timeout what it may come from, for a request that came at `begun`.
+    pub(crate) fn explain(&self, failure: RequestFailure, begun: Instant) -> RequestFailure {
+        if !matches!(failure, RequestFailure::Timeout) {
+            return failure;
+        }
+        let (waited, leader) = (begun.elapsed(), *self.leaders().borrow());
+        let others = self.traffic().all().into_iter();
+        let steady = others.filter(|(_, counts)| counts.in_contact_for() >= waited).map(|(id, _)| id);
+        TimeoutContext {
+            begun,
+            election_timeout: self.election_timeout(),
+            own: self.id(),
+            leader,
+            past: self.leader_contact().past_leaders(),
+            voters: self.voter_sets(),
+            steady: steady.chain([self.id()]).collect(),
+        }
+        .failure()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+    /// What member 1 of three answers. These have led, by the second in which that began; the request came at `begun`.
+    fn answer(leaders: &[(u64, Option<MemberId>)], begun: f64, steady: &[MemberId]) -> String {
+        let start = Instant::now();
+        let mut past = PastLeaders::default();
+        leaders.iter().for_each(|(second, leader)| past.note(*leader, 1, start + Duration::from_secs(*second)));
+        let overdue = TimeoutContext {
+            begun: start + Duration::from_secs_f64(begun),
+            election_timeout: ELECTION_TIMEOUT,
+            own: 1,
+            leader: leaders.last().and_then(|(_, leader)| *leader),
+            past,
+            voters: vec![[1, 2, 3].into()],
+            steady: steady.iter().copied().collect(),
+        };
+        overdue.failure().to_string()
+    }
+
+    const UNKNOWN: &str = "request timed out";
+    const LEADER_FAILED: &str = "request timed out, possibly due to previous leader failure";
+    const CONNECTION_LOST: &str = "request timed out, possibly due to connection lost";
+
+    #[test]
+    fn who_was_elected_soon_after_the_request_blames_the_leader_before() {
+        let elected = |begun| answer(&[(0, Some(2)), (4, None), (5, Some(1))], begun, &[1, 2, 3]);
+        assert_eq!([3.0, 3.5, 4.5, 5.0].map(elected), [UNKNOWN, LEADER_FAILED, LEADER_FAILED, UNKNOWN]);
+        let followed = answer(&[(0, Some(2)), (4, None), (5, Some(3))], 4.5, &[1]);
+        assert_eq!(followed, UNKNOWN, "etcd's followers do not, either");
+    }
+
+    #[test]
+    fn a_leader_needs_a_majority_that_has_answered_ever_since() {
+        let leading = |steady: &[MemberId]| answer(&[(0, Some(1))], 9.0, steady);
+        assert_eq!(leading(&[1, 3]), UNKNOWN);
+        assert_eq!(leading(&[1]), CONNECTION_LOST);
+    }
+
+    #[test]
+    fn a_follower_needs_the_leader_that_it_had() {
+        let following = |begun| answer(&[(0, Some(2)), (4, None), (9, Some(2))], begun, &[1]);
+        assert_eq!([3.0, 8.5, 9.5].map(following), [CONNECTION_LOST, CONNECTION_LOST, UNKNOWN]);
+        assert_eq!(answer(&[(0, Some(2)), (4, None)], 3.0, &[1]), UNKNOWN, "nobody leads");
+    }
+}

@@ -1,0 +1,4 @@
+//! Linearizable reads.
+
+pub(crate) mod queue;
+pub(crate) mod read_index;

@@ -1,0 +1,465 @@
+//! The leader's leases: deadlines in memory, expiries and checkpoints proposed.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use openraft::impls::ProgressResponder;
+use parking_lot::Mutex;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::Notify,
+    task,
+    time::{self, Instant},
+};
+use xebec_planted::{PlantedBug, is_planted};
+use xebec_store_core::{
+    Applied, ClusterClock, ClusterTime, Command, EXPIRY_BATCH_LEASES_MAX, LeaseCheckpoint, LeaseDeadline, LeaseId,
+    LeaseRevoke, LeaseTable, ReadView, RequestError, Response, ViewError, Write,
+};
+use xebec_store_disk::View;
+
+use crate::{
+    blocking::blocking,
+    error::RequestFailure,
+    member::{Member, REQUEST_TIMEOUT},
+    types::{Batch, Outcome},
+    write::proposer::limited,
+};
+
+/// How often expiries and checkpoints are looked for while there are leases. The cluster's clock must be read more
+/// often than `CLOCK_STEP_MILLIS_MAX`.
+const TICK: Duration = Duration::from_millis(250);
+/// How often a checkpoint is considered.
+const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
+/// While more leases have expired than one command revokes, the next one waits for so many times as long as the last one took: other
+/// writes get most of the time, however many leases fall due at once.
+const EXPIRY_RESTS: u32 = 2;
+/// The least that it waits.
+const EXPIRY_REST_MIN: Duration = Duration::from_millis(10);
+/// Keys that one revocation deletes, unless the first of its leases alone has more. A kube-apiserver's events hang on leases by the
+/// thousand, and after an outage of an hour all of them have expired.
+const EXPIRY_KEYS_MAX: usize = 1_000;
+/// After a refused revocation, expired leases rest for so long, as in etcd (`defaultExpiredleaseRetryInterval`). The refusal lasts
+/// until somebody clears an alarm, and each attempt is an entry in every member's log.
+const REFUSED_REST: Duration = Duration::from_secs(3);
+/// Writes that are remembered at most while a new leader's table is made: about 50 MB. A million leases take seconds,
+/// in which far fewer are granted and revoked. Beyond it the table is made anew, from what is replicated then.
+const MISSED_WRITES_MAX: usize = 200_000;
+/// Writes that are left to follow at most while applying waits for the table: about a millisecond.
+const LAST_WRITES_MAX: usize = 1_000;
+
+/// The lease table while this member leads, nothing otherwise.
+#[derive(Debug)]
+pub(crate) struct Lessor {
+    origin: Instant,
+    /// Applying entries waits for it: hold it for a moment only, however many leases there are.
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Debug)]
+enum State {
+    Following,
+    /// The table is being made. To everyone who asks, this member does not lead yet.
+    Opening {
+        term: u64,
+        /// What was applied since, as far as it concerns leases; one more than [`MISSED_WRITES_MAX`] are too many.
+        missed: Vec<Write>,
+    },
+    Leading(Leading),
+}
+
+impl State {
+    fn leading(&mut self) -> Option<&mut Leading> {
+        match self {
+            Self::Leading(leading) => Some(leading),
+            Self::Following | Self::Opening { .. } => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Leading {
+    term: u64,
+    table: LeaseTable,
+    clock: ClusterClock,
+}
+
+/// What a proposed revocation came to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Revocation {
+    /// The leases are gone.
+    Done,
+    /// An alarm forbids it.
+    Refused,
+    /// It may or may not have happened.
+    Unknown,
+}
+
+/// A lease's granted and remaining seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaseTtl {
+    /// The TTL it was granted.
+    pub granted_seconds: i64,
+    /// Whole seconds left.
+    pub left_seconds: i64,
+}
+
+impl Lessor {
+    pub fn new() -> Self {
+        Self { origin: Instant::now(), state: Mutex::new(State::Following), changed: Notify::new() }
+    }
+
+    fn reading_millis(&self) -> u64 {
+        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Begins to lead: the table continues from what is replicated. With a million leases this takes seconds, in which
+    /// entries are applied as ever.
+    ///
+    /// # Errors
+    /// If the leases cannot be read, too much was applied meanwhile, or the leadership has ended. To be tried again
+    /// while this member leads.
+    pub fn promote(&self, term: u64, view: impl FnOnce() -> Arc<View>) -> Result<(), String> {
+        let view = self.open(term, view);
+        block_in_place(|| {
+            let now = view.cluster_time();
+            let mut leases = view.leases().map_err(|error| error.to_string())?;
+            drop(view);
+            if is_planted(PlantedBug::ForgetLease) {
+                leases.pop();
+            }
+            self.catch_up(term, now, LeaseTable::promoted(now, leases))
+        })
+    }
+
+    /// From here on, what is applied is remembered for the table that is made from this view.
+    fn open<T>(&self, term: u64, view: impl FnOnce() -> T) -> T {
+        self.demote();
+        // The view is taken under the lock: what is applied after it is observed after it. The last that it shows may
+        // be observed as well, which changes nothing.
+        let mut state = self.state.lock();
+        *state = State::Opening { term, missed: Vec::new() };
+        view()
+    }
+
+    /// Follows what was applied since the view, in order, and begins to lead with this table.
+    fn catch_up(&self, term: u64, now: ClusterTime, mut table: LeaseTable) -> Result<(), String> {
+        loop {
+            let mut state = self.state.lock();
+            let missed = match &mut *state {
+                State::Opening { term: opening, missed } if *opening == term => missed,
+                _ => return Err(format!("the leadership of term {term} has ended")),
+            };
+            if missed.len() <= LAST_WRITES_MAX {
+                missed.iter().for_each(|write| table.follow(write, now));
+                // Nobody could renew a lease since the view was taken, so the cluster's time stood still.
+                let clock = ClusterClock::resume(now, self.reading_millis());
+                *state = State::Leading(Leading { term, table, clock });
+                self.changed.notify_one();
+                return Ok(());
+            }
+            // Many are followed while others are applied, which takes longer: soon there are few.
+            let missed = mem::take(missed);
+            drop(state);
+            if missed.len() > MISSED_WRITES_MAX {
+                return Err(format!("more than {MISSED_WRITES_MAX} changes of leases were applied meanwhile"));
+            }
+            missed.iter().for_each(|write| table.follow(write, now));
+        }
+    }
+
+    /// Leads no longer.
+    pub fn demote(&self) {
+        let ended = mem::replace(&mut *self.state.lock(), State::Following);
+        // Not under the lock: a large table takes its time.
+        drop(ended);
+        self.changed.notify_one();
+    }
+
+    /// Follows what was applied.
+    pub fn observe(&self, applied: &[Applied]) {
+        let mut state = self.state.lock();
+        match &mut *state {
+            State::Following => {}
+            State::Opening { missed, .. } => {
+                let room = (MISSED_WRITES_MAX + 1).saturating_sub(missed.len());
+                let writes = applied.iter().flat_map(|applied| &applied.writes);
+                missed.extend(writes.filter(|write| LeaseTable::is_followed(write)).take(room).cloned());
+            }
+            State::Leading(Leading { table, clock, .. }) => {
+                let was_empty = table.is_empty();
+                let now = clock.advance(self.reading_millis());
+                applied.iter().for_each(|applied| table.observe(applied, now));
+                if was_empty && !table.is_empty() {
+                    self.changed.notify_one();
+                }
+            }
+        }
+    }
+
+    /// The cluster's time, if this member leads.
+    pub fn now(&self) -> Option<ClusterTime> {
+        self.with(|_, now| now)
+    }
+
+    pub fn with<T>(&self, act: impl FnOnce(&mut LeaseTable, ClusterTime) -> T) -> Option<T> {
+        let mut state = self.state.lock();
+        let Leading { table, clock, .. } = state.leading()?;
+        let now = clock.advance(self.reading_millis());
+        Some(act(table, now))
+    }
+
+    /// Learns what came of a revocation of expired leases; those that may still be there are handed out again.
+    fn settle(&self, ids: &[LeaseId], answer: &Result<Outcome, RequestFailure>) -> Revocation {
+        let leases = ids.len();
+        let revocation = match answer {
+            Ok(Ok(_)) => {
+                tracing::debug!(leases, "expired leases were revoked");
+                Revocation::Done
+            }
+            // Some that are missing are passed over: this is the answer if all are.
+            Ok(Err(RequestError::LeaseNotFound)) => {
+                tracing::debug!(leases, "expired leases were gone already");
+                Revocation::Done
+            }
+            Ok(Err(refusal)) => {
+                tracing::debug!(leases, %refusal, "expired leases may not be revoked");
+                Revocation::Refused
+            }
+            Err(error) => {
+                tracing::debug!(leases, %error, "expired leases could not be revoked yet");
+                Revocation::Unknown
+            }
+        };
+        if revocation != Revocation::Done {
+            self.with(|table, _| table.expiry_failed(ids));
+        }
+        revocation
+    }
+
+    fn is_idle(&self) -> bool {
+        self.state.lock().leading().is_none_or(|leading| leading.table.is_empty())
+    }
+
+    /// The term that the leases are served in.
+    pub(crate) fn term(&self) -> Option<u64> {
+        self.state.lock().leading().map(|leading| leading.term)
+    }
+}
+
+/// Does what takes long without holding up other tasks: Raft's runtime may have this thread only. The simulator's has
+/// no other place for it, see [`blocking`](crate::blocking::blocking).
+fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return work();
+    }
+    task::block_in_place(work)
+}
+
+impl Member {
+    /// What is left of a lease, where the leader is.
+    pub(crate) async fn lease_ttl_as_leader(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
+        self.confirm_leadership().await?;
+        let ttl = self.leases().with(|table, now| table.time_to_live(id, now)).ok_or(RequestFailure::NotLeader)?;
+        Ok(ttl.map(|(granted_seconds, left_seconds)| LeaseTtl { granted_seconds, left_seconds }))
+    }
+
+    /// Proposes a command here, and only while this member leads in that term. What a leader decides about leases must
+    /// not be forwarded to the next one: a leader that was stalled or paused believes leases to have expired that were
+    /// renewed elsewhere meanwhile (etcd-io/etcd issue 15247).
+    async fn propose_as_leader_of(&self, term: Option<u64>, command: Command) -> Result<Outcome, RequestFailure> {
+        let term = term.ok_or(RequestFailure::NotLeader)?;
+        let (responder, answer) = ProgressResponder::complete_only();
+        let batch = Batch([command].into());
+        let proposed = self.raft().write(batch).responder(responder).with_leader(term).await;
+        proposed.map_err(|_| RequestFailure::Stopped)?;
+        let answer = limited(REQUEST_TIMEOUT, answer).await?.map_err(|_| RequestFailure::Stopped)?;
+        let mut outcomes = answer.map_err(|_| RequestFailure::NotLeader)?.data.0;
+        outcomes.pop().ok_or_else(|| RequestFailure::Malformed("no outcome".to_owned()))
+    }
+
+    pub(crate) async fn propose_checkpoint(
+        &self,
+        now: ClusterTime,
+        deadlines: Vec<LeaseDeadline>,
+    ) -> Result<(), RequestFailure> {
+        let command = Command::LeaseCheckpoint(LeaseCheckpoint { now, deadlines });
+        match self.propose_as_leader_of(self.leases().term(), command).await? {
+            Ok(_) => Ok(()),
+            Err(refusal) => {
+                tracing::warn!(%refusal, "a lease checkpoint was refused");
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
+pub(crate) async fn run(member: Member) {
+    let lessor = member.leases();
+    let mut pause = TICK;
+    let mut resting_until = Instant::now();
+    let mut checkpoint_at = Instant::now() + CHECKPOINT_PERIOD;
+    loop {
+        if lessor.is_idle() {
+            lessor.changed.notified().await;
+            continue;
+        }
+        time::sleep(pause).await;
+        let begun = Instant::now();
+        // Read before the table: should a new term begin in between, the proposal is refused and the leases come back.
+        let term = lessor.term();
+        // The table is asked while expired leases rest, too, because the clock must be read.
+        let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
+        let Some(expired) = expired else {
+            pause = TICK;
+            continue;
+        };
+        let is_full = expired.len() == EXPIRY_BATCH_LEASES_MAX;
+        let (revocation, are_left) = match expired.is_empty() {
+            true => (Revocation::Done, false),
+            false => revoke(&member, term, expired).await,
+        };
+        if revocation == Revocation::Refused {
+            resting_until = begun + REFUSED_REST;
+        }
+        let more = (is_full || are_left) && revocation == Revocation::Done;
+        pause = if more { (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK) } else { TICK };
+        if begun >= checkpoint_at {
+            checkpoint_at = begun + CHECKPOINT_PERIOD;
+            if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))
+                && let Err(error) = member.propose_checkpoint(now, deadlines).await
+            {
+                tracing::debug!(%error, "lease deadlines could not be replicated");
+            }
+        }
+    }
+}
+
+/// Revokes as many of these leases as one command should; whether some are left for the next one.
+async fn revoke(member: &Member, term: Option<u64>, mut ids: Vec<LeaseId>) -> (Revocation, bool) {
+    let (keyspace, expired) = (member.keyspace().clone(), ids.clone());
+    let count = blocking(move || revocation_len(&*keyspace.view(), &expired)).await;
+    // What cannot be read is told where the revocation is applied.
+    let left = if let Ok(Ok(count)) = count { ids.split_off(count) } else { Vec::new() };
+    if !left.is_empty() {
+        member.leases().with(|table, _| table.expiry_failed(&left));
+    }
+    let command = Command::LeaseRevoke(LeaseRevoke { ids: ids.clone() });
+    let answer = member.propose_as_leader_of(term, command).await;
+    if let Ok(Ok(Response::LeaseRevoke(expired))) = &answer {
+        member.counts().leases_expired.add(expired.revoked.len() as u64);
+    }
+    (member.leases().settle(&ids, &answer), !left.is_empty())
+}
+
+/// How many of these leases, from the first on, one revocation should name.
+fn revocation_len(view: &dyn ReadView, ids: &[LeaseId]) -> Result<usize, ViewError> {
+    let mut keys = 0;
+    for (before, id) in ids.iter().enumerate() {
+        keys += view.lease_keys(*id)?.len();
+        if keys > EXPIRY_KEYS_MAX && before > 0 {
+            return Ok(before);
+        }
+    }
+    Ok(ids.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_store_core::{Lease, LeaseGrant, LogPosition, MemoryStore, Put, Revision, apply};
+    use xebec_store_disk::{Keyspace, Options};
+
+    use super::*;
+
+    const NOW: ClusterTime = ClusterTime(100_000);
+
+    fn lease(id: i64, ttl_seconds: i64) -> Lease {
+        Lease { id: LeaseId(id), ttl_seconds, deadline: NOW }
+    }
+
+    fn applied(writes: Vec<Write>) -> Applied {
+        Applied { revision: Revision(1), result: Ok(Response::LeaseCheckpoint), writes, events: Vec::new() }
+    }
+
+    fn granted_seconds(lessor: &Lessor, id: i64) -> Option<i64> {
+        lessor.with(|table, now| table.time_to_live(LeaseId(id), now)).flatten().map(|(granted, _)| granted)
+    }
+
+    #[test]
+    fn what_is_applied_while_the_table_is_made_is_followed_in_order() {
+        let lessor = Lessor::new();
+        lessor.open(3, || ());
+        // More than may be left for the end.
+        let many = (10..10 + 2 * LAST_WRITES_MAX as i64).map(|id| Write::LeaseSet(lease(id, 60)));
+        lessor.observe(&[applied(many.collect())]);
+        let (gone, back) = (Write::LeaseRemove(LeaseId(1)), Write::LeaseSet(lease(1, 90)));
+        lessor.observe(&[applied(vec![gone, back]), applied(vec![Write::LeaseRemove(LeaseId(10))])]);
+        assert_eq!((lessor.now(), lessor.term(), lessor.is_idle()), (None, None, true), "nobody leads here yet");
+        lessor.catch_up(3, NOW, LeaseTable::promoted(NOW, [lease(1, 60), lease(2, 60)])).unwrap();
+        assert_eq!((lessor.term(), lessor.is_idle()), (Some(3), false));
+        assert_eq!([1, 2, 10, 11].map(|id| granted_seconds(&lessor, id)), [Some(90), Some(60), None, Some(60)]);
+        assert_eq!(lessor.with(|table, _| table.len()), Some(2 * LAST_WRITES_MAX + 1));
+    }
+
+    #[test]
+    fn a_table_that_comes_too_late_or_misses_too_much_is_not_used() {
+        let lessor = Lessor::new();
+        lessor.open(3, || ());
+        lessor.demote();
+        lessor.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
+        lessor.open(5, || ());
+        lessor.catch_up(3, NOW, LeaseTable::default()).unwrap_err();
+        let half = [applied(vec![Write::LeaseRemove(LeaseId(1)); MISSED_WRITES_MAX / 2 + 1])];
+        lessor.observe(&half);
+        lessor.observe(&half);
+        lessor.catch_up(5, NOW, LeaseTable::default()).unwrap_err();
+        assert_eq!(lessor.term(), None);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_leader_has_the_leases_of_the_keyspace() {
+        let dir = tempfile::tempdir().unwrap();
+        let keyspace = Keyspace::open(dir.path(), Options::default()).unwrap();
+        let grant = Command::LeaseGrant(LeaseGrant { id: LeaseId(7), ttl_seconds: 60, now: NOW });
+        let granted = apply(&*keyspace.view(), &grant).unwrap();
+        keyspace.commit(LogPosition { term: 1, node: 0, index: 1 }, None, &[granted]).unwrap();
+        let lessor = Lessor::new();
+        lessor.promote(2, || keyspace.view()).unwrap();
+        assert_eq!((lessor.term(), granted_seconds(&lessor, 7)), (Some(2), Some(60)));
+    }
+
+    #[test]
+    fn leases_with_many_keys_are_revoked_a_few_at_a_time() {
+        let mut store = MemoryStore::default();
+        let mut run = |command: Command| store.commit(&apply(&store, &command).unwrap());
+        let half = EXPIRY_KEYS_MAX / 2;
+        for (id, keys) in [(1, EXPIRY_KEYS_MAX + 1), (2, half), (3, half), (4, 1), (5, 0)] {
+            run(Command::LeaseGrant(LeaseGrant { id: LeaseId(id), ttl_seconds: 60, now: NOW }));
+            for number in 0..keys {
+                let key = format!("{id}/{number}").into();
+                run(Command::Put(Put { key, lease: LeaseId(id), ..Put::default() }));
+            }
+        }
+        let named =
+            |ids: &[i64]| revocation_len(&store, &ids.iter().copied().map(LeaseId).collect::<Vec<_>>()).unwrap();
+        assert_eq!((named(&[1]), named(&[1, 5]), named(&[5, 1])), (1, 1, 1), "the large one alone");
+        assert_eq!((named(&[2, 3, 5]), named(&[2, 3, 4, 5])), (3, 2));
+    }
+
+    #[test]
+    fn expired_leases_are_revoked_again_unless_they_are_gone() {
+        let lessor = Lessor::new();
+        lessor.open(1, || ());
+        lessor.catch_up(1, NOW, LeaseTable::promoted(NOW, [lease(1, 0)])).unwrap();
+        let expired = || lessor.with(|table, now| table.expired(now)).unwrap();
+        let ids = expired();
+        assert_eq!(ids, [LeaseId(1)]);
+        assert_eq!(lessor.settle(&ids, &Ok(Err(RequestError::Corrupt))), Revocation::Refused);
+        assert_eq!(expired(), ids);
+        assert_eq!(lessor.settle(&ids, &Err(RequestFailure::Timeout)), Revocation::Unknown);
+        assert_eq!(expired(), ids);
+        assert_eq!(lessor.settle(&ids, &Ok(Err(RequestError::LeaseNotFound))), Revocation::Done);
+        assert!(expired().is_empty());
+    }
+}

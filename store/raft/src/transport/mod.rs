@@ -1,0 +1,4 @@
+//! Client side of the peer protocol: channels, headers and multiplexed RPC streams.
+
+pub(crate) mod peer_rpc;
+pub(crate) mod peers;

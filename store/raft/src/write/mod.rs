@@ -1,0 +1,4 @@
+//! Proposal batching and submission.
+
+pub(crate) mod proposer;
+pub(crate) mod queue;

@@ -1,0 +1,254 @@
+//! Proposals: everything that waits goes into one log entry, here or at the leader.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use openraft::errors::{ClientWriteError, RaftError};
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::{Code, Status};
+use xebec_planted::{PlantedBug, is_planted};
+use xebec_proto::{was_not_sent, xebec::peer::v1::ProposeRequest};
+use xebec_store_core::{Command, apply_all};
+
+use crate::{
+    error::RequestFailure,
+    member::Member,
+    types::{Batch, MemberId, Outcome},
+    wire,
+    write::queue::{ProposalBatch, Proposals},
+};
+
+/// Entries that may be committed and not yet applied here before nothing more is proposed (etcd
+/// `server/etcdserver/v3_server.go`, `maxGapBetweenApplyAndCommitIndex`).
+const UNAPPLIED_ENTRIES_MAX: u64 = 5_000;
+/// Pause before a request that nobody took is tried again, unless the leader changes before.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// How long an answer may still come after the leader it was asked of was replaced.
+const CHANGED_GRACE: Duration = Duration::from_millis(300);
+
+/// Why a batch got no outcomes.
+enum Failure {
+    /// Surely not proposed: may be tried again, and is answered so when the time is up.
+    Untouched(RequestFailure),
+    /// Must be answered.
+    Final(RequestFailure),
+}
+
+/// Sees entry after entry through, until it is dropped.
+pub(crate) async fn run(member: Member) {
+    let _closing = Closing(member.proposals().clone());
+    loop {
+        let pending = member.proposals().next().await;
+        tokio::spawn(submit(member.clone(), pending));
+    }
+}
+
+/// Nobody may wait for entries that are not proposed any more.
+struct Closing(Arc<Proposals>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+async fn submit(member: Member, mut pending: ProposalBatch) {
+    let (deadline, commands) = (pending.deadline(), pending.take_commands());
+    if member.unapplied_entries() > UNAPPLIED_ENTRIES_MAX {
+        return pending.answer(Err(RequestFailure::TooManyRequests));
+    }
+    let mut leaders = member.leaders();
+    let mut submitted = pin!(submit_commands(&member, commands, deadline));
+    let outcomes = tokio::select! {
+        biased;
+        outcomes = &mut submitted => outcomes,
+        _ = leaders.changed() => {
+            // What an earlier leader still owes must not keep others from the next one.
+            pending.release_slot();
+            submitted.await
+        }
+    };
+    pending.answer(outcomes);
+}
+
+/// Proposes commands as one entry at whoever leads, again and again while it is sure that nobody took them.
+async fn submit_commands(
+    member: &Member,
+    commands: Vec<Command>,
+    deadline: Instant,
+) -> Result<Vec<Outcome>, RequestFailure> {
+    let commands: Arc<[Command]> = commands.into();
+    let mut leaders = member.leaders();
+    loop {
+        let leader = *leaders.borrow_and_update();
+        let result = match leader {
+            Some(leader) if leader == member.id() => propose_here(member, &commands, deadline).await,
+            Some(leader) => propose_at(member, leader, &commands, deadline).await,
+            None => Err(Failure::Untouched(RequestFailure::NoLeader)),
+        };
+        match result {
+            Ok(outcomes) => return Ok(outcomes),
+            Err(Failure::Final(failure)) => return Err(failure),
+            Err(Failure::Untouched(failure)) if Instant::now() >= deadline => return Err(failure),
+            Err(Failure::Untouched(_)) => pause(&mut leaders, leader, deadline).await,
+        }
+    }
+}
+
+/// Waits for another leader: for long if there is none, briefly if the known one does not answer.
+pub(crate) async fn pause(
+    leaders: &mut tokio::sync::watch::Receiver<Option<MemberId>>,
+    leader: Option<MemberId>,
+    deadline: Instant,
+) {
+    let until = if leader.is_some() { Instant::now() + RETRY_PAUSE } else { deadline };
+    if let Ok(Err(closed)) = timeout_at(until.min(deadline), leaders.changed()).await {
+        tracing::debug!(%closed, "Raft has stopped");
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn propose_here(member: &Member, commands: &Arc<[Command]>, deadline: Instant) -> Result<Vec<Outcome>, Failure> {
+    let batch = Batch(member.stamp(commands));
+    if is_planted(PlantedBug::AcknowledgeBeforeQuorum) {
+        return answer_early(member, batch).await;
+    }
+    match timeout_at(deadline, member.raft().client_write(batch)).await {
+        Ok(Ok(response)) => Ok(response.data.0),
+        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
+            Err(Failure::Untouched(RequestFailure::NoLeader))
+        }
+        Ok(Err(RaftError::APIError(error))) => {
+            tracing::debug!(%error, "a proposal was lost");
+            Err(Failure::Final(RequestFailure::LeaderChanged))
+        }
+        Ok(Err(RaftError::Fatal(fatal))) => {
+            tracing::error!(%fatal, "Raft has stopped");
+            Err(Failure::Final(RequestFailure::Stopped))
+        }
+        Err(_) => Err(Failure::Final(RequestFailure::Timeout)),
+    }
+}
+
+/// The planted bug: what a majority has not confirmed in good time is answered as if it had.
+async fn answer_early(member: &Member, batch: Batch) -> Result<Vec<Outcome>, Failure> {
+    match timeout(RETRY_PAUSE, member.raft().client_write(batch.clone())).await {
+        Ok(Ok(response)) => Ok(response.data.0),
+        Ok(Err(_)) => Err(Failure::Untouched(RequestFailure::NoLeader)),
+        Err(_) => match apply_all(&*member.keyspace().view(), batch.0.iter()) {
+            Ok(applied) => Ok(applied.into_iter().map(|applied| applied.result).collect()),
+            Err(_) => Err(Failure::Final(RequestFailure::Stopped)),
+        },
+    }
+}
+
+async fn propose_at(
+    member: &Member,
+    leader: MemberId,
+    commands: &Arc<[Command]>,
+    deadline: Instant,
+) -> Result<Vec<Outcome>, Failure> {
+    let malformed = |error: wire::WireError| Failure::Final(RequestFailure::Malformed(error.to_string()));
+    let encoded = wire::encode_each(commands.iter(), wire::weight_bytes).map_err(malformed)?;
+    let request = ProposeRequest { format: u32::from(wire::FORMAT), commands: encoded };
+    let response = watched(member, leader, deadline, member.ask(leader, request)).await?;
+    response.outcomes.iter().map(|outcome| wire::decode(outcome).map_err(malformed)).collect()
+}
+
+/// Awaits an answer of the leader, but not for long once another one leads.
+async fn watched<T>(
+    member: &Member,
+    leader: MemberId,
+    deadline: Instant,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Failure> {
+    let mut leaders = member.leaders();
+    let replaced = async {
+        if leaders.wait_for(|now| *now != Some(leader)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        // A dead process answers nothing, even if its kernel takes its time to end its connections.
+        if member.leader_contact().gone() != Some(leader) {
+            tokio::time::sleep(CHANGED_GRACE).await;
+        }
+    };
+    tokio::select! {
+        result = timeout_at(deadline, call) => match result {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(status)) => Err(classify(&status)),
+            Err(_) => Err(Failure::Final(RequestFailure::Timeout)),
+        },
+        () = replaced => Err(Failure::Final(RequestFailure::LeaderChanged)),
+    }
+}
+
+fn classify(status: &Status) -> Failure {
+    if was_not_sent(status) {
+        // Who hears its leader may still have no way to it.
+        return Failure::Untouched(RequestFailure::TimeoutDueToConnectionLost);
+    }
+    match status.code() {
+        Code::FailedPrecondition => Failure::Untouched(RequestFailure::NoLeader),
+        Code::ResourceExhausted => Failure::Final(RequestFailure::TooManyRequests),
+        Code::DeadlineExceeded => Failure::Final(RequestFailure::Timeout),
+        _ => {
+            tracing::debug!(%status, "the leader's answer was lost");
+            Failure::Final(RequestFailure::LeaderChanged)
+        }
+    }
+}
+
+/// Whether a call surely did nothing: the other side does not lead, or could not even be connected to.
+pub(crate) fn is_untouched(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition || was_not_sent(status)
+}
+
+/// Awaits `future` no longer than `limit`, as a request failure.
+pub(crate) async fn limited<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, RequestFailure> {
+    timeout(limit, future).await.map_err(|_| RequestFailure::Timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use openraft::RaftMetrics;
+    use xebec_store_core::Revision;
+
+    use super::*;
+    use crate::{
+        member::REQUEST_TIMEOUT, start::ELECTION_MILLIS_DEFAULT, storage::env::StorageEnv, testing::lone_member,
+        types::TypeConfig,
+    };
+
+    #[test]
+    fn a_leader_that_cannot_be_called_is_told_from_one_that_does_not_lead() {
+        let answer = |status: &Status| match classify(status) {
+            Failure::Untouched(failure) => failure.to_string(),
+            Failure::Final(failure) => panic!("{failure}"),
+        };
+        let not_sent = Status::from_error(Box::new(tonic::ConnectError("connection refused".into())));
+        assert_eq!(answer(&not_sent), "request timed out, possibly due to connection lost");
+        assert_eq!(answer(&Status::failed_precondition("not leader")), "no leader");
+    }
+
+    #[tokio::test]
+    async fn nothing_is_proposed_while_too_many_entries_wait_to_be_applied() {
+        let dir = tempfile::tempdir().unwrap();
+        let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
+        // Refused, but only when it is applied.
+        let propose = || member.propose(Command::Compact { revision: Revision(99) });
+        assert!(matches!(propose().await, Ok(Err(_))));
+        let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|_| member.raft().client_write(Batch(Arc::default())));
+        assert!(join_all(entries).await.iter().all(Result::is_ok));
+        let (revision, last) = (*member.feed().revisions().borrow(), *member.feed().applied().borrow());
+        let is_known = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics.local_committed.is_some_and(|committed| committed.index >= last)
+        };
+        member.raft().wait(Some(REQUEST_TIMEOUT)).metrics(is_known, "the last commit").await.unwrap();
+        // As if applying were so far behind.
+        member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX - 1);
+        assert!(matches!(propose().await, Err(RequestFailure::TooManyRequests)));
+        member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX);
+        assert!(matches!(propose().await, Ok(Err(_))));
+        member.stop().await;
+    }
+}
