@@ -30,9 +30,8 @@ use xebec_store_log::{Files, Log, LogEntry, LogOptions};
 use crate::{
     cluster::{
         identity::{Identity, MemberMetadata},
-        reconfiguration::MembershipChange,
+        reconfiguration::{MembershipChange, MembershipOutcome},
     },
-    membership::reconfigurator::MembershipOutcome,
     state::snapshot,
     storage::log_store::StoredEntry,
     types::{AppendResult, Batch, Entry, LogId, MemberNode, Outcome, SnapshotMeta, StoredMembership, TypeConfig, Vote},

@@ -8,7 +8,7 @@ use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
 
 use crate::{
     blocking::{blocking, periodic_yield},
-    member::Member,
+    node::raft_node::RaftNode,
     storage::disk_space::disk_error,
     types::TypeConfig,
 };
@@ -33,29 +33,35 @@ const COUNTING_REST: Duration = Duration::from_millis(10);
 /// How long making the keyspace durable may take.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl Member {
+/// Purges the Raft log, removes compacted versions and maintains the count index.
+#[derive(Clone)]
+pub(crate) struct GarbageCollector {
+    pub node: RaftNode,
+}
+
+impl GarbageCollector {
     /// Makes the keyspace durable and purges the log, when the log has grown.
-    pub(crate) async fn purge_log(self) {
+    pub async fn purge_log(self) {
         loop {
-            self.machine().log_grown.notified().await;
-            let applied = *self.feed().applied().borrow();
-            if self.raft().trigger().snapshot().await.is_err() {
+            self.node.machine().log_grown.notified().await;
+            let applied = *self.node.feed().applied().borrow();
+            if self.node.raft().trigger().snapshot().await.is_err() {
                 return;
             }
             let covered = |metrics: &openraft::RaftMetrics<TypeConfig>| {
                 metrics.snapshot.is_some_and(|snapshot| snapshot.index >= applied)
             };
-            let waited = self.raft().wait(Some(SNAPSHOT_TIMEOUT)).metrics(covered, "a snapshot").await;
-            let retention = &self.machine().retention;
-            let alarms = self.machine().keyspace.view().alarms();
+            let waited = self.node.raft().wait(Some(SNAPSHOT_TIMEOUT)).metrics(covered, "a snapshot").await;
+            let retention = &self.node.machine().retention;
+            let alarms = self.node.machine().keyspace.view().alarms();
             let is_short = alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
-            let kept_bytes = match self.counts().snapshots_sending.get() {
+            let kept_bytes = match self.node.counts().snapshots_sending.get() {
                 1.. if !is_short => retention.log_kept_sending_bytes,
                 _ => retention.log_kept_bytes,
             };
-            match (waited, self.machine().log.purgeable(kept_bytes)) {
+            match (waited, self.node.machine().log.purgeable(kept_bytes)) {
                 (Ok(_), Some(upto)) => {
-                    if self.raft().trigger().purge_log(upto.min(applied)).await.is_err() {
+                    if self.node.raft().trigger().purge_log(upto.min(applied)).await.is_err() {
                         return;
                     }
                 }
@@ -67,14 +73,14 @@ impl Member {
 
     /// Makes the keyspace durable and shortens the log soon, for the space that gives.
     pub fn purge_log_soon(&self) {
-        self.machine().log_grown.notify_one();
+        self.node.machine().log_grown.notify_one();
     }
 
     /// Removes old versions after compactions, in steps.
-    pub(crate) async fn clean_keyspace(self) {
+    pub async fn clean_keyspace(self) {
         let (mut flushed, mut pace) = (0, Pace::EASY);
         loop {
-            let keyspace = self.keyspace();
+            let keyspace = self.node.keyspace();
             // Whoever waits for space has no writes that could be held up.
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
             pace.keep_up_with(keyspace.revisions_to_clean());
@@ -91,11 +97,11 @@ impl Member {
                         flushed = removed;
                         self.flush_removals().await;
                     }
-                    self.machine().compacted.notified().await;
+                    self.node.machine().compacted.notified().await;
                 }
                 Err(error) => {
                     tracing::error!(error = &error as &dyn Error, "old versions cannot be removed");
-                    self.machine().compacted.notified().await;
+                    self.node.machine().compacted.notified().await;
                 }
             }
         }
@@ -109,7 +115,7 @@ impl Member {
     /// [`io::ErrorKind::TimedOut`] if a step has waited half a minute for the disk or for room on it, [`io::ErrorKind::StorageFull`] if the
     /// member stops meanwhile, and the disk's. The compaction stands in any case, and what is left is removed at the usual pace.
     pub async fn clean_keyspace_now(&self) -> io::Result<()> {
-        let revision = || self.keyspace().view().current_revision();
+        let revision = || self.node.keyspace().view().current_revision();
         let begun_at = revision();
         let mut seen = begun_at;
         loop {
@@ -123,7 +129,7 @@ impl Member {
             }
         }
         if revision() == begun_at {
-            let keyspace = self.keyspace().clone();
+            let keyspace = self.node.keyspace().clone();
             blocking(move || keyspace.reclaim()).await?;
         }
         Ok(())
@@ -131,7 +137,7 @@ impl Member {
 
     /// The log is left as it is: shortening it reads all new tables and holds appends for a few fsyncs, and frees nothing that was compacted.
     async fn flush_removals(&self) {
-        let keyspace = self.keyspace().clone();
+        let keyspace = self.node.keyspace().clone();
         if let Ok(Err(error)) = blocking(move || keyspace.flush_removals()).await {
             tracing::warn!(%error, "old versions keep their space until the next flush");
         }
@@ -140,20 +146,20 @@ impl Member {
     /// Removes some old versions. Like every write to the keyspace it waits where the disk is full.
     async fn clean_step(&self, patience: Duration) -> io::Result<CompactionStep> {
         let attempt = || {
-            let machine = self.machine().clone();
+            let machine = self.node.machine().clone();
             let step = move || {
                 machine.space_waiters.check_simulated_full()?;
                 machine.keyspace.compact_step_pausing(periodic_yield(patience)).map_err(disk_error)
             };
             async move { blocking(step).await? }
         };
-        self.machine().space_waiters.wait_for_space(attempt).await
+        self.node.machine().space_waiters.wait_for_space(attempt).await
     }
 
     /// Counts keys block by block, after a start all of them, so that no Range has to.
-    pub(crate) async fn count_keys(self) {
+    pub async fn count_keys(self) {
         loop {
-            let keyspace = self.keyspace().clone();
+            let keyspace = self.node.keyspace().clone();
             poll_fn(|context| keyspace.poll_uncounted(context)).await;
             match blocking(move || keyspace.count_block()).await {
                 Ok(Ok(())) => {}

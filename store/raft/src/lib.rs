@@ -10,6 +10,7 @@
 
 mod blocking;
 mod cluster;
+mod components;
 mod deprecated;
 mod error;
 mod failover;
@@ -38,19 +39,20 @@ pub use blocking::{blocking, periodic_yield};
 pub use cluster::{
     identity::{Identity, cluster_id, is_initialized, member_id},
     members::{ClusterMembers, MemberInfo, low_disk_space_command},
-    reconfiguration::{MembershipChange, MembershipRefusal, ReconfigurationLimits, are_peer_urls},
+    reconfiguration::{MembershipChange, MembershipOutcome, MembershipRefusal, ReconfigurationLimits, are_peer_urls},
 };
 pub use deprecated::*;
 pub use error::{RequestFailure, StartError};
 pub use inspect::LoggedEntry;
-pub use member::{Member, MemberStatus, REQUEST_TIMEOUT};
-pub use membership::reconfigurator::MembershipOutcome;
+pub use member::{Member, MemberStatus};
 pub use metrics::{
-    counts::{Counter, Counts},
+    counter::Counter,
+    counts::Counts,
     promotions::Promotions,
     traffic::PeerCounts,
     transfers::{TransferCounts, Transfers},
 };
+pub use node::retry::REQUEST_TIMEOUT;
 pub use peer_service::PeerService;
 pub use start::{ELECTION_MILLIS_DEFAULT, HEARTBEAT_MILLIS_DEFAULT, MemberConfig, start, start_here};
 pub use state::{feed::Feed, lessor::LeaseTtl, machine::COMPARISON_RECORD};
@@ -62,6 +64,6 @@ pub use storage::{
     reserve::{DiskSpace, Reserve},
     restore::{ETCDS_MEMBER_DIR, ETCDS_MEMBER_DIR_MOVING, RestoreError, RestoreRevisions, RestoredDataDir},
 };
-pub use transport::peers::{Dialer, PeerTransport, TransportError, transport};
+pub use transport::channel::{Dialer, PeerTransport, TransportError, transport};
 pub use types::{Batch, MemberId, MemberNode, Outcome, Outcomes, TypeConfig};
 pub use wire::weight_bytes as command_bytes;

@@ -31,9 +31,12 @@ use crate::{
         machine::Machine,
         snapshot::{self, SnapshotData},
     },
-    transport::peers::{PeerChannel, Peers, Purpose},
+    transport::{
+        channel::PeerChannel,
+        peers::{Peers, Purpose},
+    },
     types::{AppendResult, MemberId, MemberNode, TypeConfig, Vote, position},
-    wire,
+    wire::{self, frame},
     write::queue::Proposals,
 };
 
@@ -219,11 +222,6 @@ fn append_frame(request: &AppendEntriesRequest<TypeConfig>) -> Result<Frame, wir
         Vec::with_capacity(FIXED_BYTES + request.entries.iter().map(wire::entry_weight_bytes).sum::<usize>());
     wire::encode_into(request, &mut body)?;
     Ok(Frame { format: u32::from(wire::FORMAT), body: body.into() })
-}
-
-/// Wraps a Raft message for the wire.
-pub(crate) fn frame<T: Serialize>(message: &T) -> Result<Frame, wire::WireError> {
-    Ok(Frame { format: u32::from(wire::FORMAT), body: wire::encode(message)?.into() })
 }
 
 /// Reads the answer to one.

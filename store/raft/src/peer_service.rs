@@ -23,21 +23,22 @@ use xebec_proto::xebec::peer::v1::{
 use xebec_store_core::{Command, LeaseId, LogPosition};
 
 use crate::{
+    components::Components,
     error::RequestFailure,
     lease::renewals::RENEWALS_PER_ROUND_MAX,
-    member::{Member, REQUEST_TIMEOUT},
+    member::Member,
     membership::bootstrap::BootstrapService,
     metrics::traffic::PeerCounts,
-    network::frame,
+    node::retry::{REQUEST_TIMEOUT, limited},
     state::snapshot,
     storage::{disk_space::SNAPSHOT_WAIT_MAX, log_store::wait_for_space},
     transport::{
+        channel::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
         peer_rpc::{REQUESTS_IN_FLIGHT_MAX, refusal},
-        peers::{CheckHeaders, FROM_KEY, PEER_MESSAGE_BYTES_MAX, id_in},
     },
     types::{AppendResult, MemberId, TypeConfig, log_id},
-    wire,
-    write::{proposer::limited, queue::BATCH_COMMANDS_MAX},
+    wire::{self, frame},
+    write::queue::BATCH_COMMANDS_MAX,
 };
 
 /// Where answers that say something new come in shorter succession, those that do not are left out.
@@ -47,16 +48,16 @@ const OUTCOME_BYTES: usize = 32;
 
 /// The peer services of a member.
 #[derive(Clone)]
-pub struct PeerService(Member);
+pub struct PeerService(Arc<Components>);
 
 impl PeerService {
     /// What is counted of the member that calls.
     fn counts(&self, metadata: &MetadataMap) -> Arc<PeerCounts> {
         // A member that joins has no roster until it gets its first snapshot, but was told who is there.
         let is_known = |from: &MemberId| {
-            self.0.cluster_members().member(*from).is_some() || self.0.first_members().contains_key(from)
+            self.0.node.cluster_members().member(*from).is_some() || self.0.bootstrap.first_members.contains_key(from)
         };
-        self.0.traffic().with(id_in(metadata, FROM_KEY).filter(is_known).unwrap_or(0))
+        self.0.node.traffic().with(id_in(metadata, FROM_KEY).filter(is_known).unwrap_or(0))
     }
 
     /// The services to mount on the peer port.
@@ -64,15 +65,15 @@ impl PeerService {
         let check = CheckHeaders {
             cluster: member.cluster_id(),
             member: member.id(),
-            metadata_file: member.metadata_file().clone(),
-            members_watch: member.members_watch(),
-            exit_signal: member.exit_signal().clone(),
+            metadata_file: member.0.bootstrap.metadata_file.clone(),
+            members_watch: member.0.node.members_watch(),
+            exit_signal: member.0.removal.exit_signal.clone(),
         };
-        let raft = RaftServer::new(Self(member.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let leader = LeaderServer::new(Self(member.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let raft = RaftServer::new(Self(member.0.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let leader = LeaderServer::new(Self(member.0.clone())).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         tonic::service::Routes::new(InterceptedService::new(raft, check.clone()))
             .add_service(InterceptedService::new(leader, check))
-            .add_service(RosterServer::new(BootstrapService(member.clone())))
+            .add_service(RosterServer::new(BootstrapService(member.0.bootstrap.clone())))
     }
 }
 
@@ -109,13 +110,13 @@ impl Raft for PeerService {
     type AskStream = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 
     async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Self::AppendStream>, Status> {
-        let (member, counts) = (self.0.clone(), self.counts(request.metadata()));
-        let log = member.machine().log.clone();
+        let (node, counts) = (self.0.node.clone(), self.counts(request.metadata()));
+        let log = node.machine().log.clone();
         let requests = request
             .into_inner()
             .inspect_ok(move |frame| counts.received(frame.body.len()))
             .map(|frame| frame.and_then(|frame| read::<AppendEntriesRequest<TypeConfig>>(&frame)))
-            .inspect_ok(move |request| member.leader_contact().note(&request.vote))
+            .inspect_ok(move |request| node.leader_contact().note(&request.vote))
             .take_while(|request| {
                 if let Err(status) = request {
                     tracing::debug!(%status, "a replication stream ended");
@@ -136,7 +137,7 @@ impl Raft for PeerService {
         // What has no entries tells of a commit, and the answer repeats the last one. Only a leader that seldom hears from this member
         // learns something from it: that it is alive.
         let (mut told, mut told_at, mut is_rare) = (None, Instant::now(), true);
-        let news = self.0.raft().stream_append(requests).filter(move |result| {
+        let news = self.0.node.raft().stream_append(requests).filter(move |result| {
             let Ok(Ok(matching)) = result else { return ready(true) };
             let is_news = told.replace(*matching) != Some(*matching);
             if is_news {
@@ -163,38 +164,39 @@ impl Raft for PeerService {
     async fn heartbeat(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         self.counts(request.metadata()).received(request.get_ref().body.len());
         let request: AppendEntriesRequest<TypeConfig> = read(request.get_ref())?;
-        self.0.leader_contact().note(&request.vote);
-        let response = self.0.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
+        self.0.node.leader_contact().note(&request.vote);
+        let response = self.0.node.raft().append_entries(request).await.map_err(|error| stopped(&error))?;
         write(&response)
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let mut request = as_planted(read(request.get_ref())?);
         // A dead leader's lease protects nobody, and this is how openraft sets leases aside.
-        request.leadership_transfer |= self.0.vote_state_if_leader_dead().await.is_some();
-        let response = self.0.raft().vote(request).await.map_err(|error| stopped(&error))?;
+        request.leadership_transfer |= self.0.failover.vote_state_if_leader_dead().await.is_some();
+        let response = self.0.node.raft().vote(request).await.map_err(|error| stopped(&error))?;
         write(&as_planted_answer(response))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let request = as_planted(read(request.get_ref())?);
-        if let Some(response) = self.0.pre_vote_for_successor(&request).await {
+        if let Some(response) = self.0.failover.pre_vote_for_successor(&request).await {
             return write(&as_planted_answer(response));
         }
-        let response = self.0.raft().pre_vote(request).await.map_err(|error: RaftError<TypeConfig>| stopped(&error))?;
+        let response =
+            self.0.node.raft().pre_vote(request).await.map_err(|error: RaftError<TypeConfig>| stopped(&error))?;
         write(&as_planted_answer(response))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let request = read(request.get_ref())?;
-        let response = self.0.raft().handle_transfer_leader(request).await.map_err(|error| stopped(&error))?;
+        let response = self.0.node.raft().handle_transfer_leader(request).await.map_err(|error| stopped(&error))?;
         write(&response)
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotPart>>) -> Result<Response<Frame>, Status> {
         let counts = self.counts(request.metadata());
         let receiving = counts.snapshots_received.begin();
-        let dir = self.0.machine().next_snapshot_dir("incoming");
+        let dir = self.0.node.machine().next_snapshot_dir("incoming");
         let received = snapshot::receive(request.into_inner(), dir, SNAPSHOT_WAIT_MAX).await;
         receiving.end(received.is_ok());
         let (vote, snapshot) = received.map_err(|error| {
@@ -202,8 +204,9 @@ impl Raft for PeerService {
             Status::aborted(error.to_string())
         })?;
         tracing::info!(meta = %snapshot.meta, "received a snapshot");
-        self.0.leader_contact().note(&vote);
-        let response = self.0.raft().install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?;
+        self.0.node.leader_contact().note(&vote);
+        let response =
+            self.0.node.raft().install_full_snapshot(vote, snapshot).await.map_err(|error| stopped(&error))?;
         write(&response)
     }
 }
@@ -242,12 +245,14 @@ fn not_leader() -> Status {
 impl PeerService {
     /// Answers the member `from`. An error ends the line, and with it whatever else is asked on it.
     async fn answer(&self, from: MemberId, question: Question) -> Result<Answer, Status> {
-        if self.0.cluster_members().is_removed(from) {
+        if self.0.node.cluster_members().is_removed(from) {
             // The next line is refused with the reason.
             return Err(Status::unavailable("the caller was removed"));
         }
         let about = match question.about {
-            Some(question::About::Term(_)) => Ok(answer::About::Term(TermResponse { term: self.0.term_of_vote() })),
+            Some(question::About::Term(_)) => {
+                Ok(answer::About::Term(TermResponse { term: self.0.node.term_of_vote() }))
+            }
             Some(question::About::Propose(request)) => self.propose(request).await.map(answer::About::Propose),
             Some(question::About::ReadIndex(request)) => {
                 self.read_index(from, request).await.map(answer::About::ReadIndex)
@@ -268,13 +273,13 @@ impl PeerService {
         if request.commands.len() > BATCH_COMMANDS_MAX {
             return Err(Status::invalid_argument(format!("more than {BATCH_COMMANDS_MAX} commands")));
         }
-        if !self.0.leads() {
+        if !self.0.node.leads() {
             return Err(not_leader());
         }
         let commands: Result<Vec<Command>, _> = request.commands.iter().map(|command| wire::decode(command)).collect();
         let commands = commands.map_err(|error| Status::invalid_argument(error.to_string()))?;
         // All are queued or none: only before that may the answer be that nothing happened.
-        let answer = self.0.queue_all(commands).map_err(|failure| match failure {
+        let answer = self.0.proposer.queue_all(commands).map_err(|failure| match failure {
             // Another will lead in a moment.
             RequestFailure::Stopped => not_leader(),
             failure => status(failure),
@@ -286,35 +291,36 @@ impl PeerService {
     }
 
     async fn read_index(&self, from: MemberId, request: ReadIndexRequest) -> Result<ReadIndexResponse, Status> {
-        if !self.0.leads() {
+        if !self.0.node.leads() {
             return Err(not_leader());
         }
-        let index = match self.0.read_index_for_follower(from, request.term) {
+        let index = match self.0.reads.read_index_for_follower(from, request.term) {
             Some(index) => index,
             // One quorum's confirmation serves the readers of all members.
-            None => self.0.read_index().await.map_err(status)?,
+            None => self.0.reads.read_index().await.map_err(status)?,
         };
-        self.0.proposals().want_commit(index);
+        self.0.proposer.proposals.want_commit(index);
         Ok(ReadIndexResponse { index })
     }
 
     async fn lease_renew(&self, from: MemberId, request: LeaseRenewRequest) -> Result<LeaseRenewResponse, Status> {
         let term = request.term;
-        let is_confirmed = self.0.read_index_for_follower(from, term).is_some() && self.0.leases().term() == Some(term);
+        let is_confirmed =
+            self.0.reads.read_index_for_follower(from, term).is_some() && self.0.node.lessor().term() == Some(term);
         let ids: Vec<LeaseId> = request.ids.into_iter().map(LeaseId).collect();
         if ids.len() > RENEWALS_PER_ROUND_MAX {
             return Err(Status::invalid_argument(format!("more than {RENEWALS_PER_ROUND_MAX} leases")));
         }
         if !is_confirmed {
-            self.0.confirm_leadership().await.map_err(status)?;
+            self.0.reads.confirm_leadership().await.map_err(status)?;
         }
-        let renewed = self.0.renew_leases_as_leader(&ids).await.map_err(status)?;
+        let renewed = self.0.leases.renew_leases_as_leader(&ids).await.map_err(status)?;
         let ttl_seconds = renewed.into_iter().map(|seconds| seconds.unwrap_or(0)).collect();
         Ok(LeaseRenewResponse { ttl_seconds })
     }
 
     async fn lease_remaining(&self, request: LeaseRemainingRequest) -> Result<LeaseRemainingResponse, Status> {
-        let ttl = self.0.lease_ttl_as_leader(LeaseId(request.id)).await.map_err(status)?;
+        let ttl = self.0.leases.lease_ttl_as_leader(LeaseId(request.id)).await.map_err(status)?;
         Ok(ttl.map_or_else(LeaseRemainingResponse::default, |ttl| LeaseRemainingResponse {
             found: true,
             granted_seconds: ttl.granted_seconds,
@@ -326,18 +332,19 @@ impl PeerService {
 #[tonic::async_trait]
 impl Leader for PeerService {
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {
-        let moved = limited(REQUEST_TIMEOUT, self.0.move_leader(request.get_ref().target)).await;
+        let moved = limited(REQUEST_TIMEOUT, self.0.reconfigurator.move_leader(request.get_ref().target)).await;
         moved.and_then(|moved| moved).map_err(status)?;
         Ok(Response::new(MoveLeaderResponse {}))
     }
 
     async fn change_membership(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let change = read(request.get_ref())?;
-        let outcome = self.0.change_membership_as_leader(&change).await.map_err(|failure| match failure {
-            // Something may have happened: the caller must not try again.
-            RequestFailure::NoLeader => status(RequestFailure::LeaderChanged),
-            failure => status(failure),
-        })?;
+        let outcome =
+            self.0.reconfigurator.change_membership_as_leader(&change).await.map_err(|failure| match failure {
+                // Something may have happened: the caller must not try again.
+                RequestFailure::NoLeader => status(RequestFailure::LeaderChanged),
+                failure => status(failure),
+            })?;
         write(&outcome)
     }
 }

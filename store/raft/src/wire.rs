@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use openraft::EntryPayload;
 use serde::{Serialize, de::DeserializeOwned};
+use xebec_proto::xebec::peer::v1::Frame;
 use xebec_store_core::{Command, Op, Txn};
 
 use crate::types::Entry;
@@ -98,6 +99,11 @@ fn txn_weight_bytes(txn: &Txn) -> usize {
             }
     });
     ops.sum::<usize>() + txn.compares.len() * FIXED_BYTES
+}
+
+/// Wraps a Raft message for the wire.
+pub(crate) fn frame<T: Serialize>(message: &T) -> Result<Frame, WireError> {
+    Ok(Frame { format: u32::from(FORMAT), body: encode(message)?.into() })
 }
 
 #[cfg(test)]

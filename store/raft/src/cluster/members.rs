@@ -13,7 +13,7 @@ use xebec_store_core::{Alarm, AlarmKind, Command, ReadView, Write};
 use xebec_store_disk::View;
 
 use crate::{
-    failover::fast_failover::is_quorum,
+    cluster::quorum::is_quorum,
     types::{Entry, MemberId, MemberNode, StoredMembership},
     wire,
 };

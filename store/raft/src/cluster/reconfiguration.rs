@@ -79,6 +79,9 @@ pub enum MembershipRefusal {
     Unhealthy,
 }
 
+/// The member that changed, or why none did.
+pub type MembershipOutcome = Result<MemberId, MembershipRefusal>;
+
 /// What an operator may set.
 #[derive(Debug, Clone, Copy)]
 pub struct ReconfigurationLimits {

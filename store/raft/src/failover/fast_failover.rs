@@ -12,19 +12,17 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{future::join_all, stream};
-use openraft::{
-    async_runtime::watch::WatchReceiver,
-    raft::{VoteRequest, VoteResponse},
-};
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{sleep, timeout};
 use xebec_proto::{was_not_sent, xebec::peer::v1::ReadIndexRequest};
 
 use crate::{
-    member::Member,
-    network::frame,
+    cluster::quorum::is_quorum,
+    failover::stall::StallMonitor,
+    node::raft_node::RaftNode,
     transport::peers::Purpose,
     types::{LogId, MemberId, TypeConfig, Vote},
-    wire,
+    wire::{self, frame},
 };
 
 /// Calls to a leader that hung up. The first may only find out that the old connection is broken.
@@ -43,12 +41,19 @@ const ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// Where a member stands: its vote, and the end of its log.
 type VoteState = (Vote, Option<LogId>);
 
-impl Member {
+/// Starts an election as soon as the leader's process is dead.
+#[derive(Clone)]
+pub(crate) struct FastFailover {
+    pub node: RaftNode,
+    pub stall: StallMonitor,
+}
+
+impl FastFailover {
     /// Sees to it that a dead leader has a successor.
-    pub(crate) async fn replace_dead_leaders(self) {
-        let mut leaders = self.leaders();
+    pub async fn replace_dead_leaders(self) {
+        let mut leaders = self.node.leaders();
         loop {
-            let other = (*leaders.borrow_and_update()).filter(|leader| *leader != self.id());
+            let other = (*leaders.borrow_and_update()).filter(|leader| *leader != self.node.id());
             let disconnected = async {
                 match other {
                     Some(leader) => self.wait_for_disconnect(leader).await,
@@ -73,8 +78,8 @@ impl Member {
 
     /// Returns when a call to the leader ends: a replication stream without entries, the other way round.
     async fn wait_for_disconnect(&self, leader: MemberId) {
-        let Some(node) = self.node_of(leader) else { return };
-        let Ok(mut client) = self.peers().raft(leader, &node, Purpose::Heartbeat) else { return };
+        let Some(node) = self.node.node_of(leader) else { return };
+        let Ok(mut client) = self.node.peers().raft(leader, &node, Purpose::Heartbeat) else { return };
         if let Ok(answer) = client.append(stream::pending()).await {
             let mut answers = answer.into_inner();
             while let Ok(Some(_)) = answers.message().await {}
@@ -83,11 +88,11 @@ impl Member {
 
     /// The leader, if it refuses connections.
     async fn detect_dead_leader(&self) -> Option<MemberId> {
-        let leader = (*self.leaders().borrow()).filter(|leader| *leader != self.id())?;
+        let leader = (*self.node.leaders().borrow()).filter(|leader| *leader != self.node.id())?;
         for _ in 0..CALLS_MAX {
-            match timeout(ANSWER_TIMEOUT, self.ask(leader, ReadIndexRequest::default())).await {
+            match timeout(ANSWER_TIMEOUT, self.node.ask(leader, ReadIndexRequest::default())).await {
                 Ok(Err(status)) if was_not_sent(&status) => {
-                    return self.leader_contact().count_as_gone(leader).then_some(leader);
+                    return self.node.leader_contact().count_as_gone(leader).then_some(leader);
                 }
                 Ok(Err(_)) => {}
                 Ok(Ok(_)) | Err(_) => return None,
@@ -98,19 +103,19 @@ impl Member {
 
     /// Stands for election in this member's turn, if nobody has before and a quorum would vote for it.
     async fn campaign_after(&self, leader: MemberId) {
-        let configs = self.voter_sets();
+        let configs = self.node.voter_sets();
         let others: BTreeSet<MemberId> = configs.iter().flatten().copied().filter(|voter| *voter != leader).collect();
-        let Some(turn) = others.iter().position(|voter| *voter == self.id()) else { return };
+        let Some(turn) = others.iter().position(|voter| *voter == self.node.id()) else { return };
         sleep(CAMPAIGN_STAGGER * u32::try_from(turn).unwrap_or(u32::MAX)).await;
         for _ in 0..ROUNDS_MAX {
             let Some((vote, last)) = self.vote_state_if_leader_dead().await else { return };
-            if self.is_unfit_to_lead() {
+            if self.stall.is_unfit_to_lead() {
                 return;
             }
-            let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, self.id()), last);
+            let request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, self.node.id()), last);
             let votes = self.promised_votes(&others, &request).await;
             if is_quorum(&configs, &votes) {
-                if let Err(error) = self.raft().trigger().elect(false).await {
+                if let Err(error) = self.node.raft().trigger().elect(false).await {
                     tracing::warn!(%error, "Raft has stopped");
                 }
                 return;
@@ -119,15 +124,10 @@ impl Member {
         }
     }
 
-    /// The sets of voters of which each has to agree by majority.
-    pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
-        self.raft().metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
-    }
-
     /// Where this member stands, if its leader is gone and it has voted for nobody since.
-    pub(crate) async fn vote_state_if_leader_dead(&self) -> Option<VoteState> {
-        let gone = self.leader_contact().gone()?;
-        let state = self.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+    pub async fn vote_state_if_leader_dead(&self) -> Option<VoteState> {
+        let gone = self.node.leader_contact().gone()?;
+        let state = self.node.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
         state.await.ok().filter(|(vote, _)| vote.committed && vote.leader_id.voted_for == gone)
     }
 
@@ -138,10 +138,10 @@ impl Member {
         request: &VoteRequest<TypeConfig>,
     ) -> BTreeSet<MemberId> {
         let ask = |voter: MemberId| async move {
-            if voter == self.id() {
+            if voter == self.node.id() {
                 return Some(voter);
             }
-            let mut client = self.peers().raft(voter, &self.node_of(voter)?, Purpose::Heartbeat).ok()?;
+            let mut client = self.node.peers().raft(voter, &self.node.node_of(voter)?, Purpose::Heartbeat).ok()?;
             let answer = timeout(ANSWER_TIMEOUT, client.pre_vote(frame(request).ok()?)).await.ok()?.ok()?;
             let answer: VoteResponse<TypeConfig> = wire::decode(&answer.into_inner().body).ok()?;
             answer.vote_granted.then_some(voter)
@@ -150,10 +150,7 @@ impl Member {
     }
 
     /// The answer to a pre-vote while this member finds its leader gone; `None`: openraft decides, by the leader's lease.
-    pub(crate) async fn pre_vote_for_successor(
-        &self,
-        request: &VoteRequest<TypeConfig>,
-    ) -> Option<VoteResponse<TypeConfig>> {
+    pub async fn pre_vote_for_successor(&self, request: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
         let state = self.vote_state_if_leader_dead().await?;
         let granted = would_grant(&state, request);
         Some(VoteResponse::new(state.0, state.1, granted))
@@ -163,11 +160,6 @@ impl Member {
 /// Raft's rule for votes, leases aside.
 fn would_grant((vote, last): &VoteState, request: &VoteRequest<TypeConfig>) -> bool {
     request.last_log_id >= *last && request.vote.leader_id.term > vote.leader_id.term
-}
-
-/// Whether these are a majority of every set of voters; there are two while the membership changes.
-pub(crate) fn is_quorum(configs: &[BTreeSet<MemberId>], votes: &BTreeSet<MemberId>) -> bool {
-    !configs.is_empty() && configs.iter().all(|voters| voters.intersection(votes).count() > voters.len() / 2)
 }
 
 #[cfg(test)]
@@ -188,21 +180,6 @@ mod tests {
         {
             let request = VoteRequest::new(Vote::new(term, 2), last);
             assert_eq!(would_grant(&voter, &request), expected, "{request}");
-        }
-    }
-
-    #[test]
-    fn a_quorum_is_a_majority_before_and_after_a_change() {
-        let sets = |sets: &[&[u64]]| sets.iter().map(|set| set.iter().copied().collect()).collect::<Vec<_>>();
-        for (configs, votes, expected) in [
-            (sets(&[&[1, 2, 3]]), [2, 3], true),
-            (sets(&[&[1, 2, 3]]), [3, 4], false),
-            (sets(&[&[1, 2, 3], &[2, 3, 4]]), [2, 3], true),
-            (sets(&[&[1, 2, 3], &[3, 4, 5]]), [2, 3], false),
-            (sets(&[&[1, 2, 3, 4]]), [2, 3], false),
-            (sets(&[]), [2, 3], false),
-        ] {
-            assert_eq!(is_quorum(&configs, &votes.into()), expected, "{configs:?} {votes:?}");
         }
     }
 }

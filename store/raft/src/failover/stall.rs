@@ -13,7 +13,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::member::{Member, REQUEST_TIMEOUT};
+use crate::{
+    membership::{leader_transfer::transfer_leadership, reconfigurator::Reconfigurator},
+    node::{raft_node::RaftNode, retry::REQUEST_TIMEOUT},
+};
 
 /// One write or fsync of the log that takes longer than this many election timeouts is a stall.
 const STALL_ELECTION_TIMEOUTS: u32 = 5;
@@ -38,9 +41,16 @@ impl Waits {
     }
 }
 
-impl Member {
+/// Gives up leadership while this member's disk is stalled or full.
+#[derive(Clone)]
+pub(crate) struct StallMonitor {
+    pub node: RaftNode,
+    pub reconfigurator: Reconfigurator,
+}
+
+impl StallMonitor {
     /// Watches the log's writer and the commits.
-    pub(crate) async fn yield_when_stalled(self) {
+    pub async fn yield_when_stalled(self) {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_stalled = false;
@@ -50,7 +60,7 @@ impl Member {
             ticks.tick().await;
             // Who was just handed the lead keeps it for as long as who has just given it away: what is slow on every member, such as a
             // large deletion, must not send it round.
-            if !std::mem::replace(&mut leads, self.leads()) && leads {
+            if !std::mem::replace(&mut leads, self.node.leads()) && leads {
                 transferred_at = Some(Instant::now());
             }
             let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
@@ -61,14 +71,14 @@ impl Member {
                     tracing::info!("the disks are back");
                 }
             }
-            if self.leaders().borrow().is_some() {
+            if self.node.leaders().borrow().is_some() {
                 led_at = Instant::now();
             }
             // By then another would lead if one could.
             let is_needed = led_at.elapsed() > self.stall_bound();
             let could_campaign = std::mem::replace(&mut may_campaign, !is_stalled && (is_needed || !self.is_damaged()));
             if may_campaign != could_campaign {
-                self.raft().runtime_config().elect(may_campaign);
+                self.node.raft().runtime_config().elect(may_campaign);
             }
             // Not at every look: two members that are held up would pass the lead on to each other without end.
             let has_just = transferred_at.is_some_and(|at| at.elapsed() < self.stall_bound());
@@ -79,7 +89,7 @@ impl Member {
     }
 
     fn waits(&self) -> Waits {
-        let machine = self.machine();
+        let machine = self.node.machine();
         Waits {
             log: machine.log.busy_for(),
             commit: machine.committing_for(),
@@ -88,7 +98,7 @@ impl Member {
     }
 
     fn stall_bound(&self) -> Duration {
-        self.election_timeout() * STALL_ELECTION_TIMEOUTS
+        self.node.election_timeout() * STALL_ELECTION_TIMEOUTS
     }
 
     /// Whether a disk holds this member up for too long for it to lead.
@@ -97,23 +107,23 @@ impl Member {
     }
 
     fn is_damaged(&self) -> bool {
-        self.keyspace().damage().is_some()
+        self.node.keyspace().damage().is_some()
     }
 
     /// Whether a disk keeps this member from taking a dead leader's place at once.
-    pub(crate) fn is_unfit_to_lead(&self) -> bool {
+    pub fn is_unfit_to_lead(&self) -> bool {
         self.is_stalled() || self.is_damaged()
     }
 
     /// Lets another member lead; whether there was one to ask.
     async fn step_down(&self) -> bool {
-        let cluster_members = self.cluster_members();
-        let Some(target) = self.leader_view(&cluster_members).stall_successor() else {
+        let cluster_members = self.node.cluster_members();
+        let Some(target) = self.reconfigurator.leader_view(&cluster_members).stall_successor() else {
             // That others shall lead was told already, and this comes at every look.
             tracing::debug!("nobody else can lead");
             return false;
         };
-        if let Err(error) = self.transfer_leadership(target).await {
+        if let Err(error) = transfer_leadership(&self.node, target).await {
             tracing::warn!(%error, "leadership was not handed over");
         }
         true
@@ -268,12 +278,12 @@ mod tests {
         });
         looking.await.unwrap();
         let writer = member.clone();
-        let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
-        until("it takes long", || member.waits().commit > POLL_INTERVAL).await;
+        let write = tokio::spawn(async move { writer.0.node.raft().client_write(Batch(Arc::default())).await });
+        until("it takes long", || member.0.stall.waits().commit > POLL_INTERVAL).await;
         assert!(!write.is_finished());
         drop(hanging);
         looker.join().unwrap();
-        until("it has ended", || member.waits().commit.is_zero()).await;
+        until("it has ended", || member.0.stall.waits().commit.is_zero()).await;
         assert!(write.await.unwrap().is_ok());
         member.stop().await;
     }
@@ -297,11 +307,11 @@ mod tests {
         let hanging = files.hang();
         // Not by `Member::propose`, whose patience could end before a slow machine has seen the stall.
         let writer = member.clone();
-        let write = tokio::spawn(async move { writer.raft().client_write(Batch(Arc::default())).await });
-        until("it is held up", || member.is_unfit_to_lead()).await;
+        let write = tokio::spawn(async move { writer.0.node.raft().client_write(Batch(Arc::default())).await });
+        until("it is held up", || member.0.stall.is_unfit_to_lead()).await;
         assert!(!write.is_finished());
         drop(hanging);
-        until("it is held up no longer", || !member.is_unfit_to_lead()).await;
+        until("it is held up no longer", || !member.0.stall.is_unfit_to_lead()).await;
         until("an answer", || write.is_finished()).await;
         assert!(write.await.unwrap().is_ok());
         member.stop().await;

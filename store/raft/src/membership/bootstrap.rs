@@ -20,10 +20,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::join_all;
+use openraft::errors::{InitializeError, RaftError};
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 use xebec_proto::xebec::peer::v1::{
@@ -35,14 +37,17 @@ use xebec_store_core::Command;
 use crate::{
     blocking::blocking,
     cluster::{
+        exit_signal::{REMOVED, already_bootstrapped},
         identity::{Identity, MemberMetadata, Stage},
         members::{self, ClusterMembers, MemberInfo},
+        metadata_file::MemberMetadataFile,
     },
     error::{RequestFailure, StartError},
-    member::Member,
-    membership::removal::REMOVED,
-    transport::peers::{Dialer, PeerTransport},
+    node::raft_node::RaftNode,
+    read::read_index::ReadIndex,
+    transport::channel::{Dialer, PeerTransport},
     types::{MemberId, MemberNode},
+    write::proposer::Proposer,
 };
 
 /// How long a beginning waits for all first members before a majority of them is enough.
@@ -53,6 +58,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a quorum may take to enroll a member, a change of leader included.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before a member that is not in the membership yet tries to publish its attributes again.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(50);
+
 /// How often a member that waits says so.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -194,30 +202,34 @@ fn decide(
     Decision::Wait
 }
 
-pub(crate) fn already_bootstrapped(id: MemberId) -> String {
-    format!(
-        "member {id:x} has already been bootstrapped: its data directory was lost or replaced, and a member that has \
-         forgotten its votes could cost acknowledged writes; remove it from the cluster and add it again"
-    )
+/// Brings a member without persistent state into its cluster, and publishes its attributes.
+#[derive(Clone)]
+pub(crate) struct Bootstrap {
+    pub node: RaftNode,
+    pub reads: ReadIndex,
+    pub proposer: Proposer,
+    pub metadata_file: Arc<MemberMetadataFile>,
+    /// The initial members, this one included. Empty once the data directory is initialized.
+    pub first_members: Arc<BTreeMap<MemberId, MemberNode>>,
 }
 
-impl Member {
+impl Bootstrap {
     /// Takes part from now on, if that is not so already: see the module's description. Waits for as long as nobody can
     /// tell whether this is a beginning. The peer port has to be served meanwhile.
     ///
     /// # Errors
     /// [`StartError::Config`] if this member must not take part.
     pub async fn enter(&self, is_new_cluster: bool) -> Result<(), StartError> {
-        if self.metadata_file().takes_part() {
+        if self.metadata_file.takes_part() {
             return Ok(());
         }
-        let first = self.first_members().clone();
-        let others = first.iter().filter(|(id, _)| **id != self.id());
+        let first = BTreeMap::clone(&self.first_members);
+        let others = first.iter().filter(|(id, _)| **id != self.node.id());
         let peers: Vec<Peer> = others.map(|(id, node)| (*id, node.peer_urls.clone())).collect();
         let began_at = Instant::now();
         let mut logged_at = began_at;
         loop {
-            let metadata = self.metadata_file().metadata();
+            let metadata = self.metadata_file.metadata();
             let answers = self.handshake_all(&peers, &metadata).await;
             let is_in_grace = began_at.elapsed() < BOOTSTRAP_GRACE;
             let decision = match decide(&metadata, peers.len(), &answers, is_in_grace) {
@@ -249,7 +261,7 @@ impl Member {
 
     async fn handshake_all(&self, peers: &[Peer], metadata: &MemberMetadata) -> Vec<(MemberId, GreetResponse)> {
         let answers = join_all(peers.iter().map(|(id, urls)| async move {
-            match handshake(self.dialer(), urls, metadata).await {
+            match handshake(self.node.dialer(), urls, metadata).await {
                 Ok(answer) if answer.cluster != metadata.identity.cluster => {
                     let (theirs, ours) = (answer.cluster, metadata.identity.cluster);
                     tracing::warn!(?urls, "cluster ID mismatch: the peer's is {theirs:x}, this member's {ours:x}");
@@ -276,8 +288,8 @@ impl Member {
     }
 
     async fn activate(&self, witnesses: Option<BTreeMap<MemberId, u64>>) -> Result<(), StartError> {
-        let member = self.clone();
-        let advanced = blocking(move || member.metadata_file().advance(Stage::Active, witnesses)).await;
+        let metadata_file = self.metadata_file.clone();
+        let advanced = blocking(move || metadata_file.advance(Stage::Active, witnesses)).await;
         advanced.map_err(|error| StartError::Raft(error.to_string()))?
     }
 
@@ -287,7 +299,7 @@ impl Member {
             return Ok(false);
         };
         let answer = async {
-            let mut client = dial(self.dialer(), urls)?;
+            let mut client = dial(self.node.dialer(), urls)?;
             let request = EnrollRequest {
                 cluster: metadata.identity.cluster,
                 member: metadata.identity.member,
@@ -297,7 +309,7 @@ impl Member {
         };
         match answer.await {
             Ok(answer) if answer.incarnation == metadata.incarnation => Ok(true),
-            Ok(_) => Err(StartError::Config(already_bootstrapped(self.id()))),
+            Ok(_) => Err(StartError::Config(already_bootstrapped(self.node.id()))),
             Err(reason) => {
                 tracing::info!(reason, "the cluster has not let this member in yet");
                 Ok(false)
@@ -306,11 +318,8 @@ impl Member {
     }
 
     /// The incarnations that this member knows and the cluster has not recorded.
-    pub(crate) fn known_incarnations<'a>(
-        &self,
-        cluster_members: &'a ClusterMembers,
-    ) -> impl Iterator<Item = Command> + use<'a> {
-        let metadata = self.metadata_file().metadata();
+    fn known_incarnations<'a>(&self, cluster_members: &'a ClusterMembers) -> impl Iterator<Item = Command> + use<'a> {
+        let metadata = self.metadata_file.metadata();
         let own = (metadata.identity.member, metadata.incarnation);
         metadata
             .witnesses
@@ -322,33 +331,74 @@ impl Member {
 
     /// With which data directory this member has seen another one.
     fn incarnation_seen(&self, id: MemberId) -> Option<u64> {
-        self.cluster_members().incarnation(id).or_else(|| self.metadata_file().metadata().witnesses.get(&id).copied())
+        self.node
+            .cluster_members()
+            .incarnation(id)
+            .or_else(|| self.metadata_file.metadata().witnesses.get(&id).copied())
     }
 
     /// Records an id's data directory, unless it has one: which it has afterwards.
     async fn register_incarnation(&self, id: MemberId, incarnation: u64) -> Result<u64, RequestFailure> {
-        self.linearizable().await?;
+        self.reads.linearizable().await?;
         if let Some(known) = self.incarnation_seen(id) {
             return Ok(known);
         }
-        if self.cluster_members().member(id).is_none() {
+        if self.node.cluster_members().member(id).is_none() {
             return Err(RequestFailure::UnknownMember(id));
         }
         // Two data directories of one id that ask at the same time are told apart by what was written last.
-        if let Err(refusal) = self.propose(members::incarnation_command(id, incarnation)).await? {
+        if let Err(refusal) = self.proposer.propose(members::incarnation_command(id, incarnation)).await? {
             return Err(RequestFailure::Malformed(refusal.to_string()));
         }
-        self.linearizable().await?;
-        self.cluster_members().incarnation(id).ok_or(RequestFailure::LeaderChanged)
+        self.reads.linearizable().await?;
+        self.node.cluster_members().incarnation(id).ok_or(RequestFailure::LeaderChanged)
+    }
+
+    /// Begins the cluster with these members; harmless if it has begun.
+    async fn initialize(&self, members: BTreeMap<MemberId, MemberNode>) -> Result<(), String> {
+        match self.node.raft().initialize(members).await {
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Publishes this member's name and client URLs, and which data directory it has, as often as it takes.
+    pub async fn publish(&self, name: &str, client_urls: &[String]) {
+        while !self.node.stopped().is_cancelled() {
+            if let Err(error) = self.reads.linearizable().await {
+                tracing::debug!(%error, "cannot publish this member yet");
+                continue;
+            }
+            let cluster_members = self.node.cluster_members();
+            if cluster_members.member(self.node.id()).is_none() {
+                tokio::time::sleep(PUBLISH_PAUSE).await;
+                continue;
+            }
+            let commands = self.known_incarnations(&cluster_members).chain(members::attributes_command(
+                &cluster_members,
+                self.node.id(),
+                name,
+                client_urls,
+            ));
+            let commands: Vec<_> = commands.collect();
+            if commands.is_empty() {
+                return;
+            }
+            for command in commands {
+                if let Err(error) = self.proposer.propose(command).await {
+                    tracing::debug!(%error, "cannot publish this member yet");
+                }
+            }
+        }
     }
 }
 
 /// The peer service that is answered before and beside membership.
-pub(crate) struct BootstrapService(pub Member);
+pub(crate) struct BootstrapService(pub Bootstrap);
 
 impl BootstrapService {
     fn check_cluster(&self, cluster: u64) -> Result<(), Status> {
-        if cluster == self.0.cluster_id() && self.0.metadata_file().takes_part() {
+        if cluster == self.0.node.cluster_id() && self.0.metadata_file.takes_part() {
             return Ok(());
         }
         Err(Status::failed_precondition("cluster ID mismatch, or this member does not take part yet"))
@@ -368,22 +418,22 @@ fn entry(member: &MemberInfo) -> MemberEntry {
 #[tonic::async_trait]
 impl RosterRpc for BootstrapService {
     async fn members(&self, _: Request<MembersRequest>) -> Result<Response<MembersResponse>, Status> {
-        self.check_cluster(self.0.cluster_id())?;
+        self.check_cluster(self.0.node.cluster_id())?;
         // What an added member needs to see is committed; a member that cannot confirm that may still be right.
-        if let Ok(Err(error)) = timeout(ANSWER_TIMEOUT / 2, self.0.linearizable()).await {
+        if let Ok(Err(error)) = timeout(ANSWER_TIMEOUT / 2, self.0.reads.linearizable()).await {
             tracing::debug!(%error, "answering about the members without a quorum");
         }
-        let cluster_members = self.0.cluster_members();
+        let cluster_members = self.0.node.cluster_members();
         if cluster_members.members().is_empty() {
             return Err(Status::unavailable("this member has no membership yet"));
         }
         let members = cluster_members.members().iter().map(entry).collect();
-        Ok(Response::new(MembersResponse { cluster: self.0.cluster_id(), members }))
+        Ok(Response::new(MembersResponse { cluster: self.0.node.cluster_id(), members }))
     }
 
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
         let caller = request.into_inner();
-        let metadata = self.0.metadata_file().metadata();
+        let metadata = self.0.metadata_file.metadata();
         let is_ours = caller.cluster == metadata.identity.cluster;
         Ok(Response::new(GreetResponse {
             cluster: metadata.identity.cluster,
@@ -391,7 +441,7 @@ impl RosterRpc for BootstrapService {
             incarnation: metadata.incarnation,
             takes_part: metadata.stage == Stage::Active,
             known_incarnation: self.0.incarnation_seen(caller.member).filter(|_| is_ours).unwrap_or(0),
-            is_removed: is_ours && self.0.cluster_members().is_removed(caller.member),
+            is_removed: is_ours && self.0.node.cluster_members().is_removed(caller.member),
         }))
     }
 

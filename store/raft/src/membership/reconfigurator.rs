@@ -8,24 +8,24 @@ use openraft::{
     errors::{ClientWriteError, RaftError},
     raft::Precondition,
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout_at},
-};
+use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use crate::{
     cluster::{
         identity::member_id,
-        members::{self, ClusterMembers},
-        reconfiguration::{LeaderView, MembershipChange, MembershipRefusal, Step},
+        members::ClusterMembers,
+        reconfiguration::{LeaderView, MembershipChange, MembershipOutcome, ReconfigurationLimits, Step},
     },
     error::RequestFailure,
-    member::{Member, REQUEST_TIMEOUT},
-    network::frame,
+    membership::leader_transfer::transfer_leadership,
+    node::{
+        raft_node::RaftNode,
+        retry::{REQUEST_TIMEOUT, is_untouched, limited, pause},
+    },
+    read::read_index::ReadIndex,
     types::MemberId,
-    wire,
-    write::proposer::{is_untouched, pause},
+    wire::{self, frame},
 };
 
 /// How long a member that has not answered the leader still counts as up, in election timeouts.
@@ -35,27 +35,17 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Pause before a change is tried again because the cluster was not ready for it (another change is under way).
 const NOT_READY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The member that changed, or why none did.
-pub type MembershipOutcome = Result<MemberId, MembershipRefusal>;
+/// Changes the membership and moves leadership, one change at a time.
+#[derive(Clone)]
+pub(crate) struct Reconfigurator {
+    pub node: RaftNode,
+    pub reads: ReadIndex,
+    pub limits: ReconfigurationLimits,
+    /// Held while the leader changes the membership.
+    pub reconfiguring: Arc<tokio::sync::Mutex<()>>,
+}
 
-impl Member {
-    /// The members as this member has applied them.
-    #[must_use]
-    pub fn cluster_members(&self) -> Arc<ClusterMembers> {
-        self.machine().cluster_members.borrow().clone()
-    }
-
-    /// Follows the roster.
-    pub(crate) fn members_watch(&self) -> watch::Receiver<Arc<ClusterMembers>> {
-        self.machine().cluster_members.subscribe()
-    }
-
-    /// Whether this member was added as a learner and not promoted yet: it serves serializable reads only.
-    #[must_use]
-    pub fn is_learner(&self) -> bool {
-        self.machine().cluster_members.borrow().member(self.id()).is_some_and(|member| member.is_learner)
-    }
-
+impl Reconfigurator {
     /// Changes the membership. When it returns, this member's roster shows the change, unless this member has removed
     /// itself: then it is sent nothing any more.
     ///
@@ -64,23 +54,23 @@ impl Member {
     pub async fn change_membership(&self, change: MembershipChange) -> Result<MembershipOutcome, RequestFailure> {
         let begun = Instant::now();
         let deadline = begun + REQUEST_TIMEOUT;
-        let mut leaders = self.leaders();
+        let mut leaders = self.node.leaders();
         loop {
             let leader = *leaders.borrow_and_update();
             let answer = match leader {
-                Some(leader) if leader == self.id() => self.change_membership_as_leader(&change).await,
+                Some(leader) if leader == self.node.id() => self.change_membership_as_leader(&change).await,
                 Some(leader) => self.change_membership_at(leader, &change, deadline).await,
                 None => Err(RequestFailure::NotLeader),
             };
             match answer {
                 Err(RequestFailure::NotLeader) if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
                 Err(RequestFailure::NotLeader) => pause(&mut leaders, leader, deadline).await,
-                Ok(Ok(id)) if change == MembershipChange::Remove(self.id()) => return Ok(Ok(id)),
+                Ok(Ok(id)) if change == MembershipChange::Remove(self.node.id()) => return Ok(Ok(id)),
                 Ok(outcome) => {
-                    self.linearizable().await?;
+                    self.reads.linearizable().await?;
                     return Ok(outcome);
                 }
-                Err(failure) => return Err(self.explain(failure, begun)),
+                Err(failure) => return Err(self.node.explain(failure, begun)),
             }
         }
     }
@@ -93,7 +83,7 @@ impl Member {
     ) -> Result<MembershipOutcome, RequestFailure> {
         let malformed = |error: wire::WireError| RequestFailure::Malformed(error.to_string());
         let request = frame(change).map_err(malformed)?;
-        let Some(mut client) = self.leader_client(leader) else {
+        let Some(mut client) = self.node.leader_client(leader) else {
             return Err(RequestFailure::NotLeader);
         };
         match timeout_at(deadline, client.change_membership(request)).await {
@@ -106,27 +96,27 @@ impl Member {
     }
 
     /// Decides and makes a change. [`RequestFailure::NotLeader`] means that nothing happened.
-    pub(crate) async fn change_membership_as_leader(
+    pub async fn change_membership_as_leader(
         &self,
         change: &MembershipChange,
     ) -> Result<MembershipOutcome, RequestFailure> {
         let outcome = self.decide_and_change(change).await;
         if matches!(change, MembershipChange::Promote(_)) {
-            self.counts().promotions.note(&outcome);
+            self.node.counts().promotions.note(&outcome);
         }
         outcome
     }
 
     async fn decide_and_change(&self, change: &MembershipChange) -> Result<MembershipOutcome, RequestFailure> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        let _turn = self.reconfiguring().lock().await;
+        let _turn = self.reconfiguring.lock().await;
         loop {
             // Decided upon everything that was committed before, and made only if that is still the last word.
-            self.confirm_leadership().await.map_err(|failure| match failure {
+            self.reads.confirm_leadership().await.map_err(|failure| match failure {
                 RequestFailure::NoLeader => RequestFailure::NotLeader,
                 failure => failure,
             })?;
-            let cluster_members = self.cluster_members();
+            let cluster_members = self.node.cluster_members();
             let fresh_id = fresh_id(&cluster_members, change);
             let plan = self.leader_view(&cluster_members).plan(change, fresh_id);
             let (id, step) = match plan {
@@ -148,15 +138,16 @@ impl Member {
         tracing::info!(?step, "changing the membership");
         let written = match step {
             Step::TransferLeadership(target) => {
-                self.transfer_leadership(target).await?;
+                transfer_leadership(&self.node, target).await?;
                 return Err(RequestFailure::NotLeader);
             }
             Step::Append(membership) => {
-                timeout_at(deadline, self.raft().append_membership(membership, EntryPayload::Blank, unchanged)).await
+                timeout_at(deadline, self.node.raft().append_membership(membership, EntryPayload::Blank, unchanged))
+                    .await
             }
             Step::SetNode(id, node) => {
                 let nodes = ChangeMembers::SetNodes([(id, node)].into());
-                timeout_at(deadline, self.raft().change_membership(nodes, true)).await
+                timeout_at(deadline, self.node.raft().change_membership(nodes, true)).await
             }
         };
         match written {
@@ -174,44 +165,45 @@ impl Member {
     }
 
     /// What this leader knows of the others.
-    pub(crate) fn leader_view<'a>(&self, cluster_members: &'a ClusterMembers) -> LeaderView<'a> {
-        let active_within = self.election_timeout() * ACTIVE_ELECTION_TIMEOUTS;
-        let metrics = self.raft().metrics();
+    pub fn leader_view<'a>(&self, cluster_members: &'a ClusterMembers) -> LeaderView<'a> {
+        let active_within = self.node.election_timeout() * ACTIVE_ELECTION_TIMEOUTS;
+        let metrics = self.node.raft().metrics();
         let metrics = metrics.borrow_watched();
         let answered = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| {
             use openraft::Instant as _;
             (*at).filter(|at| at.into_inner().elapsed() < active_within).map(|_| *id)
         });
-        let active: BTreeSet<_> = answered.chain([self.id()]).collect();
-        let is_steady =
-            |id: &MemberId| *id == self.id() || self.traffic().with(*id).in_contact_for() >= self.limits().contact_min;
+        let active: BTreeSet<_> = answered.chain([self.node.id()]).collect();
+        let is_steady = |id: &MemberId| {
+            *id == self.node.id() || self.node.traffic().with(*id).in_contact_for() >= self.limits.contact_min
+        };
         let matched = metrics.replication.iter().flatten().map(|(id, at)| (*id, at.map_or(0, |at| at.index)));
         LeaderView {
             cluster_members,
-            leader: self.id(),
+            leader: self.node.id(),
             steady: active.iter().copied().filter(is_steady).collect(),
             active,
             matched: matched.collect(),
             last_index: metrics.last_log_index.unwrap_or(0),
-            limits: self.limits(),
+            limits: self.limits,
         }
     }
 
     /// While this member leads, makes voters of the voters-to-be that have caught up.
-    pub(crate) async fn settle_voters(self) {
+    pub async fn settle_voters(self) {
         let mut ticks = tokio::time::interval(SETTLE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let is_ready = |cluster_members: &ClusterMembers| self.leader_view(cluster_members).settle().is_some();
-            if !self.leads() || !is_ready(&self.cluster_members()) {
+            if !self.node.leads() || !is_ready(&self.node.cluster_members()) {
                 continue;
             }
-            let _turn = self.reconfiguring().lock().await;
-            if self.confirm_leadership().await.is_err() {
+            let _turn = self.reconfiguring.lock().await;
+            if self.reads.confirm_leadership().await.is_err() {
                 continue;
             }
-            let cluster_members = self.cluster_members();
+            let cluster_members = self.node.cluster_members();
             let Some((id, step)) = self.leader_view(&cluster_members).settle() else {
                 continue;
             };
@@ -223,34 +215,38 @@ impl Member {
         }
     }
 
-    /// Publishes this member's name and client URLs, and which data directory it has, as often as it takes.
-    pub async fn publish(&self, name: &str, client_urls: &[String]) {
-        while !self.stopped().is_cancelled() {
-            if let Err(error) = self.linearizable().await {
-                tracing::debug!(%error, "cannot publish this member yet");
-                continue;
-            }
-            let cluster_members = self.cluster_members();
-            if cluster_members.member(self.id()).is_none() {
-                tokio::time::sleep(NOT_READY_PAUSE).await;
-                continue;
-            }
-            let commands = self.known_incarnations(&cluster_members).chain(members::attributes_command(
-                &cluster_members,
-                self.id(),
-                name,
-                client_urls,
-            ));
-            let commands: Vec<_> = commands.collect();
-            if commands.is_empty() {
-                return;
-            }
-            for command in commands {
-                if let Err(error) = self.propose(command).await {
-                    tracing::debug!(%error, "cannot publish this member yet");
-                }
-            }
+    /// Hands leadership to another member and waits until it has it. Only the leader can, and only to a voter that
+    /// answers: while leadership is under way nobody takes writes, which wait for the new leader.
+    ///
+    /// # Errors
+    /// [`RequestFailure::NotLeader`]; [`RequestFailure::UnknownMember`] for one that does not exist or does not vote;
+    /// [`RequestFailure::Timeout`] for one that does not answer, or when somebody else was elected.
+    pub async fn move_leader(&self, target: MemberId) -> Result<(), RequestFailure> {
+        if !self.node.leads() {
+            return Err(RequestFailure::NotLeader);
         }
+        let cluster_members = self.node.cluster_members();
+        if !cluster_members.is_raft_voter(target) {
+            return Err(RequestFailure::UnknownMember(target));
+        }
+        if target == self.node.id() {
+            return Ok(());
+        }
+        let _turn = limited(REQUEST_TIMEOUT, self.reconfiguring.lock()).await?;
+        if !self.leader_view(&cluster_members).active.contains(&target) {
+            return Err(RequestFailure::Timeout);
+        }
+        transfer_leadership(&self.node, target).await?;
+        let mut leaders = self.node.leaders();
+        match limited(REQUEST_TIMEOUT, leaders.wait_for(|leader| *leader == Some(target))).await? {
+            Ok(_) => Ok(()),
+            Err(_) => Err(RequestFailure::Stopped),
+        }
+    }
+
+    /// Who should lead in place of this leader, whose disk is nearly full or whose data is damaged, of those that are able.
+    pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        self.leader_view(&self.node.cluster_members()).successor_with_free_space(is_able)
     }
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use crate::{
-    cluster::reconfiguration::MembershipRefusal, error::RequestFailure, membership::reconfigurator::MembershipOutcome,
-    metrics::counts::Counter,
+    cluster::reconfiguration::{MembershipOutcome, MembershipRefusal},
+    error::RequestFailure,
+    metrics::counter::Counter,
 };
 
 /// What came of the promotions that this member has decided.

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use xebec_store_log::{DurationCounts, Durations};
 
-use crate::metrics::counts::Counter;
+use crate::metrics::counter::Counter;
 
 /// What has come of the snapshots that went one way, up to some moment.
 #[derive(Debug, Clone, PartialEq)]

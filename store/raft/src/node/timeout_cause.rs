@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::{error::RequestFailure, failover::fast_failover::is_quorum, member::Member, types::MemberId};
+use crate::{cluster::quorum::is_quorum, error::RequestFailure, types::MemberId};
 
 /// So many election timeouts before a leader is elected, the one before it may have been lost already.
 const LOST_ELECTION_TIMEOUTS: u32 = 2;
@@ -37,20 +37,20 @@ impl PastLeaders {
 
 /// What a member knows when a request has taken too long.
 #[derive(Debug)]
-struct TimeoutContext {
-    begun: Instant,
-    election_timeout: Duration,
-    own: MemberId,
+pub(crate) struct TimeoutContext {
+    pub begun: Instant,
+    pub election_timeout: Duration,
+    pub own: MemberId,
     /// Who leads now.
-    leader: Option<MemberId>,
-    past: PastLeaders,
-    voters: Vec<BTreeSet<MemberId>>,
+    pub leader: Option<MemberId>,
+    pub past: PastLeaders,
+    pub voters: Vec<BTreeSet<MemberId>>,
     /// Who has answered this member ever since the request came, itself included; only a leader knows.
-    steady: BTreeSet<MemberId>,
+    pub steady: BTreeSet<MemberId>,
 }
 
 impl TimeoutContext {
-    fn failure(&self) -> RequestFailure {
+    pub fn failure(&self) -> RequestFailure {
         let elected_after = self.past.elected_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(self.begun));
         if !elected_after.is_zero() && elected_after < self.election_timeout * LOST_ELECTION_TIMEOUTS {
             return RequestFailure::TimeoutDueToLeaderFail;
@@ -62,28 +62,6 @@ impl TimeoutContext {
             Some(_) => self.past.back_at.is_none_or(|at| at < self.begun),
         };
         if was_connected { RequestFailure::Timeout } else { RequestFailure::TimeoutDueToConnectionLost }
-    }
-}
-
-impl Member {
-    /// Adds to a timeout what it may come from, for a request that came at `begun`.
-    pub(crate) fn explain(&self, failure: RequestFailure, begun: Instant) -> RequestFailure {
-        if !matches!(failure, RequestFailure::Timeout) {
-            return failure;
-        }
-        let (waited, leader) = (begun.elapsed(), *self.leaders().borrow());
-        let others = self.traffic().all().into_iter();
-        let steady = others.filter(|(_, counts)| counts.in_contact_for() >= waited).map(|(id, _)| id);
-        TimeoutContext {
-            begun,
-            election_timeout: self.election_timeout(),
-            own: self.id(),
-            leader,
-            past: self.leader_contact().past_leaders(),
-            voters: self.voter_sets(),
-            steady: steady.chain([self.id()]).collect(),
-        }
-        .failure()
     }
 }
 

@@ -10,24 +10,17 @@ use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
     task::yield_now,
-    time::{Instant, timeout_at},
 };
-use xebec_planted::{PlantedBug, is_planted};
-use xebec_proto::xebec::peer::v1::ReadIndexRequest;
 
 use crate::{
     error::RequestFailure,
-    member::{Member, REQUEST_TIMEOUT},
-    write::proposer::{limited, pause},
+    node::retry::{REQUEST_TIMEOUT, limited},
 };
 
 /// Readers that may wait for an index.
 const READERS_WAITING_MAX: usize = 20_000;
 
-/// Election timeouts after which voters are asked again. An answer may be late on a busy machine.
-const ROUND_ELECTION_TIMEOUTS: u32 = 2;
-
-type ReadReply = oneshot::Sender<Result<u64, RequestFailure>>;
+pub(crate) type ReadReply = oneshot::Sender<Result<u64, RequestFailure>>;
 
 #[derive(Debug, Default)]
 struct State {
@@ -93,7 +86,7 @@ impl Readers {
         Ok(is_first.then(|| BatchGuard { readers: self, has_others }))
     }
 
-    async fn next_round(&self) -> Vec<ReadReply> {
+    pub async fn next_round(&self) -> Vec<ReadReply> {
         loop {
             let ready = std::mem::take(&mut self.state.lock().ready);
             if !ready.is_empty() {
@@ -103,7 +96,7 @@ impl Readers {
         }
     }
 
-    fn answer(&self, round: Vec<ReadReply>, index: &Result<u64, RequestFailure>) {
+    pub fn answer(&self, round: Vec<ReadReply>, index: &Result<u64, RequestFailure>) {
         self.state.lock().waiting -= round.len();
         for reader in round {
             if reader.send(index.clone()).is_err() {
@@ -114,77 +107,11 @@ impl Readers {
 }
 
 /// Nobody may wait for rounds that do not come any more.
-struct Closing(Arc<Readers>);
+pub(crate) struct CloseReaders(pub Arc<Readers>);
 
-impl Drop for Closing {
+impl Drop for CloseReaders {
     fn drop(&mut self) {
         *self.0.state.lock() = State { is_closed: true, ..State::default() };
-    }
-}
-
-/// Answers readers with indexes, round by round, until it is dropped.
-pub(crate) async fn run(member: Member) {
-    let closing = Closing(member.readers().clone());
-    loop {
-        let round = closing.0.next_round().await;
-        let index = read_index(&member, Instant::now() + REQUEST_TIMEOUT).await;
-        closing.0.answer(round, &index);
-    }
-}
-
-/// The planted bug: whoever was elected last, as far as it knows, is taken to lead still.
-fn stale_index(member: &Member) -> Option<u64> {
-    (is_planted(PlantedBug::StaleRead) && member.leads_in_term().is_some()).then(|| *member.feed().applied().borrow())
-}
-
-/// An index that covers every write acknowledged before this call.
-async fn read_index(member: &Member, deadline: Instant) -> Result<u64, RequestFailure> {
-    if let Some(index) = stale_index(member) {
-        return Ok(index);
-    }
-    let mut leaders = member.leaders();
-    loop {
-        let leader = *leaders.borrow_and_update();
-        let index = match leader {
-            Some(leader) if leader == member.id() => read_index_here(member, deadline).await?,
-            Some(leader) => {
-                let asked = member.ask(leader, ReadIndexRequest { term: member.term_of_vote() });
-                // A read may be asked again of whoever leads next.
-                tokio::select! {
-                    answer = timeout_at(deadline, asked) => answer.ok().and_then(Result::ok).map(|answer| answer.index),
-                    changed = leaders.changed() => {
-                        if changed.is_err() {
-                            return Err(RequestFailure::Stopped);
-                        }
-                        continue;
-                    }
-                }
-            }
-            None => None,
-        };
-        match index {
-            Some(index) => return Ok(index),
-            None if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
-            None => pause(&mut leaders, leader, deadline).await,
-        }
-    }
-}
-
-/// `None` if this member does not lead (any more), or cannot reach enough others.
-async fn read_index_here(member: &Member, deadline: Instant) -> Result<Option<u64>, RequestFailure> {
-    if let Some(index) = stale_index(member) {
-        return Ok(Some(index));
-    }
-    let mut leaders = member.leaders();
-    let until = deadline.min(Instant::now() + member.election_timeout() * ROUND_ELECTION_TIMEOUTS);
-    tokio::select! {
-        biased;
-        index = timeout_at(until, member.confirmed_index()) => Ok(index.unwrap_or(None)),
-        // Who is cut off may wait for answers for long.
-        replaced = leaders.wait_for(|leader| *leader != Some(member.id())) => match replaced {
-            Ok(_) => Ok(None),
-            Err(_) => Err(RequestFailure::Stopped),
-        },
     }
 }
 
@@ -227,7 +154,7 @@ mod tests {
         assert!((&mut third).now_or_never().is_none());
         drop(second);
         assert_eq!(readers.next_round().now_or_never().unwrap().len(), 3);
-        drop(Closing(readers.clone()));
+        drop(CloseReaders(readers.clone()));
         assert!(matches!(third.await, Err(RequestFailure::Stopped)));
         assert!(matches!(readers.index().await, Err(RequestFailure::Stopped)));
     }

@@ -1,46 +1,20 @@
 //! The leader's leases: deadlines in memory, expiries and checkpoints proposed.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, sync::Arc};
 
-use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::Notify,
     task,
-    time::{self, Instant},
+    time::Instant,
 };
 use xebec_planted::{PlantedBug, is_planted};
-use xebec_store_core::{
-    Applied, ClusterClock, ClusterTime, Command, EXPIRY_BATCH_LEASES_MAX, LeaseCheckpoint, LeaseDeadline, LeaseId,
-    LeaseRevoke, LeaseTable, ReadView, RequestError, Response, ViewError, Write,
-};
+use xebec_store_core::{Applied, ClusterClock, ClusterTime, LeaseId, LeaseTable, ReadView, RequestError, Write};
 use xebec_store_disk::View;
 
-use crate::{
-    blocking::blocking,
-    error::RequestFailure,
-    member::{Member, REQUEST_TIMEOUT},
-    types::{Batch, Outcome},
-    write::proposer::limited,
-};
+use crate::{error::RequestFailure, types::Outcome};
 
-/// How often expiries and checkpoints are looked for while there are leases. The cluster's clock must be read more
-/// often than `CLOCK_STEP_MILLIS_MAX`.
-const TICK: Duration = Duration::from_millis(250);
-/// How often a checkpoint is considered.
-const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
-/// While more leases have expired than one command revokes, the next one waits for so many times as long as the last one took: other
-/// writes get most of the time, however many leases fall due at once.
-const EXPIRY_RESTS: u32 = 2;
-/// The least that it waits.
-const EXPIRY_REST_MIN: Duration = Duration::from_millis(10);
-/// Keys that one revocation deletes, unless the first of its leases alone has more. A kube-apiserver's events hang on leases by the
-/// thousand, and after an outage of an hour all of them have expired.
-const EXPIRY_KEYS_MAX: usize = 1_000;
-/// After a refused revocation, expired leases rest for so long, as in etcd (`defaultExpiredleaseRetryInterval`). The refusal lasts
-/// until somebody clears an alarm, and each attempt is an entry in every member's log.
-const REFUSED_REST: Duration = Duration::from_secs(3);
 /// Writes that are remembered at most while a new leader's table is made: about 50 MB. A million leases take seconds,
 /// in which far fewer are granted and revoked. Beyond it the table is made anew, from what is replicated then.
 const MISSED_WRITES_MAX: usize = 200_000;
@@ -53,7 +27,7 @@ pub(crate) struct Lessor {
     origin: Instant,
     /// Applying entries waits for it: hold it for a moment only, however many leases there are.
     state: Mutex<State>,
-    changed: Notify,
+    pub changed: Notify,
 }
 
 #[derive(Debug)]
@@ -86,7 +60,7 @@ struct Leading {
 
 /// What a proposed revocation came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Revocation {
+pub(crate) enum Revocation {
     /// The leases are gone.
     Done,
     /// An alarm forbids it.
@@ -210,7 +184,7 @@ impl Lessor {
     }
 
     /// Learns what came of a revocation of expired leases; those that may still be there are handed out again.
-    fn settle(&self, ids: &[LeaseId], answer: &Result<Outcome, RequestFailure>) -> Revocation {
+    pub fn settle(&self, ids: &[LeaseId], answer: &Result<Outcome, RequestFailure>) -> Revocation {
         let leases = ids.len();
         let revocation = match answer {
             Ok(Ok(_)) => {
@@ -237,7 +211,7 @@ impl Lessor {
         revocation
     }
 
-    fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.state.lock().leading().is_none_or(|leading| leading.table.is_empty())
     }
 
@@ -256,118 +230,9 @@ fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     task::block_in_place(work)
 }
 
-impl Member {
-    /// What is left of a lease, where the leader is.
-    pub(crate) async fn lease_ttl_as_leader(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
-        self.confirm_leadership().await?;
-        let ttl = self.leases().with(|table, now| table.time_to_live(id, now)).ok_or(RequestFailure::NotLeader)?;
-        Ok(ttl.map(|(granted_seconds, left_seconds)| LeaseTtl { granted_seconds, left_seconds }))
-    }
-
-    /// Proposes a command here, and only while this member leads in that term. What a leader decides about leases must
-    /// not be forwarded to the next one: a leader that was stalled or paused believes leases to have expired that were
-    /// renewed elsewhere meanwhile (etcd-io/etcd issue 15247).
-    async fn propose_as_leader_of(&self, term: Option<u64>, command: Command) -> Result<Outcome, RequestFailure> {
-        let term = term.ok_or(RequestFailure::NotLeader)?;
-        let (responder, answer) = ProgressResponder::complete_only();
-        let batch = Batch([command].into());
-        let proposed = self.raft().write(batch).responder(responder).with_leader(term).await;
-        proposed.map_err(|_| RequestFailure::Stopped)?;
-        let answer = limited(REQUEST_TIMEOUT, answer).await?.map_err(|_| RequestFailure::Stopped)?;
-        let mut outcomes = answer.map_err(|_| RequestFailure::NotLeader)?.data.0;
-        outcomes.pop().ok_or_else(|| RequestFailure::Malformed("no outcome".to_owned()))
-    }
-
-    pub(crate) async fn propose_checkpoint(
-        &self,
-        now: ClusterTime,
-        deadlines: Vec<LeaseDeadline>,
-    ) -> Result<(), RequestFailure> {
-        let command = Command::LeaseCheckpoint(LeaseCheckpoint { now, deadlines });
-        match self.propose_as_leader_of(self.leases().term(), command).await? {
-            Ok(_) => Ok(()),
-            Err(refusal) => {
-                tracing::warn!(%refusal, "a lease checkpoint was refused");
-                Ok(())
-            }
-        }
-    }
-}
-
-/// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
-pub(crate) async fn run(member: Member) {
-    let lessor = member.leases();
-    let mut pause = TICK;
-    let mut resting_until = Instant::now();
-    let mut checkpoint_at = Instant::now() + CHECKPOINT_PERIOD;
-    loop {
-        if lessor.is_idle() {
-            lessor.changed.notified().await;
-            continue;
-        }
-        time::sleep(pause).await;
-        let begun = Instant::now();
-        // Read before the table: should a new term begin in between, the proposal is refused and the leases come back.
-        let term = lessor.term();
-        // The table is asked while expired leases rest, too, because the clock must be read.
-        let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
-        let Some(expired) = expired else {
-            pause = TICK;
-            continue;
-        };
-        let is_full = expired.len() == EXPIRY_BATCH_LEASES_MAX;
-        let (revocation, are_left) = match expired.is_empty() {
-            true => (Revocation::Done, false),
-            false => revoke(&member, term, expired).await,
-        };
-        if revocation == Revocation::Refused {
-            resting_until = begun + REFUSED_REST;
-        }
-        let more = (is_full || are_left) && revocation == Revocation::Done;
-        pause = if more { (begun.elapsed() * EXPIRY_RESTS).clamp(EXPIRY_REST_MIN, TICK) } else { TICK };
-        if begun >= checkpoint_at {
-            checkpoint_at = begun + CHECKPOINT_PERIOD;
-            if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))
-                && let Err(error) = member.propose_checkpoint(now, deadlines).await
-            {
-                tracing::debug!(%error, "lease deadlines could not be replicated");
-            }
-        }
-    }
-}
-
-/// Revokes as many of these leases as one command should; whether some are left for the next one.
-async fn revoke(member: &Member, term: Option<u64>, mut ids: Vec<LeaseId>) -> (Revocation, bool) {
-    let (keyspace, expired) = (member.keyspace().clone(), ids.clone());
-    let count = blocking(move || revocation_len(&*keyspace.view(), &expired)).await;
-    // What cannot be read is told where the revocation is applied.
-    let left = if let Ok(Ok(count)) = count { ids.split_off(count) } else { Vec::new() };
-    if !left.is_empty() {
-        member.leases().with(|table, _| table.expiry_failed(&left));
-    }
-    let command = Command::LeaseRevoke(LeaseRevoke { ids: ids.clone() });
-    let answer = member.propose_as_leader_of(term, command).await;
-    if let Ok(Ok(Response::LeaseRevoke(expired))) = &answer {
-        member.counts().leases_expired.add(expired.revoked.len() as u64);
-    }
-    (member.leases().settle(&ids, &answer), !left.is_empty())
-}
-
-/// How many of these leases, from the first on, one revocation should name.
-fn revocation_len(view: &dyn ReadView, ids: &[LeaseId]) -> Result<usize, ViewError> {
-    let mut keys = 0;
-    for (before, id) in ids.iter().enumerate() {
-        keys += view.lease_keys(*id)?.len();
-        if keys > EXPIRY_KEYS_MAX && before > 0 {
-            return Ok(before);
-        }
-    }
-    Ok(ids.len())
-}
-
 #[cfg(test)]
 mod tests {
-    use xebec_store_core::{Lease, LeaseGrant, LogPosition, MemoryStore, Put, Revision, apply};
+    use xebec_store_core::{Command, Lease, LeaseGrant, LogPosition, Response, Revision, apply};
     use xebec_store_disk::{Keyspace, Options};
 
     use super::*;
@@ -427,24 +292,6 @@ mod tests {
         let lessor = Lessor::new();
         lessor.promote(2, || keyspace.view()).unwrap();
         assert_eq!((lessor.term(), granted_seconds(&lessor, 7)), (Some(2), Some(60)));
-    }
-
-    #[test]
-    fn leases_with_many_keys_are_revoked_a_few_at_a_time() {
-        let mut store = MemoryStore::default();
-        let mut run = |command: Command| store.commit(&apply(&store, &command).unwrap());
-        let half = EXPIRY_KEYS_MAX / 2;
-        for (id, keys) in [(1, EXPIRY_KEYS_MAX + 1), (2, half), (3, half), (4, 1), (5, 0)] {
-            run(Command::LeaseGrant(LeaseGrant { id: LeaseId(id), ttl_seconds: 60, now: NOW }));
-            for number in 0..keys {
-                let key = format!("{id}/{number}").into();
-                run(Command::Put(Put { key, lease: LeaseId(id), ..Put::default() }));
-            }
-        }
-        let named =
-            |ids: &[i64]| revocation_len(&store, &ids.iter().copied().map(LeaseId).collect::<Vec<_>>()).unwrap();
-        assert_eq!((named(&[1]), named(&[1, 5]), named(&[5, 1])), (1, 1, 1), "the large one alone");
-        assert_eq!((named(&[2, 3, 5]), named(&[2, 3, 4, 5])), (3, 2));
     }
 
     #[test]

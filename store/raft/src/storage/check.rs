@@ -10,7 +10,7 @@ use std::{
 use xebec_store_disk::Verified;
 use xebec_store_log::{File, Files, LocalFiles, Lock, Log, LogOptions, Work};
 
-use crate::{start::LogEnd, storage::log_store::StoredEntry};
+use crate::storage::{log_end::LogEnd, log_store::StoredEntry};
 
 /// Bytes of entries decoded at once.
 const READ_BYTES_MAX: usize = 16 << 20;

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use xebec_store_disk::DiskError;
 
-use crate::{blocking::blocking, member::Member, types::MemberId};
+use crate::blocking::blocking;
 
 /// How long is waited before the same is tried again, and how often a log line says so.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -152,14 +152,6 @@ impl SpaceWaiters {
                 () = self.stop.cancelled() => return Err(error),
             }
         }
-    }
-}
-
-impl Member {
-    /// Who should lead in place of this leader, whose disk is nearly full or whose data is damaged, of those that are able.
-    #[must_use]
-    pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        self.leader_view(&self.cluster_members()).successor_with_free_space(is_able)
     }
 }
 

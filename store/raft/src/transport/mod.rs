@@ -1,4 +1,5 @@
 //! Client side of the peer protocol: channels, headers and multiplexed RPC streams.
 
+pub(crate) mod channel;
 pub(crate) mod peer_rpc;
 pub(crate) mod peers;

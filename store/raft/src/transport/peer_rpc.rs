@@ -23,7 +23,7 @@ use xebec_proto::xebec::peer::v1::{
     question, raft_client::RaftClient,
 };
 
-use crate::{member::Member, transport::peers::PeerChannel, types::MemberId};
+use crate::{transport::channel::PeerChannel, types::MemberId};
 
 /// Questions of one kind that a member answers another at a time. It has a few under way: one round of readers, one of renewals, two
 /// entries, and whatever clients ask of single leases. More are there only while nobody answers.
@@ -225,17 +225,6 @@ impl RpcStreams {
     }
 }
 
-impl Member {
-    /// Asks another member something that members ask all the time.
-    ///
-    /// # Errors
-    /// What it refuses with, or that no answer came.
-    pub(crate) async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
-        let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("no such member is known here"))?;
-        self.peers().ask(other, &node, question).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -253,7 +242,10 @@ mod tests {
         start::ELECTION_MILLIS_DEFAULT,
         storage::env::StorageEnv,
         testing::lone_member,
-        transport::peers::{Dialer, Peers, TransportError},
+        transport::{
+            channel::{Dialer, TransportError},
+            peers::Peers,
+        },
         types::MemberNode,
         write::queue::BATCH_COMMANDS_MAX,
     };
@@ -276,14 +268,19 @@ mod tests {
         });
         let dialer: Dialer = Arc::new(move |_: &[String]| Ok(BoxCloneSyncService::new(transport.clone())));
         let identity = Identity { member: 7, cluster: member.cluster_id() };
-        let peers =
-            Peers::new(identity, dialer, Handle::current(), member.members_watch(), member.exit_signal().clone());
+        let peers = Peers::new(
+            identity,
+            dialer,
+            Handle::current(),
+            member.0.node.members_watch(),
+            member.0.removal.exit_signal.clone(),
+        );
         let (to, node) = (member.id(), MemberNode::default());
         assert!(was_not_sent(&peers.ask(to, &node, TermRequest {}).await.unwrap_err()));
         is_cut.store(false, Ordering::Relaxed);
         let (term, read) =
             tokio::join!(peers.ask(to, &node, TermRequest {}), peers.ask(to, &node, ReadIndexRequest::default()));
-        assert_eq!(term.unwrap().term, member.term_of_vote());
+        assert_eq!(term.unwrap().term, member.0.node.term_of_vote());
         assert_eq!(read.unwrap().index, *member.feed().applied().borrow());
         let too_many = ProposeRequest { format: 0, commands: vec![Bytes::new(); BATCH_COMMANDS_MAX + 1] };
         assert_eq!(peers.ask(to, &node, too_many).await.unwrap_err().code(), Code::InvalidArgument);

@@ -3,69 +3,27 @@
 use std::{
     collections::HashMap,
     fmt,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll},
 };
 
 use openraft::errors::Unreachable;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
-use tonic::{
-    Request, Status,
-    body::Body,
-    codegen::Service,
-    metadata::{MetadataMap, MetadataValue},
-    service::{Interceptor, interceptor::InterceptedService},
-    transport::Channel,
-};
-use tower::{BoxError, ServiceExt, util::BoxCloneSyncService};
+use tonic::{Status, service::interceptor::InterceptedService};
 use xebec_proto::xebec::peer::v1::{leader_client::LeaderClient, raft_client::RaftClient};
 
 use crate::{
-    cluster::{identity::Identity, members::ClusterMembers, metadata_file::MemberMetadataFile},
-    membership::{
-        bootstrap::already_bootstrapped,
-        removal::{ExitSignal, REMOVED},
-    },
+    cluster::{exit_signal::ExitSignal, identity::Identity, members::ClusterMembers},
     metrics::traffic::Traffic,
-    transport::peer_rpc::{PeerRequest, RpcStreams},
+    transport::{
+        channel::{Dialer, PEER_MESSAGE_BYTES_MAX, PeerChannel, PeerHeaders, PeerTransport},
+        peer_rpc::{PeerRequest, RpcStreams},
+    },
     types::{LogId, MemberId, MemberNode, TypeConfig},
 };
-
-/// Metadata key: the cluster the caller belongs to.
-pub(crate) const CLUSTER_KEY: &str = "x-xebec-cluster";
-/// Metadata key: the member the caller means.
-pub(crate) const TO_KEY: &str = "x-xebec-to";
-/// Metadata key: the member that calls.
-pub(crate) const FROM_KEY: &str = "x-xebec-from";
-/// Metadata key: the incarnation that the caller knows of the member it means.
-const INCARNATION_KEY: &str = "x-xebec-incarnation";
-/// Metadata key of a refusal: the caller, since it was removed from the cluster.
-const REMOVED_KEY: &str = "x-xebec-removed";
-/// Bytes of one message between members; far above any batch.
-pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 512 << 20;
-
-/// What carries calls to a member: a channel, or a simulated network.
-pub type PeerTransport = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, TransportError>;
-
-/// A call that could not be carried; the cause is its source.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct TransportError(#[source] pub BoxError);
-
-/// Opens the way to a member with these peer URLs, without connecting yet. The server provides it, since it knows about
-/// TLS.
-pub type Dialer = Arc<dyn Fn(&[String]) -> Result<PeerTransport, String> + Send + Sync>;
-
-/// A channel as a transport.
-#[must_use]
-pub fn transport(channel: Channel) -> PeerTransport {
-    BoxCloneSyncService::new(channel.map_err(|error| TransportError(error.into())))
-}
 
 /// What a connection is for. Each purpose has its own, so that none waits behind another's bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -74,63 +32,6 @@ pub(crate) enum Purpose {
     Heartbeat,
     Snapshot,
     Forward,
-}
-
-/// Marks every request with the cluster, the member it is meant for and the one it comes from.
-#[derive(Debug, Clone)]
-pub(crate) struct PeerHeaders {
-    cluster: u64,
-    to: MemberId,
-    from: MemberId,
-    /// Which data directory the cluster knows the member by.
-    known: Option<u64>,
-}
-
-impl Interceptor for PeerHeaders {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        for (key, id) in [(CLUSTER_KEY, self.cluster), (TO_KEY, self.to), (FROM_KEY, self.from)] {
-            let value = MetadataValue::try_from(format!("{id:x}")).map_err(|e| Status::internal(e.to_string()))?;
-            request.metadata_mut().insert(key, value);
-        }
-        if let Some(known) = self.known {
-            let value = MetadataValue::try_from(format!("{known:x}")).map_err(|e| Status::internal(e.to_string()))?;
-            request.metadata_mut().insert(INCARNATION_KEY, value);
-        }
-        Ok(request)
-    }
-}
-
-type Marked = InterceptedService<PeerTransport, PeerHeaders>;
-
-/// A channel to a member, which hears if that member says that this one was removed.
-#[derive(Debug, Clone)]
-pub(crate) struct PeerChannel {
-    inner: Marked,
-    from: MemberId,
-    exit_signal: Arc<ExitSignal>,
-}
-
-impl Service<http::Request<Body>> for PeerChannel {
-    type Response = <Marked as Service<http::Request<Body>>>::Response;
-    type Error = <Marked as Service<http::Request<Body>>>::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Service::<http::Request<Body>>::poll_ready(&mut self.inner, context)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (from, exit_signal) = (self.from, self.exit_signal.clone());
-        let response = self.inner.call(request);
-        Box::pin(async move {
-            let response = response.await?;
-            let named = response.headers().get(REMOVED_KEY).and_then(|value| value.to_str().ok());
-            if named.and_then(|hex| MemberId::from_str_radix(hex, 16).ok()) == Some(from) {
-                exit_signal.note(REMOVED);
-            }
-            Ok(response)
-        })
-    }
 }
 
 /// The channels this member holds.
@@ -248,48 +149,5 @@ impl Peers {
                 None
             }
         }
-    }
-}
-
-/// Refuses requests of other clusters, for other members, of removed ones, and while this member does not take part. A member that began
-/// anew where the cluster knows another data directory has forgotten its votes, and ends: one whose flags name nobody else, as those of
-/// a first master do, has nobody to ask before.
-#[derive(Debug, Clone)]
-pub(crate) struct CheckHeaders {
-    pub cluster: u64,
-    pub member: MemberId,
-    pub metadata_file: Arc<MemberMetadataFile>,
-    pub members_watch: watch::Receiver<Arc<ClusterMembers>>,
-    pub exit_signal: Arc<ExitSignal>,
-}
-
-pub(crate) fn id_in(metadata: &MetadataMap, key: &str) -> Option<u64> {
-    u64::from_str_radix(metadata.get(key)?.to_str().ok()?, 16).ok()
-}
-
-impl Interceptor for CheckHeaders {
-    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        for (key, own) in [(CLUSTER_KEY, self.cluster), (TO_KEY, self.member)] {
-            if id_in(request.metadata(), key) != Some(own) {
-                return Err(Status::failed_precondition(format!("{key} is not {own:x}")));
-            }
-        }
-        if id_in(request.metadata(), INCARNATION_KEY).is_some_and(|known| known != self.metadata_file.incarnation()) {
-            let reason = already_bootstrapped(self.member);
-            self.exit_signal.note(&reason);
-            return Err(Status::failed_precondition(reason));
-        }
-        let from = id_in(request.metadata(), FROM_KEY).unwrap_or(0);
-        if self.members_watch.borrow().is_removed(from) {
-            let mut status = Status::failed_precondition(REMOVED);
-            if let Ok(value) = MetadataValue::try_from(format!("{from:x}")) {
-                status.metadata_mut().insert(REMOVED_KEY, value);
-            }
-            return Err(status);
-        }
-        if !self.metadata_file.takes_part() {
-            return Err(Status::failed_precondition("this member does not take part yet"));
-        }
-        Ok(request)
     }
 }

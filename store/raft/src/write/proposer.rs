@@ -3,7 +3,10 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use openraft::errors::{ClientWriteError, RaftError};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout, timeout_at},
+};
 use tonic::{Code, Status};
 use xebec_planted::{PlantedBug, is_planted};
 use xebec_proto::{was_not_sent, xebec::peer::v1::ProposeRequest};
@@ -11,17 +14,18 @@ use xebec_store_core::{Command, apply_all};
 
 use crate::{
     error::RequestFailure,
-    member::Member,
+    node::{
+        raft_node::RaftNode,
+        retry::{REQUEST_TIMEOUT, RETRY_PAUSE, pause},
+    },
     types::{Batch, MemberId, Outcome},
     wire,
-    write::queue::{ProposalBatch, Proposals},
+    write::queue::{ProposalBatch, Proposals, Reply},
 };
 
 /// Entries that may be committed and not yet applied here before nothing more is proposed (etcd
 /// `server/etcdserver/v3_server.go`, `maxGapBetweenApplyAndCommitIndex`).
 const UNAPPLIED_ENTRIES_MAX: u64 = 5_000;
-/// Pause before a request that nobody took is tried again, unless the leader changes before.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long an answer may still come after the leader it was asked of was replaced.
 const CHANGED_GRACE: Duration = Duration::from_millis(300);
 
@@ -33,12 +37,44 @@ enum Failure {
     Final(RequestFailure),
 }
 
-/// Sees entry after entry through, until it is dropped.
-pub(crate) async fn run(member: Member) {
-    let _closing = Closing(member.proposals().clone());
-    loop {
-        let pending = member.proposals().next().await;
-        tokio::spawn(submit(member.clone(), pending));
+/// Queues commands and submits them in batches to the leader.
+#[derive(Clone)]
+pub(crate) struct Proposer {
+    pub node: RaftNode,
+    pub proposals: Arc<Proposals>,
+}
+
+impl Proposer {
+    /// Replicates a command and answers with what came of it.
+    ///
+    /// # Errors
+    /// See [`RequestFailure`] for which of them leave it open whether the command happened.
+    pub async fn propose(&self, command: Command) -> Result<Outcome, RequestFailure> {
+        let begun = Instant::now();
+        let (reply, answer) = oneshot::channel();
+        self.proposals.push([command], begun + REQUEST_TIMEOUT, Reply::One(reply))?;
+        let outcome = answer.await.unwrap_or(Err(RequestFailure::Stopped));
+        outcome.map_err(|failure| self.node.explain(failure, begun))
+    }
+
+    /// Queues all of these commands, or none: then nothing happened. The answer has what comes of each.
+    pub fn queue_all(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<impl Future<Output = Result<Vec<Outcome>, RequestFailure>> + use<>, RequestFailure> {
+        let (reply, answer) = oneshot::channel();
+        let reply = Reply::Many(commands.len(), reply);
+        self.proposals.push(commands, Instant::now() + REQUEST_TIMEOUT, reply)?;
+        Ok(async { answer.await.unwrap_or(Err(RequestFailure::Stopped)) })
+    }
+
+    /// Sees entry after entry through, until it is dropped.
+    pub async fn run(self) {
+        let _closing = Closing(self.proposals.clone());
+        loop {
+            let pending = self.proposals.next().await;
+            tokio::spawn(submit(self.node.clone(), pending));
+        }
     }
 }
 
@@ -51,13 +87,13 @@ impl Drop for Closing {
     }
 }
 
-async fn submit(member: Member, mut pending: ProposalBatch) {
+async fn submit(node: RaftNode, mut pending: ProposalBatch) {
     let (deadline, commands) = (pending.deadline(), pending.take_commands());
-    if member.unapplied_entries() > UNAPPLIED_ENTRIES_MAX {
+    if node.unapplied_entries() > UNAPPLIED_ENTRIES_MAX {
         return pending.answer(Err(RequestFailure::TooManyRequests));
     }
-    let mut leaders = member.leaders();
-    let mut submitted = pin!(submit_commands(&member, commands, deadline));
+    let mut leaders = node.leaders();
+    let mut submitted = pin!(submit_commands(&node, commands, deadline));
     let outcomes = tokio::select! {
         biased;
         outcomes = &mut submitted => outcomes,
@@ -72,17 +108,17 @@ async fn submit(member: Member, mut pending: ProposalBatch) {
 
 /// Proposes commands as one entry at whoever leads, again and again while it is sure that nobody took them.
 async fn submit_commands(
-    member: &Member,
+    node: &RaftNode,
     commands: Vec<Command>,
     deadline: Instant,
 ) -> Result<Vec<Outcome>, RequestFailure> {
     let commands: Arc<[Command]> = commands.into();
-    let mut leaders = member.leaders();
+    let mut leaders = node.leaders();
     loop {
         let leader = *leaders.borrow_and_update();
         let result = match leader {
-            Some(leader) if leader == member.id() => propose_here(member, &commands, deadline).await,
-            Some(leader) => propose_at(member, leader, &commands, deadline).await,
+            Some(leader) if leader == node.id() => propose_here(node, &commands, deadline).await,
+            Some(leader) => propose_at(node, leader, &commands, deadline).await,
             None => Err(Failure::Untouched(RequestFailure::NoLeader)),
         };
         match result {
@@ -94,25 +130,12 @@ async fn submit_commands(
     }
 }
 
-/// Waits for another leader: for long if there is none, briefly if the known one does not answer.
-pub(crate) async fn pause(
-    leaders: &mut tokio::sync::watch::Receiver<Option<MemberId>>,
-    leader: Option<MemberId>,
-    deadline: Instant,
-) {
-    let until = if leader.is_some() { Instant::now() + RETRY_PAUSE } else { deadline };
-    if let Ok(Err(closed)) = timeout_at(until.min(deadline), leaders.changed()).await {
-        tracing::debug!(%closed, "Raft has stopped");
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-}
-
-async fn propose_here(member: &Member, commands: &Arc<[Command]>, deadline: Instant) -> Result<Vec<Outcome>, Failure> {
-    let batch = Batch(member.stamp(commands));
+async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Instant) -> Result<Vec<Outcome>, Failure> {
+    let batch = Batch(stamp(node, commands));
     if is_planted(PlantedBug::AcknowledgeBeforeQuorum) {
-        return answer_early(member, batch).await;
+        return answer_early(node, batch).await;
     }
-    match timeout_at(deadline, member.raft().client_write(batch)).await {
+    match timeout_at(deadline, node.raft().client_write(batch)).await {
         Ok(Ok(response)) => Ok(response.data.0),
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
             Err(Failure::Untouched(RequestFailure::NoLeader))
@@ -130,11 +153,11 @@ async fn propose_here(member: &Member, commands: &Arc<[Command]>, deadline: Inst
 }
 
 /// The planted bug: what a majority has not confirmed in good time is answered as if it had.
-async fn answer_early(member: &Member, batch: Batch) -> Result<Vec<Outcome>, Failure> {
-    match timeout(RETRY_PAUSE, member.raft().client_write(batch.clone())).await {
+async fn answer_early(node: &RaftNode, batch: Batch) -> Result<Vec<Outcome>, Failure> {
+    match timeout(RETRY_PAUSE, node.raft().client_write(batch.clone())).await {
         Ok(Ok(response)) => Ok(response.data.0),
         Ok(Err(_)) => Err(Failure::Untouched(RequestFailure::NoLeader)),
-        Err(_) => match apply_all(&*member.keyspace().view(), batch.0.iter()) {
+        Err(_) => match apply_all(&*node.keyspace().view(), batch.0.iter()) {
             Ok(applied) => Ok(applied.into_iter().map(|applied| applied.result).collect()),
             Err(_) => Err(Failure::Final(RequestFailure::Stopped)),
         },
@@ -142,7 +165,7 @@ async fn answer_early(member: &Member, batch: Batch) -> Result<Vec<Outcome>, Fai
 }
 
 async fn propose_at(
-    member: &Member,
+    node: &RaftNode,
     leader: MemberId,
     commands: &Arc<[Command]>,
     deadline: Instant,
@@ -150,24 +173,24 @@ async fn propose_at(
     let malformed = |error: wire::WireError| Failure::Final(RequestFailure::Malformed(error.to_string()));
     let encoded = wire::encode_each(commands.iter(), wire::weight_bytes).map_err(malformed)?;
     let request = ProposeRequest { format: u32::from(wire::FORMAT), commands: encoded };
-    let response = watched(member, leader, deadline, member.ask(leader, request)).await?;
+    let response = watched(node, leader, deadline, node.ask(leader, request)).await?;
     response.outcomes.iter().map(|outcome| wire::decode(outcome).map_err(malformed)).collect()
 }
 
 /// Awaits an answer of the leader, but not for long once another one leads.
 async fn watched<T>(
-    member: &Member,
+    node: &RaftNode,
     leader: MemberId,
     deadline: Instant,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Failure> {
-    let mut leaders = member.leaders();
+    let mut leaders = node.leaders();
     let replaced = async {
         if leaders.wait_for(|now| *now != Some(leader)).await.is_err() {
             std::future::pending::<()>().await;
         }
         // A dead process answers nothing, even if its kernel takes its time to end its connections.
-        if member.leader_contact().gone() != Some(leader) {
+        if node.leader_contact().gone() != Some(leader) {
             tokio::time::sleep(CHANGED_GRACE).await;
         }
     };
@@ -197,14 +220,16 @@ fn classify(status: &Status) -> Failure {
     }
 }
 
-/// Whether a call surely did nothing: the other side does not lead, or could not even be connected to.
-pub(crate) fn is_untouched(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition || was_not_sent(status)
-}
-
-/// Awaits `future` no longer than `limit`, as a request failure.
-pub(crate) async fn limited<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, RequestFailure> {
-    timeout(limit, future).await.map_err(|_| RequestFailure::Timeout)
+/// Fills in what only the leader knows.
+fn stamp(node: &RaftNode, commands: &Arc<[Command]>) -> Arc<[Command]> {
+    let Some(now) = node.lessor().now().filter(|_| commands.iter().any(Command::needs_stamp)) else {
+        return commands.clone();
+    };
+    let stamped = commands.iter().cloned().map(|mut command| {
+        command.stamp(now);
+        command
+    });
+    stamped.collect()
 }
 
 #[cfg(test)]
@@ -214,10 +239,7 @@ mod tests {
     use xebec_store_core::Revision;
 
     use super::*;
-    use crate::{
-        member::REQUEST_TIMEOUT, start::ELECTION_MILLIS_DEFAULT, storage::env::StorageEnv, testing::lone_member,
-        types::TypeConfig,
-    };
+    use crate::{start::ELECTION_MILLIS_DEFAULT, storage::env::StorageEnv, testing::lone_member, types::TypeConfig};
 
     #[test]
     fn a_leader_that_cannot_be_called_is_told_from_one_that_does_not_lead() {
@@ -237,13 +259,13 @@ mod tests {
         // Refused, but only when it is applied.
         let propose = || member.propose(Command::Compact { revision: Revision(99) });
         assert!(matches!(propose().await, Ok(Err(_))));
-        let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|_| member.raft().client_write(Batch(Arc::default())));
+        let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|_| member.0.node.raft().client_write(Batch(Arc::default())));
         assert!(join_all(entries).await.iter().all(Result::is_ok));
         let (revision, last) = (*member.feed().revisions().borrow(), *member.feed().applied().borrow());
         let is_known = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.local_committed.is_some_and(|committed| committed.index >= last)
         };
-        member.raft().wait(Some(REQUEST_TIMEOUT)).metrics(is_known, "the last commit").await.unwrap();
+        member.0.node.raft().wait(Some(REQUEST_TIMEOUT)).metrics(is_known, "the last commit").await.unwrap();
         // As if applying were so far behind.
         member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX - 1);
         assert!(matches!(propose().await, Err(RequestFailure::TooManyRequests)));

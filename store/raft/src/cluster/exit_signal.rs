@@ -1,0 +1,48 @@
+//! Why a member must exit: it was removed, or its ID belongs to another data directory.
+
+use tokio::sync::watch;
+
+use crate::types::MemberId;
+
+/// What a removed member says before it ends (etcd `membership.ErrMemberRemoved` and what it logs with it).
+pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster; \
+    the data directory used by this member must be removed";
+
+pub(crate) fn already_bootstrapped(id: MemberId) -> String {
+    format!(
+        "member {id:x} has already been bootstrapped: its data directory was lost or replaced, and a member that has \
+         forgotten its votes could cost acknowledged writes; remove it from the cluster and add it again"
+    )
+}
+
+/// A reason to end, once there is one.
+#[derive(Debug)]
+pub(crate) struct ExitSignal(watch::Sender<Option<String>>);
+
+impl ExitSignal {
+    pub fn new() -> Self {
+        Self(watch::Sender::new(None))
+    }
+
+    /// Notes why this member must end; the first reason counts.
+    pub fn note(&self, reason: &str) {
+        self.0.send_if_modified(|noted| {
+            let is_first = noted.is_none();
+            if is_first {
+                *noted = Some(reason.to_owned());
+            }
+            is_first
+        });
+    }
+
+    pub fn reason(&self) -> Option<String> {
+        self.0.borrow().clone()
+    }
+
+    pub async fn noted(&self) {
+        // The sender is `self`, so that this cannot fail.
+        if self.0.subscribe().wait_for(Option::is_some).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}

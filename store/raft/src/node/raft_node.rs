@@ -1,0 +1,351 @@
+//! The openraft instance with its storage and peers, and the current leader as this member sees it.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use openraft::{Raft, ServerState, async_runtime::watch::WatchReceiver};
+use parking_lot::Mutex;
+use tokio::{
+    runtime::{Handle, Runtime},
+    sync::watch,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use xebec_proto::xebec::peer::v1::leader_client::LeaderClient;
+use xebec_store_disk::Keyspace;
+
+use crate::{
+    cluster::members::ClusterMembers,
+    error::RequestFailure,
+    metrics::{counts::Counts, traffic::Traffic},
+    node::{
+        leader_contact::{LeaderContact, reachable_leader},
+        retry::{REQUEST_TIMEOUT, limited, pause},
+        timeout_cause::TimeoutContext,
+    },
+    state::{
+        feed::Feed,
+        lessor::Lessor,
+        machine::{Machine, StateMachine},
+    },
+    transport::{
+        channel::{Dialer, PeerChannel},
+        peer_rpc::PeerRequest,
+        peers::Peers,
+    },
+    types::{MemberId, MemberNode, TypeConfig, Vote},
+    wire,
+};
+
+/// How often in an election timeout a member looks whether it is in touch with its leader or its followers.
+const CHECKS_PER_ELECTION_TIMEOUT: u32 = 16;
+
+/// A running Raft node. Clones share it.
+#[derive(Clone)]
+pub(crate) struct RaftNode(pub Arc<NodeState>);
+
+pub(crate) struct NodeState {
+    pub id: MemberId,
+    pub cluster_id: u64,
+    pub raft: Raft<TypeConfig, StateMachine>,
+    pub machine: Arc<Machine>,
+    pub peers: Arc<Peers>,
+    pub leader_contact: LeaderContact,
+    pub election_timeout: Duration,
+    pub leaders: watch::Sender<Option<MemberId>>,
+    /// The runtime that started the member, where callers await their responses.
+    pub callers: Handle,
+    pub handle: Handle,
+    pub runtime: Mutex<Option<Runtime>>,
+    pub stop: CancellationToken,
+}
+
+impl Drop for NodeState {
+    fn drop(&mut self) {
+        // A runtime must not be dropped where one is running.
+        if let Some(runtime) = self.runtime.lock().take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl RaftNode {
+    /// This member's id.
+    pub fn id(&self) -> MemberId {
+        self.0.id
+    }
+
+    /// The cluster's id.
+    pub fn cluster_id(&self) -> u64 {
+        self.0.cluster_id
+    }
+
+    /// The keyspace as this member has it.
+    pub fn keyspace(&self) -> &Arc<Keyspace> {
+        &self.0.machine.keyspace
+    }
+
+    /// The newest events and how far this member has come.
+    pub fn feed(&self) -> &Arc<Feed> {
+        &self.0.machine.feed
+    }
+
+    /// The runtime that Raft has for itself; the peer port is served there.
+    pub fn raft_runtime(&self) -> &Handle {
+        &self.0.handle
+    }
+
+    /// Follows who leads.
+    pub fn leaders(&self) -> watch::Receiver<Option<MemberId>> {
+        self.0.leaders.subscribe()
+    }
+
+    /// Whether this member thinks it leads.
+    pub fn leads(&self) -> bool {
+        *self.0.leaders.borrow() == Some(self.0.id)
+    }
+
+    /// Cancelled when the member stops, by request or because Raft failed.
+    pub fn stopped(&self) -> &CancellationToken {
+        &self.0.stop
+    }
+
+    pub fn raft(&self) -> &Raft<TypeConfig, StateMachine> {
+        &self.0.raft
+    }
+
+    pub fn machine(&self) -> &Arc<Machine> {
+        &self.0.machine
+    }
+
+    pub fn traffic(&self) -> &Traffic {
+        self.0.peers.traffic()
+    }
+
+    /// What this member counts of its own work.
+    pub fn counts(&self) -> &Counts {
+        &self.0.machine.counts
+    }
+
+    /// Entries that are committed and not yet applied here.
+    pub fn unapplied_entries(&self) -> u64 {
+        let metrics = self.0.raft.metrics();
+        let committed = metrics.borrow_watched().local_committed.as_ref().map_or(0, |committed| committed.index);
+        committed.saturating_sub(*self.feed().applied().borrow())
+    }
+
+    pub fn leader_contact(&self) -> &LeaderContact {
+        &self.0.leader_contact
+    }
+
+    pub fn election_timeout(&self) -> Duration {
+        self.0.election_timeout
+    }
+
+    pub fn peers(&self) -> &Peers {
+        &self.0.peers
+    }
+
+    pub fn dialer(&self) -> &Dialer {
+        self.0.peers.dialer()
+    }
+
+    pub fn lessor(&self) -> Arc<Lessor> {
+        self.0.machine.leases.clone()
+    }
+
+    /// The members as this member has applied them.
+    pub fn cluster_members(&self) -> Arc<ClusterMembers> {
+        self.machine().cluster_members.borrow().clone()
+    }
+
+    /// Follows the roster.
+    pub fn members_watch(&self) -> watch::Receiver<Arc<ClusterMembers>> {
+        self.machine().cluster_members.subscribe()
+    }
+
+    /// Whether this member was added as a learner and not promoted yet: it serves serializable reads only.
+    pub fn is_learner(&self) -> bool {
+        self.machine().cluster_members.borrow().member(self.id()).is_some_and(|member| member.is_learner)
+    }
+
+    /// Where a member is reached, if it belongs to the cluster.
+    pub fn node_of(&self, member: MemberId) -> Option<MemberNode> {
+        self.0.raft.metrics().borrow_watched().membership_config.membership().get_node(&member).cloned()
+    }
+
+    /// The sets of voters of which each has to agree by majority.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
+        self.raft().metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
+    }
+
+    /// The term that this member is in, by its newest vote: the log has each before anybody hears of it.
+    pub fn term_of_vote(&self) -> u64 {
+        let vote = self.machine().log.vote().and_then(|bytes| wire::decode::<Vote>(&bytes).ok());
+        vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// The term in which this member leads, as far as it knows.
+    pub fn leads_in_term(&self) -> Option<u64> {
+        let metrics = self.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.state == ServerState::Leader).then_some(metrics.current_term)
+    }
+
+    /// Asks another member something that members ask all the time.
+    ///
+    /// # Errors
+    /// What it refuses with, or that no answer came.
+    pub async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
+        let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("no such member is known here"))?;
+        self.peers().ask(other, &node, question).await
+    }
+
+    /// Asks the leader something that may safely be asked again, here or over the wire.
+    pub async fn at_leader<T, Here, There>(
+        &self,
+        here: impl Fn() -> Here,
+        there: impl Fn(MemberId) -> There,
+    ) -> Result<T, RequestFailure>
+    where
+        Here: Future<Output = Result<T, RequestFailure>>,
+        There: Future<Output = Result<T, tonic::Status>>,
+    {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let mut leaders = self.leaders();
+        loop {
+            let leader = *leaders.borrow_and_update();
+            let answer = match leader {
+                Some(leader) if leader == self.id() => match here().await {
+                    Err(RequestFailure::NotLeader | RequestFailure::NoLeader) => None,
+                    answer => Some(answer?),
+                },
+                Some(leader) => tokio::select! {
+                    answer = limited(REQUEST_TIMEOUT, there(leader)) => answer?.ok(),
+                    changed = leaders.changed() => match changed {
+                        Ok(()) => continue,
+                        Err(_) => return Err(RequestFailure::Stopped),
+                    },
+                },
+                None => None,
+            };
+            match answer {
+                Some(answer) => return Ok(answer),
+                None if Instant::now() >= deadline => return Err(RequestFailure::NoLeader),
+                None => pause(&mut leaders, leader, deadline).await,
+            }
+        }
+    }
+
+    pub fn leader_client(&self, leader: MemberId) -> Option<LeaderClient<PeerChannel>> {
+        self.0.peers.leader(leader, &self.node_of(leader)?)
+    }
+
+    /// Adds to a timeout what it may come from, for a request that came at `begun`.
+    pub fn explain(&self, failure: RequestFailure, begun: Instant) -> RequestFailure {
+        if !matches!(failure, RequestFailure::Timeout) {
+            return failure;
+        }
+        let (waited, leader) = (begun.elapsed(), *self.leaders().borrow());
+        let others = self.traffic().all().into_iter();
+        let steady = others.filter(|(_, counts)| counts.in_contact_for() >= waited).map(|(id, _)| id);
+        TimeoutContext {
+            begun,
+            election_timeout: self.election_timeout(),
+            own: self.id(),
+            leader,
+            past: self.leader_contact().past_leaders(),
+            voters: self.voter_sets(),
+            steady: steady.chain([self.id()]).collect(),
+        }
+        .failure()
+    }
+
+    /// Stops Raft and all its work. The log and the keyspace close when the last handle is gone.
+    pub async fn stop(&self) {
+        self.0.stop.cancel();
+        self.0.machine.log.stop_waiting();
+        if let Err(error) = self.0.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not stop cleanly");
+        }
+        let runtime = self.0.runtime.lock().take();
+        if let Some(runtime) = runtime {
+            runtime.shutdown_background();
+        }
+    }
+
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_on(&self.0.handle, work);
+    }
+
+    /// Runs `work` on the callers' runtime until the node stops.
+    pub fn spawn_for_callers(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_on(&self.0.callers, work);
+    }
+
+    fn spawn_on(&self, runtime: &Handle, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.0.stop.clone();
+        runtime.spawn(async move {
+            tokio::select! {
+                () = work => {}
+                () = stop.cancelled() => {}
+            }
+        });
+    }
+
+    /// Publishes who leads, and stops the member when Raft has failed.
+    pub async fn follow_leadership(self) {
+        let (mut all, mut server) = (self.0.raft.metrics(), self.0.raft.server_metrics());
+        let mut is_over = false;
+        loop {
+            let (acked, failed) = {
+                let now = all.borrow_watched();
+                (now.last_quorum_acked, now.running_state.clone().err())
+            };
+            let leader = reachable_leader(
+                &server.borrow_watched(),
+                acked,
+                self.id(),
+                self.0.election_timeout,
+                &self.0.leader_contact,
+            );
+            if let Some(error) = &failed {
+                tracing::error!(%error, "Raft has stopped");
+            }
+            if is_over || failed.is_some() {
+                self.0.leaders.send_replace(None);
+                self.0.stop.cancel();
+                return;
+            }
+            self.0.leaders.send_if_modified(|current| {
+                let changed = *current != leader;
+                if changed {
+                    self.0.leader_contact.note_leader(leader, self.id());
+                    let leader = leader.map(|id| format!("{id:x}"));
+                    tracing::info!(member = format!("{:x}", self.id()), ?leader, "leader changed");
+                }
+                *current = leader;
+                changed
+            });
+            // All metrics change with every step of Raft, fifteen times an entry: too often to look at them while somebody leads.
+            let changed = async {
+                match leader {
+                    Some(_) => server.changed().await,
+                    None => all.changed().await,
+                }
+            };
+            // Silence announces itself by nothing.
+            let changed = timeout(self.0.election_timeout / CHECKS_PER_ELECTION_TIMEOUT, changed).await;
+            is_over = matches!(changed, Ok(Err(_)));
+        }
+    }
+
+    /// Lets openraft see snapshots from now on.
+    pub fn open_for_snapshots(&self) {
+        self.0.machine.running.store(true, Ordering::Release);
+    }
+}
