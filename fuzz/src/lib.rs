@@ -1,5 +1,5 @@
 //! Fuzzing of everything that decodes bytes from outside: requests of clients, messages of peers, files of the log,
-//! snapshots, configuration, tokens. See `docs/fuzzing.md`.
+//! snapshots, configuration, tokens. See `docs/testing/fuzzing.md`.
 //!
 //! A [`Target`] runs one input through the code that a server would run, as far behind the decoder as is possible. An
 //! [`Input`] is a list of parts, so that one kind of mutation serves sequences of calls, files of a directory and frames
