@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+pub mod cel;
 pub mod components;
 mod context;
 pub mod conversion;
@@ -16,7 +17,6 @@ pub mod defaults;
 mod deprecated;
 pub mod egress;
 pub mod eviction;
-mod expression;
 pub mod failure_detector;
 pub mod fields;
 pub mod flow_control;

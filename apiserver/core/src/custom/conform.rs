@@ -5,7 +5,9 @@ use serde_json::{Number, Value};
 use xebec_api::field::{Error, Path};
 
 use super::formats;
+use super::lists::OldItems;
 use super::schema::{Additional, Schema};
+use crate::cel::Budget;
 
 /// What was found out about a value.
 #[derive(Default)]
@@ -25,11 +27,12 @@ impl Report {
 /// Where a value is: paths in messages begin at the value that is checked, those of errors at the object.
 struct Checker<'a> {
     prefix: &'a str,
+    budget: Budget,
 }
 
 /// Checks a value at `prefix` (`""`: a whole object). What is as it was in `old` is not complained of (KEP-4008).
 pub(crate) fn check(schema: &Schema, value: &Value, old: Option<&Value>, prefix: &str) -> Vec<Error> {
-    Checker { prefix }.check(schema, value, old, "").errors
+    Checker { prefix, budget: Budget::default() }.check(schema, value, old, "").errors
 }
 
 /// As Go prints a float.
@@ -144,8 +147,12 @@ impl Checker<'_> {
             errors.push(Error::too_long(&self.place(path), usize::try_from(max).unwrap_or(usize::MAX)));
         } else if let Some(min) = limits.length_min.filter(|min| length < *min) {
             errors.push(self.invalid(path, text, &format!("be at least {min} chars long")));
-        } else if let Some(pattern) = limits.pattern.as_ref().filter(|pattern| !pattern.matches(text)) {
-            errors.push(self.invalid(path, text, &format!("match '{}'", pattern.text)));
+        } else if let Some(pattern) = &limits.pattern {
+            match self.budget.pattern(pattern).and_then(|compiled| compiled.is_match(text, &self.budget)) {
+                Ok(true) => {}
+                Ok(false) => errors.push(self.invalid(path, text, &format!("match '{pattern}'"))),
+                Err(error) => errors.push(Error::forbidden(&self.place(path), format!("pattern not checked: {error}"))),
+            }
         }
         let of_strings = matches!(schema.type_name.as_str(), "" | "string");
         if of_strings && !limits.format.is_empty() && !formats::holds(&limits.format, text) {
@@ -186,10 +193,10 @@ impl Checker<'_> {
     }
 
     fn check_list(&self, schema: &Schema, items: &[Value], old: Option<&Value>, path: &str, report: &mut Report) {
-        let before = old.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let before = OldItems::new(schema, old);
         if let Some(below) = &schema.items {
             for (index, item) in items.iter().enumerate() {
-                let was = super::lists::counterpart(schema, item, before);
+                let was = before.correlate(item);
                 report.absorb(self.check(below, item, was, &format!("{path}[{index}]")));
             }
         }

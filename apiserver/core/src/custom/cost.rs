@@ -1,136 +1,88 @@
-//! What a rule costs on an object, before it is evaluated: the library evaluates to the end, so that nothing else would stop a rule
-//! that walks a long list within a long list (apiserver `pkg/cel/limits.go` bounds the cost of a call in the same way).
+//! Estimates the worst-case cost of a rule from its schema, to reject a hopeless rule with its CRD.
+//!
+//! The estimate is coarse and errs on the low side: it knows the lengths of the schema's lists and maps only. What
+//! bounds an evaluation is the run-time limit in [`crate::cel`].
 
-use kube_cel::cel::IdedExpr;
-use kube_cel::cel::common::ast::{Expr, LiteralValue};
-use serde_json::Value;
+use super::schema::{Additional, Schema};
+use crate::cel::ast::{Expr, Kind};
+use crate::cel::{Program, unescape};
 
-use super::rules::escape;
-use crate::expression::parts;
+/// Steps of one rule on one object: a hundred times upstream's limit, which has a finer estimate.
+const STEPS_MAX: f64 = 1e9;
+/// Items of a list or map that declares no bound: about what fits into a request.
+const ITEMS_UNBOUNDED: f64 = 1e6;
 
-/// Expressions that one rule may evaluate on one value. Upstream allows a cost of 1,000,000, in which the bookkeeping of loops is not
-/// counted.
-const STEPS_MAX: u64 = 2_000_000;
+/// How many values of a schema node one object may hold; `None` if only the size of a request bounds it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cardinality(Option<f64>);
 
-/// Follows an expression through the values that it will see.
-struct Meter<'a> {
-    scope: Vec<(&'a str, Option<&'a Value>)>,
-    left: u64,
-}
+impl Cardinality {
+    pub(crate) const ONE: Self = Self(Some(1.0));
 
-/// Whether a rule would take too long.
-pub(super) fn is_exceeded(rule: &IdedExpr, value: &Value, old: Option<&Value>) -> bool {
-    // Nearly every rule is known to be cheap without looking at each item.
-    let (size, depth) = (size_of(rule), nesting(rule));
-    let longest = longest(value).max(old.map_or(0, longest)) as u64;
-    if longest.max(1).checked_pow(depth).and_then(|times| times.checked_mul(size)).is_some_and(|most| most <= STEPS_MAX)
-    {
-        return false;
-    }
-    let mut meter = Meter { scope: vec![("self", Some(value)), ("oldSelf", old)], left: STEPS_MAX };
-    meter.follow(rule);
-    meter.left == 0
-}
-
-fn size_of(expression: &IdedExpr) -> u64 {
-    1 + parts(expression).into_iter().map(size_of).sum::<u64>()
-}
-
-/// How deep loops stand in each other.
-fn nesting(expression: &IdedExpr) -> u32 {
-    let below = parts(expression).into_iter().map(nesting).max().unwrap_or(0);
-    below + u32::from(matches!(expression.expr, Expr::Comprehension(_)))
-}
-
-/// The length of the longest list or map in a value.
-fn longest(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => items.iter().map(longest).max().unwrap_or(0).max(items.len()),
-        Value::Object(map) => map.values().map(longest).max().unwrap_or(0).max(map.len()),
-        _ => 0,
+    /// The cardinality of the items of a list, or the values of a map, that has at most `count_max`.
+    pub(crate) fn each(self, count_max: Option<u64>) -> Self {
+        Self(self.0.zip(count_max).map(|(outer, count_max)| outer * count_max as f64))
     }
 }
 
-fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
-    let map = value.as_object()?;
-    map.get(name)
-        .or_else(|| map.iter().find(|(key, _)| escape(key).is_some_and(|key| key == name)).map(|(_, value)| value))
+pub(super) fn is_excessive(rule: &Program, schema: &Schema, cardinality: Cardinality) -> bool {
+    let mut estimator = Estimator { schema, locals: Vec::new(), steps: 0.0 };
+    estimator.visit(&rule.root, cardinality.0.unwrap_or(ITEMS_UNBOUNDED));
+    estimator.steps > STEPS_MAX
 }
 
-impl<'a> Meter<'a> {
-    /// Counts the steps of an expression; its value, where that is one of the object's.
-    fn follow(&mut self, expression: &'a IdedExpr) -> Option<&'a Value> {
-        self.left = self.left.saturating_sub(1);
-        if self.left == 0 {
-            return None;
-        }
-        match &expression.expr {
-            Expr::Ident(name) => self.scope.iter().rev().find(|(known, _)| known == name).and_then(|(_, value)| *value),
-            Expr::Select(select) => self.follow(&select.operand).and_then(|value| field(value, &select.field)),
-            Expr::Call(call) => {
-                let found: Vec<Option<&Value>> = parts(expression).into_iter().map(|part| self.follow(part)).collect();
-                let first = found.first().copied().flatten()?;
-                match (call.func_name.as_str(), call.args.get(1).map(|arg| &arg.expr)) {
-                    ("_[_]", Some(Expr::Literal(LiteralValue::String(key)))) => first.get(key.inner()),
-                    // Items are alike.
-                    ("_[_]", _) => first.get(0),
-                    // Of an optional value, and of lists that are only put in order.
-                    ("value" | "orValue" | "sort" | "distinct" | "reverse" | "slice", _) => Some(first),
-                    _ => None,
-                }
+struct Estimator<'s> {
+    schema: &'s Schema,
+    locals: Vec<Option<&'s Schema>>,
+    steps: f64,
+}
+
+impl<'s> Estimator<'s> {
+    /// Counts an expression that is evaluated `times` times, and returns its schema if it is part of the object.
+    fn visit(&mut self, expr: &Expr, times: f64) -> Option<&'s Schema> {
+        self.steps += times;
+        match &expr.kind {
+            Kind::Global(name) => matches!(&**name, "self" | "oldSelf").then_some(self.schema),
+            Kind::Local(index) => self.locals[*index],
+            Kind::Select(operand, field, _) => {
+                let operand = self.visit(operand, times)?;
+                operand.field(field).or_else(|| operand.field(&unescape(field)?))
             }
-            Expr::Comprehension(inner) => {
-                let range = self.follow(&inner.iter_range);
-                self.follow(&inner.accu_init);
-                let items: Vec<Option<&Value>> = match range {
-                    Some(Value::Array(items)) => items.iter().map(Some).collect(),
-                    // Of a map, a loop sees the keys.
-                    Some(Value::Object(map)) => vec![None; map.len()],
-                    _ => vec![None],
-                };
-                for item in items {
-                    let depth = self.scope.len();
-                    self.scope.extend([(inner.accu_var.as_str(), None), (inner.iter_var.as_str(), item)]);
-                    self.follow(&inner.loop_cond);
-                    self.follow(&inner.loop_step);
-                    self.scope.truncate(depth);
-                    if self.left == 0 {
-                        return None;
-                    }
+            Kind::Index(parts, _) => {
+                self.visit(&parts[1], times);
+                element(self.visit(&parts[0], times)?)
+            }
+            Kind::Comprehension(inner) => {
+                let range = self.visit(&inner.range, times);
+                let collection = range.filter(|range| element(range).is_some());
+                let bound = collection.map(|range| range.limits.items_max.or(range.limits.properties_max));
+                let count = bound.map_or(1.0, |bound| bound.map_or(ITEMS_UNBOUNDED, |bound| bound as f64));
+                let outer = self.locals.len();
+                if inner.has_two_variables {
+                    self.locals.extend([None, range.and_then(element)]);
+                } else {
+                    self.locals.push(range.and_then(|range| range.items.as_deref()));
                 }
-                // What `filter` and `map` make is at most as long.
-                range
+                for part in inner.filter.iter().chain([&inner.body]) {
+                    self.visit(part, times * count);
+                }
+                self.locals.truncate(outer);
+                None
             }
             _ => {
-                parts(expression).into_iter().for_each(|part| {
-                    self.follow(part);
-                });
+                for child in expr.children() {
+                    self.visit(child, times);
+                }
                 None
             }
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::expression::compile;
-    use serde_json::json;
-
-    #[test]
-    fn loops_are_counted_by_the_items_that_they_see() {
-        let many = |count: i64| (0..count).collect::<Vec<_>>();
-        let value = json!({"few": many(10), "many": many(725), "all": many(100_000), "groups": [{"of": many(20)}, {"of": many(30)}]});
-        for (rule, expected) in [
-            ("self.many.all(x, self.many.all(y, x == y))", true),
-            ("self.few.all(x, self.many.all(y, x == y))", false),
-            ("self.few.all(x, self.few.all(y, self.few.all(z, x == y && y == z)))", false),
-            ("self.all.all(x, x > 0)", false),
-            ("self.groups.all(g, g.of.all(x, g.of.exists(y, x == y)))", false),
-            ("self.all.filter(x, x > 0).all(x, self.few.exists(y, x == y))", true),
-        ] {
-            let program = compile(rule).unwrap_or_else(|error| panic!("{rule}: {error}"));
-            assert_eq!(is_exceeded(program.expression(), &value, None), expected, "{rule}");
-        }
+/// The schema of a list's items or a map's values.
+fn element(schema: &Schema) -> Option<&Schema> {
+    match &schema.additional {
+        Additional::Schema(values) => Some(values),
+        _ => schema.items.as_deref(),
     }
 }

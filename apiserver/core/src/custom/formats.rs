@@ -69,7 +69,7 @@ pub(crate) fn is_known(format: &str) -> bool {
 }
 
 /// Whether `text` is of the format; everything is of an unknown one.
-pub(super) fn holds(format: &str, text: &str) -> bool {
+pub(crate) fn holds(format: &str, text: &str) -> bool {
     match normalized(format).as_str() {
         "bsonobjectid" => text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit()),
         "uri" => {

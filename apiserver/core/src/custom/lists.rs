@@ -1,6 +1,8 @@
 //! Lists whose items are distinct, and objects within objects (apiextensions-apiserver `pkg/apiserver/schema/listtype` and
 //! `objectmeta`).
 
+use std::collections::HashMap;
+
 use serde_json::{Map, Value};
 use xebec_api::field::{Error, Path};
 use xebec_api::{GroupVersion, meta, name_rules};
@@ -14,12 +16,26 @@ fn keys_of(item: &Value, keys: &[String]) -> Value {
     Value::Object(named.collect::<Map<_, _>>())
 }
 
-/// The item of a former list that has the keys of this one; lists of other types have none (upstream's
+/// The items of a stored list of type `map`, by their keys. Items of other lists cannot be correlated (upstream's
 /// `CorrelatedObject`).
-pub(super) fn counterpart<'a>(schema: &Schema, item: &Value, before: &'a [Value]) -> Option<&'a Value> {
-    let ListType::Map(keys) = &schema.list_type else { return None };
-    let wanted = keys_of(item, keys);
-    before.iter().find(|other| keys_of(other, keys) == wanted)
+pub(super) struct OldItems<'a> {
+    keys: &'a [String],
+    items: HashMap<Value, &'a Value>,
+}
+
+impl<'a> OldItems<'a> {
+    pub(super) fn new(schema: &'a Schema, old: Option<&'a Value>) -> Self {
+        let (ListType::Map(keys), Some(Value::Array(items))) = (&schema.list_type, old) else {
+            return Self { keys: &[], items: HashMap::new() };
+        };
+        // In reverse, so that the first of several items with the same keys is kept.
+        Self { keys, items: items.iter().rev().map(|item| (keys_of(item, keys), item)).collect() }
+    }
+
+    /// The stored item that has the keys of `item`.
+    pub(super) fn correlate(&self, item: &Value) -> Option<&'a Value> {
+        self.items.get(&keys_of(item, self.keys)).copied()
+    }
 }
 
 /// Items that are there twice.
@@ -32,17 +48,13 @@ pub(super) fn duplicates(schema: &Schema, value: &Value, path: &Path) -> Vec<Err
                 _ => item.clone(),
             };
             if schema.list_type != ListType::Atomic {
-                let mut seen: Vec<(Value, bool)> = Vec::new();
+                let mut counts: HashMap<Value, usize> = HashMap::new();
                 for (index, item) in items.iter().enumerate() {
-                    let identity = identity(item);
-                    match seen.iter_mut().find(|(other, _)| *other == identity) {
-                        // Each is named once, however often it is there.
-                        Some((_, true)) => {}
-                        Some((_, named)) => {
-                            *named = true;
-                            errors.push(Error::duplicate(&path.index(index), identity));
-                        }
-                        None => seen.push((identity, false)),
+                    let count = counts.entry(identity(item)).or_default();
+                    *count += 1;
+                    // Each duplicate is reported once.
+                    if *count == 2 {
+                        errors.push(Error::duplicate(&path.index(index), identity(item)));
                     }
                 }
             }

@@ -1,54 +1,20 @@
-//! `x-kubernetes-validations`: rules in CEL (KEP-2876, apiextensions-apiserver `pkg/apiserver/schema/cel`).
+//! Evaluates `x-kubernetes-validations`, the CEL rules of a CRD (KEP-2876, apiextensions-apiserver
+//! `pkg/apiserver/schema/cel`).
 
-use std::borrow::Cow;
-use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::ops::ControlFlow;
+use std::sync::OnceLock;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use kube_cel::cel::objects::{Key, OptionalValue};
-use kube_cel::cel::{self, Context, Program};
 use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
-use super::cost;
-use super::schema::{Additional, Schema};
-use crate::expression::{FUNCTIONS, compile};
+use super::lists::OldItems;
+use super::schema::Schema;
+use crate::cel::limits::MESSAGE_BYTES_MAX;
+use crate::cel::{self, Activation, Budget, CompileError, Program};
 
-/// Longest message that an expression may make, in bytes (upstream's `MaxEvaluatedMessageExpressionSizeBytes`).
-const MESSAGE_BYTES_MAX: usize = 5 * 1024;
-/// Names that CEL keeps for itself (apiserver `pkg/cel/escaping.go`).
-const RESERVED: [&str; 21] = [
-    "true",
-    "false",
-    "null",
-    "in",
-    "as",
-    "break",
-    "const",
-    "continue",
-    "else",
-    "for",
-    "function",
-    "if",
-    "import",
-    "let",
-    "loop",
-    "package",
-    "namespace",
-    "return",
-    "var",
-    "void",
-    "while",
-];
-
-static TIMESTAMP: LazyLock<Program> = LazyLock::new(|| constant("timestamp(self)"));
-static DURATION: LazyLock<Program> = LazyLock::new(|| constant("duration(self)"));
-
-fn constant(rule: &str) -> Program {
-    Program::compile(rule).expect("a rule of ours is well-formed, as a test shows")
-}
+/// Errors reported for one object. Each may quote a rule and a value.
+const ERRORS_MAX: usize = 100;
 
 /// One rule, compiled when it is first needed.
 #[derive(Debug)]
@@ -59,15 +25,14 @@ pub(super) struct Rule {
     reason: String,
     field_path: String,
     optional_old: bool,
-    compiled: OnceLock<Result<Compiled, String>>,
+    compiled: OnceLock<Result<Compiled, CompileError>>,
 }
 
 #[derive(Debug)]
 struct Compiled {
     program: Program,
     message: Option<Program>,
-    /// Whether it compares with what was there before.
-    uses_old: bool,
+    is_transition: bool,
 }
 
 impl Rule {
@@ -84,32 +49,52 @@ impl Rule {
         }
     }
 
-    fn compiled(&self) -> Result<&Compiled, &str> {
-        let read = || {
-            let program = compile(&self.rule)?;
-            let uses_old = reads_old(&program);
-            // Without its own message, the rule has the default one.
-            let message = Some(&self.message_expression).filter(|text| !text.is_empty());
-            let message = message.and_then(|text| compile(text).ok());
-            Ok(Compiled { program, message, uses_old })
-        };
-        self.compiled.get_or_init(read).as_ref().map_err(String::as_str)
+    /// Types were checked when the CRD was written. They are not checked again, so that a stored rule keeps working
+    /// when the checker becomes stricter.
+    fn compiled(&self) -> &Result<Compiled, CompileError> {
+        self.compiled.get_or_init(|| {
+            let program = Program::parse(&self.rule)?;
+            let message = Program::parse(&self.message_expression).ok();
+            Ok(Compiled { is_transition: program.references("oldSelf"), program, message })
+        })
     }
 
-    /// How messages name the rule.
+    /// How errors name the rule.
     fn name(&self) -> &str {
         if self.message.is_empty() { &self.rule } else { &self.message }
     }
 
-    fn refusal(&self, compiled: &Compiled, scope: &Context<'_>, schema: &Schema, value: &Value, path: &Path) -> Error {
-        let made = compiled.message.as_ref().and_then(|message| match message.execute(scope) {
-            Ok(cel::Value::String(text)) => Some(text.trim().to_owned()),
+    /// Evaluates the rule. If it fails, returns the message to report.
+    fn evaluate(
+        &self,
+        compiled: &Compiled,
+        subject: &Subject<'_>,
+        budget: &Budget,
+    ) -> Result<Option<String>, cel::Error> {
+        let typed = |value| cel::Value::typed(value, Some(subject.schema), budget);
+        let old = subject.old.map(typed).transpose()?;
+        let old = if self.optional_old { Some(cel::Value::optional(old)?) } else { old };
+        let mut activation = Activation::default().with("self", typed(subject.value)?);
+        if let Some(old) = old {
+            activation = activation.with("oldSelf", old);
+        }
+        match compiled.program.evaluate(&activation, budget)?.as_bool() {
+            Some(true) => return Ok(None),
+            Some(false) => {}
+            None => return Err(cel::Error::Evaluation("must evaluate to a bool".into())),
+        }
+        let computed = match compiled.message.as_ref().map(|message| message.evaluate(&activation, budget)) {
+            Some(Err(error @ (cel::Error::CostLimit | cel::Error::BudgetExhausted))) => return Err(error),
+            Some(Ok(message)) => message.as_str().map(|text| text.trim().to_owned()),
             _ => None,
-        });
+        };
         let usable = |text: &String| !text.is_empty() && text.len() <= MESSAGE_BYTES_MAX && !text.contains('\n');
-        let detail = made.filter(usable).unwrap_or_else(|| {
+        Ok(Some(computed.filter(usable).unwrap_or_else(|| {
             if self.message.is_empty() { format!("failed rule: {}", self.rule) } else { self.message.clone() }
-        });
+        })))
+    }
+
+    fn failure(&self, detail: String, &Subject { schema, value, path, .. }: &Subject<'_>) -> Error {
         let place = match self.field_path.trim_start_matches('.') {
             "" => path.clone(),
             below => path.child(below),
@@ -118,180 +103,114 @@ impl Rule {
             "FieldValueForbidden" => Error::forbidden(&place, detail),
             "FieldValueRequired" => Error::required(&place, detail),
             "FieldValueDuplicate" => Error::duplicate(&place, value.clone()),
-            _ => {
-                let error = Error::invalid(&place, value.clone(), detail);
-                // Objects and lists would drown the message.
-                let is_large = matches!(schema.type_name.as_str(), "object" | "array");
-                Error { bad_value: error.bad_value.filter(|_| !is_large), ..error }
+            // An object or a list would drown the message.
+            _ if matches!(schema.type_name.as_str(), "object" | "array") => {
+                Error { bad_value: None, ..Error::invalid(&place, "", detail) }
             }
+            _ => Error::invalid(&place, value.clone(), detail),
         }
     }
 }
 
-fn reads_old(program: &Program) -> bool {
-    program.references().has_variable("oldSelf")
+/// Whether a rule refers to `oldSelf`.
+pub(crate) fn is_transition_rule(rule: &str) -> bool {
+    Program::parse(rule).is_ok_and(|program| program.references("oldSelf"))
 }
 
-/// Whether a rule compares with what was there before.
-pub(crate) fn compares_with_old(rule: &str) -> bool {
-    compile(rule).is_ok_and(|program| reads_old(&program))
-}
-
-/// Checks the rules of a schema against an object. `old` is the object before an update.
+/// Checks the rules of a schema against an object. `old` is the stored object on an update.
 pub(super) fn check(schema: &Schema, value: &Value, old: Option<&Value>) -> Vec<Error> {
-    let mut errors = Vec::new();
-    walk(schema, value, Former { value: old, is_kept: false }, &Path::root(), &mut errors);
-    errors
+    let mut validator = Validator { budget: Budget::default(), errors: Vec::new() };
+    match validator.walk(Subject { schema, value, old, path: &Path::root() }, false) {
+        ControlFlow::Continue(()) => validator.errors,
+        ControlFlow::Break(last) => validator.errors.into_iter().chain([last]).collect(),
+    }
 }
 
-/// What was there before.
+/// A value that rules apply to.
 #[derive(Clone, Copy)]
-struct Former<'a> {
-    /// `None`: nothing, or nothing that could be told from its neighbours.
-    value: Option<&'a Value>,
-    /// Whether it is still the same, or else what surrounds it.
-    is_kept: bool,
+struct Subject<'a> {
+    schema: &'a Schema,
+    value: &'a Value,
+    /// `None` if there was no value, or if it cannot be correlated with the new one.
+    old: Option<&'a Value>,
+    path: &'a Path,
 }
 
-impl<'a> Former<'a> {
-    fn below(self, value: Option<&'a Value>) -> Self {
-        Self { value, ..self }
-    }
+/// Validates one object. Its methods break, with the reason, when a limit is reached.
+struct Validator {
+    budget: Budget,
+    errors: Vec<Error>,
 }
 
-fn walk(schema: &Schema, value: &Value, old: Former<'_>, path: &Path, errors: &mut Vec<Error>) {
-    // Whether something may be null is for the rules around it to say.
-    if value.is_null() || !schema.has_rules {
-        return;
-    }
-    let former = old.value.filter(|old| !old.is_null());
-    let old = Former { value: former, is_kept: old.value.map_or(old.is_kept, |old| old == value) };
-    if !schema.rules.is_empty() {
-        evaluate(schema, value, old, path, errors);
-    }
-    match value {
-        Value::Object(map) => {
-            for (key, value) in map {
-                if let Some((below, place)) = schema.field_at(key, path) {
-                    walk(below, value, old.below(former.and_then(|old| old.get(key))), &place, errors);
+impl Validator {
+    /// `is_parent_unchanged` stands in for values that have no correlated old value.
+    fn walk(&mut self, subject: Subject<'_>, is_parent_unchanged: bool) -> ControlFlow<Error> {
+        let Subject { schema, value, path, .. } = subject;
+        // Only the rules of its parent can reject a null.
+        if value.is_null() || !schema.has_rules {
+            return ControlFlow::Continue(());
+        }
+        let is_unchanged = subject.old.map_or(is_parent_unchanged, |old| old == value);
+        let old = subject.old.filter(|old| !old.is_null());
+        for rule in &schema.rules {
+            self.apply(rule, &Subject { old, ..subject }, is_unchanged)?;
+        }
+        match (value, &schema.items) {
+            (Value::Object(map), _) => {
+                for (key, value) in map {
+                    let Some((schema, path)) = schema.field_at(key, path) else { continue };
+                    self.walk(
+                        Subject { schema, value, old: old.and_then(|old| old.get(key)), path: &path },
+                        is_unchanged,
+                    )?;
                 }
             }
-        }
-        Value::Array(items) => {
-            let Some(below) = &schema.items else { return };
-            let before = former.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-            for (index, item) in items.iter().enumerate() {
-                let was = old.below(super::lists::counterpart(schema, item, before));
-                walk(below, item, was, &path.index(index), errors);
+            (Value::Array(items), Some(below)) => {
+                let before = OldItems::new(schema, old);
+                for (index, value) in items.iter().enumerate() {
+                    let item = Subject { schema: below, value, old: before.correlate(value), path: &path.index(index) };
+                    self.walk(item, is_unchanged)?;
+                }
             }
+            _ => {}
         }
-        _ => {}
+        ControlFlow::Continue(())
     }
-}
 
-fn evaluate(schema: &Schema, value: &Value, former: Former<'_>, path: &Path, errors: &mut Vec<Error>) {
-    let old = former.value;
-    let mut scope = FUNCTIONS.new_inner_scope();
-    scope.add_variable_from_value("self", to_cel(value, Some(schema)));
-    if let Some(old) = old {
-        scope.add_variable_from_value("oldSelf", to_cel(old, Some(schema)));
-    }
-    let refused = |why: String| Error::invalid(path, schema.type_name.as_str(), why);
-    for rule in &schema.rules {
-        let compiled = match rule.compiled() {
-            Ok(compiled) => compiled,
-            Err(error) => {
-                errors.push(refused(format!("rule compile error: {error}")));
-                continue;
-            }
+    fn apply(&mut self, rule: &Rule, subject: &Subject<'_>, is_unchanged: bool) -> ControlFlow<Error> {
+        let invalid = |detail: String| Error::invalid(subject.path, subject.schema.type_name.as_str(), detail);
+        // A skipped rule is charged too: a list of many items may have many rules.
+        if let Err(error) = self.budget.charge(1) {
+            return ControlFlow::Break(invalid(error.to_string()));
+        }
+        let outcome = match rule.compiled() {
+            // A transition rule needs an old value; other rules leave unchanged values alone (KEP-4008).
+            Ok(compiled) if compiled.is_transition && subject.old.is_none() && !rule.optional_old => Ok(None),
+            Ok(compiled) if !compiled.is_transition && is_unchanged => Ok(None),
+            Ok(compiled) => rule.evaluate(compiled, subject, &self.budget),
+            Err(error) => Err(cel::Error::Evaluation(format!("rule compile error: {error}"))),
         };
-        // What was there before may stay (KEP-4008), and without a before there is no transition.
-        let settled = if compiled.uses_old { old.is_none() && !rule.optional_old } else { former.is_kept };
-        if settled {
-            continue;
-        }
-        if cost::is_exceeded(compiled.program.expression(), value, old) {
-            let why = "no further validation rules will be run due to call cost exceeds limit for rule";
-            errors.push(refused(format!("{why}: {}", rule.name())));
-            return;
-        }
-        let with_optional = rule.optional_old.then(|| {
-            let old = old.map_or_else(OptionalValue::none, |old| OptionalValue::of(to_cel(old, Some(schema))));
-            let mut inner = scope.new_inner_scope();
-            inner.add_variable_from_value("oldSelf", cel::Value::Opaque(Arc::new(old)));
-            inner
+        let name = rule.name();
+        self.errors.push(match outcome {
+            Ok(None) => return ControlFlow::Continue(()),
+            Ok(Some(message)) => rule.failure(message, subject),
+            Err(error @ cel::Error::BudgetExhausted) => return ControlFlow::Break(invalid(error.to_string())),
+            Err(error @ cel::Error::CostLimit) => {
+                let why = "no further validation rules will be run due to call cost exceeds limit for rule";
+                return ControlFlow::Break(invalid(format!("'{error}': {why}: {name}")));
+            }
+            Err(error @ cel::Error::NoSuchOverload) => {
+                let why = "call arguments did not match a supported operator, function or macro signature for rule";
+                invalid(format!("'{error}': {why}: {name}"))
+            }
+            Err(error) => invalid(format!("{error} evaluating rule: {name}")),
         });
-        let scope = with_optional.as_ref().unwrap_or(&scope);
-        match compiled.program.execute(scope) {
-            Ok(cel::Value::Bool(true)) => {}
-            Ok(cel::Value::Bool(false)) => errors.push(rule.refusal(compiled, scope, schema, value, path)),
-            Ok(_) => errors.push(refused(format!("must evaluate to a bool: {}", rule.name()))),
-            Err(error) => errors.push(refused(format!("{error} evaluating rule: {}", rule.name()))),
+        if self.errors.len() >= ERRORS_MAX {
+            return ControlFlow::Break(invalid(format!(
+                "no further validation rules will be run after {ERRORS_MAX} errors"
+            )));
         }
-    }
-}
-
-/// A field's name in a rule; `None`: no rule can name it.
-pub(super) fn escape(name: &str) -> Option<Cow<'_, str>> {
-    if RESERVED.contains(&name) {
-        return Some(Cow::Owned(format!("__{name}__")));
-    }
-    let escaped = if name.contains(['.', '-', '/']) || name.contains("__") {
-        let escaped = name.replace("__", "__underscores__").replace('.', "__dot__");
-        Cow::Owned(escaped.replace('-', "__dash__").replace('/', "__slash__"))
-    } else {
-        Cow::Borrowed(name)
-    };
-    let word = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    (word(&escaped) && !escaped.is_empty() && !escaped.starts_with(|c: char| c.is_ascii_digit())).then_some(escaped)
-}
-
-/// A value as rules see it: its type is its schema's (apiserver `pkg/cel/common/values.go`).
-fn to_cel(value: &Value, schema: Option<&Schema>) -> cel::Value {
-    let format = schema.map_or("", |schema| schema.limits.format.as_str());
-    match value {
-        Value::Null => cel::Value::Null,
-        Value::Bool(flag) => cel::Value::Bool(*flag),
-        Value::Number(number) => match (schema.map_or("", |schema| &schema.type_name), number.as_i64()) {
-            ("number", _) | (_, None) => {
-                let float = number.as_f64().unwrap_or(f64::NAN);
-                let whole = schema.is_some_and(|schema| schema.type_name == "integer") && float.fract() == 0.0;
-                if whole { cel::Value::Int(float as i64) } else { cel::Value::Float(float) }
-            }
-            (_, Some(integer)) => cel::Value::Int(integer),
-        },
-        Value::String(text) => {
-            let plain = || cel::Value::from(text.as_str());
-            let made = |program: &Program| {
-                let mut scope = FUNCTIONS.new_inner_scope();
-                scope.add_variable_from_value("self", plain());
-                program.execute(&scope).unwrap_or_else(|_| plain())
-            };
-            match format {
-                "date-time" => made(&TIMESTAMP),
-                "date" => {
-                    let mut scope = FUNCTIONS.new_inner_scope();
-                    scope.add_variable_from_value("self", cel::Value::from(format!("{text}T00:00:00Z")));
-                    TIMESTAMP.execute(&scope).unwrap_or_else(|_| plain())
-                }
-                "duration" => made(&DURATION),
-                "byte" => STANDARD.decode(text).map_or_else(|_| plain(), |bytes| cel::Value::Bytes(Arc::new(bytes))),
-                _ => plain(),
-            }
-        }
-        Value::Array(items) => {
-            let below = schema.and_then(|schema| schema.items.as_deref());
-            cel::Value::List(Arc::new(items.iter().map(|item| to_cel(item, below)).collect()))
-        }
-        Value::Object(map) => {
-            let is_map = schema.is_some_and(|schema| !matches!(schema.additional, Additional::None));
-            let entries = map.iter().filter_map(|(key, value)| {
-                // Keys of maps are data, names of fields are not.
-                let name = if is_map { Some(Cow::Borrowed(key.as_str())) } else { escape(key) };
-                Some((Key::from(name?.into_owned()), to_cel(value, schema.and_then(|schema| schema.field(key)))))
-            });
-            cel::Value::from(entries.collect::<HashMap<Key, cel::Value>>())
-        }
+        ControlFlow::Continue(())
     }
 }
 
@@ -364,10 +283,34 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_would_take_too_long_are_not_run() {
-        let long: Vec<i64> = (0..10_000).collect();
-        let rule = json!({"rule": "self.list.all(x, self.list.exists_one(y, x == y))"});
-        let errors = errors(rule, json!({ "list": long }), None);
-        assert!(errors[0].contains("call cost exceeds limit"), "{errors:?}");
+    fn evaluation_stops_at_the_cost_limit() {
+        let long: Vec<i64> = (0..2000).collect();
+        let parts = long.iter().map(i64::to_string).collect::<Vec<_>>().join(",");
+        for rule in [
+            "self.list.all(x, self.list.exists_one(y, x == y))",
+            "self.my_name.split(',').all(x, self.my_name.split(',').exists_one(y, x == y))",
+        ] {
+            let errors = errors(json!({ "rule": rule }), json!({"list": long, "my_name": parts}), None);
+            assert!(errors[0].contains("call cost exceeds limit"), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn all_rules_of_an_object_share_one_budget() {
+        let rules = vec![json!({"rule": "!self.contains('b')"}); 200];
+        let schema = Schema::parse(&json!({"type": "string", "x-kubernetes-validations": rules}));
+        let errors = check(&schema, &"a".repeat(1_000_000).into(), None);
+        assert!(errors.len() == 1 && errors[0].detail.contains("running out of cost budget"), "{errors:?}");
+    }
+
+    #[test]
+    fn the_order_of_a_set_and_a_null_property_do_not_count() {
+        let schema = Schema::parse(&json!({"type": "object", "properties": {
+            "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "integer"}},
+            "n": {"type": "integer", "nullable": true}},
+            "x-kubernetes-validations": [{"rule": "self.set == oldSelf.set"}, {"rule": "!has(self.n)"}]}));
+        let old = json!({"set": [1, 2]});
+        assert_eq!(check(&schema, &json!({"set": [2, 1], "n": null}), Some(&old)), []);
+        assert_eq!(check(&schema, &json!({"set": [2, 3], "n": 1}), Some(&old)).len(), 2);
     }
 }

@@ -1,13 +1,10 @@
 //! A structural schema: OpenAPI v3 as a definition states it, read once (apiextensions-apiserver `pkg/apiserver/schema`).
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 
-use regex::Regex;
 use serde_json::Value;
 use xebec_api::{field::Path, meta};
 
-use super::pattern;
 use super::rules::Rule;
 
 /// What an object holds beside its properties.
@@ -82,7 +79,7 @@ pub(super) struct Limits {
     pub(super) multiple_of: Option<f64>,
     pub(super) length_min: Option<u64>,
     pub(super) length_max: Option<u64>,
-    pub(super) pattern: Option<Pattern>,
+    pub(super) pattern: Option<String>,
     pub(super) items_min: Option<u64>,
     pub(super) items_max: Option<u64>,
     pub(super) properties_min: Option<u64>,
@@ -90,20 +87,6 @@ pub(super) struct Limits {
     pub(super) required: Vec<String>,
     /// `enum`.
     pub(super) values: Vec<Value>,
-}
-
-/// A regular expression, compiled when it is first needed: large definitions have hundreds.
-#[derive(Debug)]
-pub(super) struct Pattern {
-    pub(super) text: String,
-    compiled: OnceLock<Option<Regex>>,
-}
-
-impl Pattern {
-    pub(super) fn matches(&self, text: &str) -> bool {
-        let compiled = self.compiled.get_or_init(|| pattern::compile(&self.text).ok());
-        compiled.as_ref().is_some_and(|regex| regex.is_match(text))
-    }
 }
 
 impl Limits {
@@ -121,7 +104,7 @@ impl Limits {
             multiple_of: number("multipleOf"),
             length_min: count("minLength"),
             length_max: count("maxLength"),
-            pattern: (!pattern.is_empty()).then(|| Pattern { text: pattern.to_owned(), compiled: OnceLock::new() }),
+            pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
             items_min: count("minItems"),
             items_max: count("maxItems"),
             properties_min: count("minProperties"),
@@ -183,6 +166,11 @@ impl Schema {
         }
     }
 
+    /// The value's `format`; empty if it has none.
+    pub(crate) fn format(&self) -> &str {
+        &self.limits.format
+    }
+
     /// The schema of a field, be it known or one of many.
     pub fn field(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or(match &self.additional {
@@ -195,5 +183,31 @@ impl Schema {
     pub(super) fn field_at(&self, name: &str, path: &Path) -> Option<(&Self, Path)> {
         let place = || if self.properties.contains_key(name) { path.child(name) } else { path.key(name) };
         self.field(name).map(|schema| (schema, place()))
+    }
+}
+
+/// The schema at a path of fields (`.spec.color`), for selectable fields (upstream's `cel.ValidFieldPath`).
+///
+/// # Errors
+/// Upstream's words for a path that leads nowhere.
+pub(crate) fn resolve<'s>(path: &str, schema: &'s Schema) -> Result<&'s Schema, &'static str> {
+    let steps = path.strip_prefix('.').ok_or("expected [ or . but got something else")?;
+    steps.split('.').try_fold(schema, |schema, step| match step {
+        "" => Err("unexpected end of JSON path"),
+        step if step.contains(['[', ']']) => Err("array notation is not allowed"),
+        step => schema.field(step).ok_or("does not refer to a valid field"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn paths_lead_to_fields() {
+        let schema = Schema::parse(&json!({"properties": {"spec": {"properties": {"color": {"type": "string"}}}}}));
+        assert_eq!(resolve(".spec.color", &schema).map(|found| found.type_name.as_str()), Ok("string"));
+        assert!(resolve(".spec.size", &schema).is_err() && resolve("spec", &schema).is_err());
     }
 }

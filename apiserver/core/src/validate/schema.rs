@@ -6,7 +6,7 @@ use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
 use super::structural;
-use crate::custom::{self, Schema, Times, Unknown};
+use crate::custom::{self, Cardinality, RuleChecker, Schema, Unknown};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 /// What OpenAPI has and definitions may not use.
@@ -42,7 +42,7 @@ pub(super) fn root(schema: &Value, has_status: bool, path: &Path) -> Vec<Error> 
     errors.extend(of_nodes);
     // Rules and defaults of a schema that makes no sense would be complained of in ways that do not help.
     if errors.is_empty() {
-        let around = Around { is_root: true, times: Times::ONCE, uncorrelated: None };
+        let around = Around { is_root: true, times: Cardinality::ONE, uncorrelated: None };
         semantics(schema, &around, path, &mut errors);
     }
     errors
@@ -188,7 +188,7 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
 struct Around {
     is_root: bool,
     /// How many there may be in one object.
-    times: Times,
+    times: Cardinality,
     /// The list whose items have no counterpart in the former object.
     uncorrelated: Option<Path>,
 }
@@ -202,9 +202,10 @@ fn semantics(schema: &Value, around: &Around, path: &Path, errors: &mut Vec<Erro
         if let Some(default) = default {
             errors.extend(default_errors(default, &parsed, &path.child("default")));
         }
+        let checker = RuleChecker::new(&parsed, around.is_root, around.times);
         for (index, rule) in rules.iter().enumerate() {
             let at = path.child("x-kubernetes-validations").index(index);
-            errors.extend(rule_errors(rule, &parsed, around, &at));
+            errors.extend(rule_errors(rule, &parsed, &checker, around, &at));
         }
     }
     for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
@@ -230,7 +231,7 @@ fn default_errors(default: &Value, schema: &Schema, path: &Path) -> Vec<Error> {
     custom::check(schema, default, None, path.as_str())
 }
 
-fn rule_errors(rule: &Value, schema: &Schema, around: &Around, path: &Path) -> Vec<Error> {
+fn rule_errors(rule: &Value, schema: &Schema, checker: &RuleChecker<'_>, around: &Around, path: &Path) -> Vec<Error> {
     let text = |key: &str| meta::str_at(rule, &[key]);
     let (expression, message) = (text("rule").trim(), text("message"));
     let mut errors = Vec::new();
@@ -265,12 +266,12 @@ fn rule_errors(rule: &Value, schema: &Schema, around: &Around, path: &Path) -> V
     }
     for (key, expression) in [("rule", expression), ("messageExpression", message)] {
         if !expression.is_empty() {
-            let problems = custom::rule_problems(expression, schema, around.is_root, around.times);
-            errors.extend(problems.into_iter().map(|problem| Error::invalid(&path.child(key), rule.clone(), problem)));
+            let problem = checker.problem(expression, key == "rule", meta::bool_at(rule, &["optionalOldSelf"]));
+            errors.extend(problem.map(|problem| Error::invalid(&path.child(key), rule.clone(), problem)));
         }
     }
     let optional = rule.get("optionalOldSelf").filter(|optional| !optional.is_null());
-    match (custom::compares_with_old(expression), &around.uncorrelated, optional) {
+    match (custom::is_transition_rule(expression), &around.uncorrelated, optional) {
         (true, Some(list), _) => {
             let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
             errors.push(Error::invalid(&path.child("rule"), expression, why));

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
-use crate::custom;
+use crate::cel::Pattern;
 
 /// Where a schema stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -165,7 +165,7 @@ fn validations(schema: &Value, path: &Path, errors: &mut Vec<Error>) {
         path,
     );
     if let Some(pattern) = schema.get("pattern").and_then(Value::as_str).filter(|pattern| !pattern.is_empty())
-        && let Err(error) = custom::compile_pattern(pattern)
+        && let Err(error) = Pattern::cached(pattern)
     {
         let why = format!("must be a valid regular expression, but isn't: {error}");
         errors.push(Error::invalid(&path.child("pattern"), pattern, why));

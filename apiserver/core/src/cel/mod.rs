@@ -1,0 +1,43 @@
+//! The Common Expression Language with Kubernetes' function libraries (ADR 0033): parser, type checker and an
+//! interpreter that accounts for cost while it runs.
+//!
+//! Clients write these expressions, so every recursion and allocation is bounded by one of the [`limits`].
+//!
+//! ```
+//! use serde_json::json;
+//! use xebec_apiserver_core::cel::{Environment, Type};
+//!
+//! let environment = Environment::default().variable("claims", Type::map(Type::String, Type::Dyn));
+//! let program = environment.compile("'oidc:' + claims.sub", &[Type::String]).unwrap();
+//! assert_eq!(program.evaluate_json(&[("claims", &json!({"sub": "jo"}))]), Ok(json!("oidc:jo")));
+//! ```
+
+pub(crate) mod ast;
+mod budget;
+mod checker;
+mod compare;
+mod comprehension;
+mod error;
+mod escaping;
+mod interpreter;
+mod lexer;
+mod library;
+pub mod limits;
+mod parser;
+mod pattern;
+mod program;
+#[cfg(test)]
+mod tests;
+mod types;
+mod value;
+
+pub use budget::Budget;
+pub use error::{CompileError, Error};
+pub use interpreter::{Activation, Variables};
+pub use library::authorizer::{AccessCheck, AccessDecision, AccessDecisions};
+pub use program::{Environment, Program};
+pub use types::Type;
+pub use value::Value;
+
+pub(crate) use escaping::unescape;
+pub(crate) use pattern::Pattern;
