@@ -7,6 +7,7 @@
 //! `kind` and the object's own bytes (apimachinery `pkg/runtime/serializer/protobuf/protobuf.go`).
 
 mod base64;
+mod census;
 mod envelope;
 mod error;
 mod json;
@@ -18,6 +19,7 @@ mod wire;
 
 #[allow(deprecated)]
 pub use crate::deprecated::sign;
+pub use census::Census;
 pub use envelope::{
     CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, encode_envelope,
     encode_list, encode_watch_event, set_resource_version, wrap,

@@ -82,7 +82,7 @@ fn field_into(
     Ok(())
 }
 
-fn is_varint(scalar: Scalar) -> bool {
+pub(super) fn is_varint(scalar: Scalar) -> bool {
     matches!(scalar, Scalar::Int32 | Scalar::Int64 | Scalar::Uint32 | Scalar::Uint64 | Scalar::Bool)
 }
 

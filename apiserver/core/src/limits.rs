@@ -5,6 +5,7 @@
 
 use serde_json::Value;
 use xebec_api::Status;
+use xebec_api::codec::{Census, MAGIC};
 
 /// Deepest nesting of an object, in levels of maps and lists, its `managedFields` not counted.
 pub const OBJECT_DEPTH_MAX: usize = 100;
@@ -12,6 +13,39 @@ pub const OBJECT_DEPTH_MAX: usize = 100;
 pub const STORED_DEPTH_MAX: usize = 112;
 /// Largest request body, and largest result of a patch or mutation, in bytes of JSON (upstream's `MaxRequestBodyBytes`).
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Maps in a request body. The largest CRDs in common use have about 10,000.
+pub const BODY_MAPS_MAX: usize = 65_536;
+/// Values in a request body.
+pub const BODY_VALUES_MAX: usize = 500_000;
+/// Bytes that a decoded map takes at least, and any other value.
+const MAP_BYTES: usize = 640;
+const VALUE_BYTES: usize = 64;
+/// Copies of an object that a write holds at its peak: sent, stored, patched, admitted, encoded, tracked.
+const COPIES: usize = 6;
+
+/// Checks that a body may be decoded, and estimates the memory that its request will take, in bytes.
+///
+/// # Errors
+/// 413 if it has too many maps or values.
+pub fn check_body(body: &[u8]) -> Result<usize, Status> {
+    let mut census = if body.starts_with(MAGIC) { Census::of_envelope(body) } else { Census::of_json(body) };
+    check_counts(census, 1)?;
+    if !body.starts_with(MAGIC) && !matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        // YAML, whose reader has limits of its own: any line may begin a map.
+        census.maps += body.iter().filter(|byte| **byte == b'\n').count();
+    }
+    Ok(COPIES * (body.len() + census.maps * MAP_BYTES + census.values * VALUE_BYTES))
+}
+
+fn check_counts(census: Census, factor: usize) -> Result<(), Status> {
+    for (count, limit, what) in [(census.maps, BODY_MAPS_MAX, "maps"), (census.values, BODY_VALUES_MAX, "values")] {
+        if count > limit * factor {
+            let why = format!("the object exceeds the limit of {} {what}", limit * factor);
+            return Err(Status::request_entity_too_large(&why));
+        }
+    }
+    Ok(())
+}
 
 /// The depth and approximate size of a JSON value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +54,8 @@ pub struct Extent {
     pub depth: usize,
     /// Bytes of its JSON text, with escapes and numbers estimated low.
     pub bytes: usize,
+    /// Its maps that are not empty, and all its values.
+    pub census: Census,
 }
 
 impl Extent {
@@ -28,8 +64,10 @@ impl Extent {
         let mut extent = Self::default();
         let mut pending = vec![(value, 0)];
         while let Some((value, above)) = pending.pop() {
+            extent.census.values += 1;
             match value {
                 Value::Object(map) => {
+                    extent.census.maps += usize::from(!map.is_empty());
                     extent.bytes += 2 + map.keys().map(|key| key.len() + 3).sum::<usize>();
                     pending.extend(map.values().map(|child| (child, above + 1)));
                 }
@@ -58,6 +96,8 @@ pub fn check_object(object: &Value, old: Option<&Value>) -> Result<(), Status> {
             "the object exceeds the limit of {BODY_BYTES_MAX} bytes"
         )));
     }
+    // Twice a body's counts, since `managedFields` mirror the object.
+    check_counts(extent.census, 2)?;
     if extent.depth <= OBJECT_DEPTH_MAX || old.is_some_and(|old| extent.depth <= Extent::of(old).depth) {
         return Ok(());
     }
@@ -93,6 +133,14 @@ mod tests {
             |levels| json!({"metadata": {"managedFields": [nested(levels)]}, "spec": nested(OBJECT_DEPTH_MAX - 1)});
         assert_eq!(check_object(&with(OBJECT_DEPTH_MAX + 2), None), Ok(()));
         assert!(check_object(&with(STORED_DEPTH_MAX), None).is_err());
+    }
+
+    #[test]
+    fn a_body_of_tiny_values_is_rejected_before_it_is_decoded() {
+        let list = |item: &str, count: usize| format!("[{}]", vec![item; count].join(",")).into_bytes();
+        assert!(check_body(&list("{}", 1000)).expect("small") > 1000 * MAP_BYTES);
+        assert!(check_body(&list("{}", BODY_MAPS_MAX + 1)).expect_err("too many").message.ends_with("65536 maps"));
+        assert!(check_body(&list("0", BODY_VALUES_MAX + 1)).expect_err("too many").message.ends_with("500000 values"));
     }
 
     #[test]

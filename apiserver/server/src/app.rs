@@ -5,7 +5,7 @@ use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
 use crate::egress::Egress;
 use crate::filters::Fairness;
-use crate::http::Metrics;
+use crate::http::{BodyBudget, Metrics};
 use crate::objects::Objects;
 use crate::store_health::StoreHealth;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -53,6 +53,8 @@ pub struct App {
     pub egress: Egress,
     /// Settings.
     pub settings: Settings,
+    /// Memory for large requests.
+    pub bodies: BodyBudget,
     /// The admission webhooks.
     pub webhooks: WebhookConfigurations,
     /// What `/metrics` shows.
@@ -79,6 +81,7 @@ impl App {
             signing_key,
             egress,
             settings,
+            bodies: BodyBudget::default(),
             webhooks: WebhookConfigurations::default(),
             metrics: Metrics::new(),
             fairness,

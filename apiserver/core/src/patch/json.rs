@@ -4,7 +4,7 @@ use json_patch::{AddOperation, PatchOperation};
 use serde_json::{Map, Value};
 
 use super::{JSON_PATCH_OPERATIONS_MAX, PatchError};
-use crate::limits::{BODY_BYTES_MAX, Extent, STORED_DEPTH_MAX};
+use crate::limits::{BODY_BYTES_MAX, BODY_MAPS_MAX, Extent, STORED_DEPTH_MAX};
 
 /// Bytes that the `copy` and `move` operations of one patch may carry in all (upstream's `JSONPatchMaxCopyBytes`).
 const COPIED_BYTES_MAX: usize = BODY_BYTES_MAX;
@@ -22,10 +22,10 @@ pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
     let patch: json_patch::Patch =
         serde_json::from_value(patch.clone()).map_err(|e| PatchError::Malformed(e.to_string()))?;
     let mut patched = object.clone();
-    let mut copied_bytes = 0;
+    let mut copied = Extent::default();
     for operation in patch.0 {
         // Checked before each operation: one `copy` can double the object, or its depth.
-        check_growth(&patched, &operation, &mut copied_bytes)?;
+        check_growth(&patched, &operation, &mut copied)?;
         let operation = match operation {
             PatchOperation::Replace(replace) if is_missing_key(&patched, replace.path.as_str()) => {
                 PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
@@ -45,10 +45,11 @@ fn is_missing_key(object: &Value, path: &str) -> bool {
     parent.is_some_and(Value::is_object) && object.pointer(path).is_none()
 }
 
-fn check_growth(object: &Value, operation: &PatchOperation, copied_bytes: &mut usize) -> Result<(), PatchError> {
+fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut Extent) -> Result<(), PatchError> {
     let mut carried = |from: &str| {
         let extent = object.pointer(from).map(Extent::of).unwrap_or_default();
-        *copied_bytes += extent.bytes;
+        copied.bytes += extent.bytes;
+        copied.census.maps += extent.census.maps;
         extent
     };
     let placed = match operation {
@@ -58,8 +59,11 @@ fn check_growth(object: &Value, operation: &PatchOperation, copied_bytes: &mut u
         PatchOperation::Move(moved) => carried(moved.from.as_str()),
         PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
     };
-    if *copied_bytes > COPIED_BYTES_MAX {
+    if copied.bytes > COPIED_BYTES_MAX {
         return Err(PatchError::LimitExceeded(format!("{COPIED_BYTES_MAX} copied bytes")));
+    }
+    if copied.census.maps > BODY_MAPS_MAX {
+        return Err(PatchError::LimitExceeded(format!("{BODY_MAPS_MAX} copied maps")));
     }
     if operation.path().count() + placed.depth > STORED_DEPTH_MAX {
         return Err(PatchError::LimitExceeded(format!("{STORED_DEPTH_MAX} levels of nesting depth")));

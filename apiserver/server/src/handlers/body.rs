@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use xebec_api::codec::{self, Decoded};
 use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::limits;
 use xebec_apiserver_core::registry::ResourceDescriptor;
 use xebec_apiserver_core::request::{FieldValidation, MediaType, negotiate_input};
 
@@ -20,13 +21,17 @@ pub struct Payload {
     pub bytes: Bytes,
     /// Content-Type as given.
     pub content_type: String,
+    _memory: http::Reservation,
 }
 
 impl Payload {
-    /// Reads the body of a request.
-    pub async fn read(http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
+    /// Reads the body of a request, and reserves the memory that decoding and admitting it will take.
+    pub async fn read(request: &ResourceRequest, http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
         let content_type = content_type(http_request.headers()).to_owned();
-        Ok(Self { bytes: http::read_body(http_request.into_body()).await?, content_type })
+        let mut memory = request.app.bodies.reserve(&request.ctx.user.name);
+        let bytes = http::read_body(http_request.into_body(), &mut memory).await?;
+        memory.grow_to(limits::check_body(&bytes)?)?;
+        Ok(Self { bytes, content_type, _memory: memory })
     }
 
     /// The object of the call's kind, with warnings about fields.

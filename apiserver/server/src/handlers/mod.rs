@@ -234,7 +234,11 @@ pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>)
     }
     let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
-    if reads { read(&request).await } else { change(&request, &body::Payload::read(http_request).await?).await }
+    if reads {
+        read(&request).await
+    } else {
+        change(&request, &body::Payload::read(&request, http_request).await?).await
+    }
 }
 
 async fn read(request: &ResourceRequest) -> Result<Reply, Status> {

@@ -119,7 +119,12 @@ async fn connection<H, F>(
         Identity::from_der(certificate).map_err(|error| tracing::debug!(%address, %error, "client certificate")).ok()
     });
     let peer = Arc::new(Peer { address, certificate });
+    let first_request = CancellationToken::new();
+    let has_request = first_request.clone();
     let service = service_fn(move |request| {
+        if !has_request.is_cancelled() {
+            has_request.cancel();
+        }
         let reply = handle(Arc::clone(&peer), request);
         async move { Ok::<_, Infallible>(reply.await) }
     });
@@ -134,7 +139,18 @@ async fn connection<H, F>(
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
-    if let Err(error) = watcher.watch(connection).await {
-        tracing::debug!(%address, error, "connection ended");
+    // hyper times HTTP/1 headers only once it knows the protocol, and HTTP/2 headers never.
+    let stays_silent = async {
+        if tokio::time::timeout(HEADER_TIMEOUT, first_request.cancelled()).await.is_ok() {
+            std::future::pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        ended = watcher.watch(connection) => {
+            if let Err(error) = ended {
+                tracing::debug!(%address, error, "connection failed");
+            }
+        }
+        () = stays_silent => tracing::debug!(%address, "closed a connection that sent no request"),
     }
 }

@@ -6,7 +6,7 @@ mod listener;
 mod metrics;
 mod reply;
 
-pub use body::read_body;
+pub use body::{BodyBudget, Reservation, read_body};
 pub use error::{expired, status_reply, status_reply_to};
 pub use listener::{Peer, serve};
 pub use metrics::Metrics;
