@@ -22,16 +22,16 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts one; `None` where etcd is not installed (`cargo xtask test` installs it).
-    pub(crate) async fn start() -> Option<(Self, Arc<Store>)> {
-        let program = ETCD.into_iter().find(|path| std::path::Path::new(path).exists())?;
+    /// Starts one.
+    pub(crate) async fn start() -> (Self, Arc<Store>) {
+        let program = ETCD.into_iter().find(|path| std::path::Path::new(path).exists()).expect("etcd is installed");
         let [url, peer] = [0; 2].map(|_| format!("http://127.0.0.1:{}", xebec_machine::free_ports(1)[0]));
         let directory = empty_directory();
         let child = spawn(program, &url, &peer, &directory);
         let store = Arc::new(client(vec![url.clone()]));
         let etcd = Self { program, child, url, peer, directory };
         etcd.answers().await;
-        Some((etcd, store))
+        (etcd, store)
     }
 
     /// What a restore of its very first snapshot would make of it.

@@ -1,9 +1,12 @@
 //! The API server as its clients see it, against a real etcd.
 
 mod definitions;
+mod fairness;
+mod guards;
 mod limits;
 mod silence;
 mod strictness;
+mod webhooks;
 mod world;
 
 use bytes::Bytes;
@@ -21,7 +24,7 @@ fn map(name: &str) -> Value {
 
 #[tokio::test]
 async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let strict = format!("{MAPS}?fieldValidation=Strict");
     let unknown = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"x"},"foo":1}"#;
@@ -93,7 +96,7 @@ async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
 
 #[tokio::test]
 async fn writes_are_bound_to_the_version_they_name() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let (code, created) = api.post(MAPS, &map("a")).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");
@@ -123,7 +126,7 @@ async fn writes_are_bound_to_the_version_they_name() {
 /// Who has lost the answer to a write tells by this whether what is there is its own (`codec::sign`).
 #[tokio::test]
 async fn the_same_change_made_twice_is_not_stored_as_the_same() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("x")).await.0, StatusCode::CREATED);
     let mut ends = Vec::new();
@@ -138,7 +141,7 @@ async fn the_same_change_made_twice_is_not_stored_as_the_same() {
 
 #[tokio::test]
 async fn lists_page_at_one_revision_and_watches_resume_where_they_were() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     for name in ["a", "b", "c", "d"] {
         assert_eq!(api.post(MAPS, &map(name)).await.0, StatusCode::CREATED);
@@ -192,7 +195,7 @@ async fn lists_page_at_one_revision_and_watches_resume_where_they_were() {
 
 #[tokio::test]
 async fn services_created_at_two_servers_never_share_an_address() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let servers = [world.server().await, world.server().await];
     let apis: Vec<_> = servers.iter().map(|url| world.client(url, Some("admin"))).collect();
     let path = "/api/v1/namespaces/default/services";
@@ -240,7 +243,7 @@ async fn services_created_at_two_servers_never_share_an_address() {
 
 #[tokio::test]
 async fn a_deposed_leader_cannot_write() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let url = world.server().await;
     let (api, scheduler) = (world.client(&url, Some("admin")), world.client(&url, Some("scheduler")));
     let path = "/xebec.io/v1/leaderships/kube-scheduler";
@@ -269,7 +272,7 @@ async fn a_deposed_leader_cannot_write() {
 
 #[tokio::test]
 async fn a_server_that_starts_refuses_nobody_who_has_rights() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     // The first one has to make the roles, the second to read them.
     for server in ["first", "second"] {
         let scheduler = world.client(&world.starting_server().await, Some("scheduler"));
@@ -280,7 +283,7 @@ async fn a_server_that_starts_refuses_nobody_who_has_rights() {
 
 #[tokio::test]
 async fn nobody_gets_in_without_rights() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let url = world.server().await;
     let api = world.client(&url, Some("admin"));
     world.with_account(&api).await;
@@ -314,7 +317,7 @@ async fn nobody_gets_in_without_rights() {
 
 #[tokio::test]
 async fn pods_are_bound_once_and_linger_until_the_kubelet_is_done() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     world.with_account(&api).await;
     let pods = "/api/v1/namespaces/default/pods";
@@ -338,7 +341,7 @@ async fn pods_are_bound_once_and_linger_until_the_kubelet_is_done() {
 
 #[tokio::test]
 async fn protobuf_readers_get_the_same_objects() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let (_, created) = api.post(MAPS, &map("a")).await;
     let protobuf = api.with("accept", "application/vnd.kubernetes.protobuf");
@@ -366,7 +369,7 @@ async fn protobuf_readers_get_the_same_objects() {
 
 #[tokio::test]
 async fn only_what_discovery_promises_is_allowed() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let merge = "application/merge-patch+json";
     let cases: [(Method, &str, &str, u16); 7] = [
@@ -399,7 +402,7 @@ async fn only_what_discovery_promises_is_allowed() {
 
 #[tokio::test]
 async fn events_are_selected_in_both_groups_whichever_is_asked_first() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     // Both groups share a cache; the first to ask opens it.
     assert_eq!(api.get("/apis/events.k8s.io/v1/events?resourceVersion=0").await.0, StatusCode::OK);
@@ -425,7 +428,7 @@ async fn events_are_selected_in_both_groups_whichever_is_asked_first() {
 
 #[tokio::test]
 async fn a_scale_is_shown_as_a_scale_and_a_job_leaves_its_pods_behind() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"},
@@ -450,7 +453,7 @@ async fn a_scale_is_shown_as_a_scale_and_a_job_leaves_its_pods_behind() {
 
 #[tokio::test]
 async fn a_patch_that_makes_no_object_is_invalid_and_nobody_owns_unknown_fields() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("a")).await.0, StatusCode::CREATED);
     let one = format!("{MAPS}/a");

@@ -24,7 +24,7 @@ async fn put(store: &Store, key: &str, value: &'static str) -> i64 {
 
 #[tokio::test]
 async fn a_cache_shows_what_was_written_before_and_after_it_began() {
-    let Some((_etcd, store)) = Etcd::start().await else { return };
+    let (_etcd, store) = Etcd::start().await;
     let stop = CancellationToken::new();
     put(&store, "/r/pods/a/x", "1").await;
     put(&store, "/r/pods/a/y", "1").await;
@@ -51,7 +51,7 @@ async fn a_cache_shows_what_was_written_before_and_after_it_began() {
 
 #[tokio::test]
 async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written() {
-    let Some((_etcd, store)) = Etcd::start().await else { return };
+    let (_etcd, store) = Etcd::start().await;
     let last = put(&store, "/r/pods/a/x", "1").await;
     let cache = Cache::new(Source { prefix: "/r/pods/".into(), decode: decode() });
     feed::fill(&cache, &store).await.expect("filled");
@@ -65,7 +65,7 @@ async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written(
 
 #[tokio::test]
 async fn a_cache_begins_anew_when_the_store_was_restored() {
-    let Some((mut etcd, store)) = Etcd::start().await else { return };
+    let (mut etcd, store) = Etcd::start().await;
     let stop = CancellationToken::new();
     let mut last = 0;
     for value in ["1", "2", "3"] {

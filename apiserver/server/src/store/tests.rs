@@ -14,7 +14,7 @@ fn put(key: &str, value: &'static str, mod_revision: i64) -> Txn {
 
 #[tokio::test]
 async fn a_write_commits_only_at_the_revision_it_was_made_for() {
-    let Some((_etcd, store)) = Etcd::start().await else { return };
+    let (_etcd, store) = Etcd::start().await;
     let Outcome::Committed(first) = store.commit(&put("/r/a", "1", 0)).await.expect("answer") else {
         panic!("refused")
     };
@@ -29,7 +29,7 @@ async fn a_write_commits_only_at_the_revision_it_was_made_for() {
 
 #[tokio::test]
 async fn a_write_behind_a_fallen_fence_is_refused() {
-    let Some((_etcd, store)) = Etcd::start().await else { return };
+    let (_etcd, store) = Etcd::start().await;
     let lease = store.lease_grant(5).await.expect("lease");
     let key = "/xebec.io/leadership/x/1".to_owned();
     let enter = Txn { lease: lease.id, ..put(&key, "me", 0) };
@@ -58,7 +58,7 @@ async fn a_write_without_checks_is_not_repeated_when_its_fate_is_unknown() {
 /// arrives at last, the object must not come back.
 #[tokio::test]
 async fn a_creation_that_arrives_after_its_repetition_was_deleted_does_not_resurrect_the_object() {
-    let Some((etcd, _)) = Etcd::start().await else { return };
+    let (etcd, _) = Etcd::start().await;
     let (mut held, proxy) = Held::before(etcd.url.strip_prefix("http://").expect("a scheme")).await;
     let key = held.marker();
     let store = client(vec![proxy, etcd.url.clone()]);
@@ -95,7 +95,7 @@ async fn delete_on_sight(store: &Store, key: &str) -> i64 {
 
 #[tokio::test]
 async fn a_creation_whose_answer_was_lost_is_acknowledged_once() {
-    let Some((etcd, direct)) = Etcd::start().await else { return };
+    let (etcd, direct) = Etcd::start().await;
     let (mut held, creation, _store) = applied_without_an_answer(&etcd).await;
     held.hang_up();
     let Ok(Outcome::Committed(revision)) = creation.await.expect("no panic") else { panic!("not created") };
@@ -107,7 +107,7 @@ async fn a_creation_whose_answer_was_lost_is_acknowledged_once() {
 /// creation must be acknowledged as what it was, and the object stay away.
 #[tokio::test]
 async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_come_back() {
-    let Some((etcd, direct)) = Etcd::start().await else { return };
+    let (etcd, direct) = Etcd::start().await;
     let (mut held, creation, store) = applied_without_an_answer(&etcd).await;
     let created = delete_on_sight(&direct, &held.marker()).await;
     // More history than one request reads.
@@ -128,7 +128,7 @@ async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_
 
 #[tokio::test]
 async fn a_creation_whose_history_was_compacted_is_not_repeated() {
-    let Some((etcd, direct)) = Etcd::start().await else { return };
+    let (etcd, direct) = Etcd::start().await;
     let (mut held, creation, _store) = applied_without_an_answer(&etcd).await;
     delete_on_sight(&direct, &held.marker()).await;
     direct.compact(direct.current_revision().await.expect("answer")).await.expect("compacted");
@@ -142,7 +142,7 @@ async fn a_creation_whose_history_was_compacted_is_not_repeated() {
 /// that it had under way in the lost history stay away.
 #[tokio::test]
 async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
-    let Some((mut etcd, store)) = Etcd::start().await else { return };
+    let (mut etcd, store) = Etcd::start().await;
     for value in ["1", "2", "3", "4"] {
         let revision = store.get("/r/a").await.expect("answer").0.map_or(0, |kv| kv.mod_revision);
         assert!(matches!(store.commit(&put("/r/a", value, revision)).await, Ok(Outcome::Committed(_))));
@@ -174,7 +174,7 @@ async fn a_deletion_behind_a_fence_alone_is_not_repeated_when_its_fate_is_unknow
 
 #[tokio::test]
 async fn an_epoch_that_moved_on_refuses_nobody() {
-    let Some((etcd, store)) = Etcd::start().await else { return };
+    let (etcd, store) = Etcd::start().await;
     assert!(matches!(store.commit(&put("/r/d", "1", 0)).await, Ok(Outcome::Committed(_))));
     // Another process with the same address had something to cut off.
     let other = client(vec![etcd.url.clone()]);

@@ -13,7 +13,7 @@ async fn json_patch(api: &super::Api, path: &str, operations: &Value) -> (Status
 
 #[tokio::test]
 async fn defaults_that_come_later_are_read_and_those_that_were_stored_stay() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let text = json!({"type": "string"});
     establish(&api, &definition(&json!({"type": "object", "properties": {"a": text, "b": text}}))).await;
@@ -37,7 +37,7 @@ async fn defaults_that_come_later_are_read_and_those_that_were_stored_stay() {
 
 #[tokio::test]
 async fn what_became_invalid_may_stay_but_not_change() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let list = |keyed: bool, item: Value| {
         let mut list = json!({"type": "array", "items": {"type": "object", "required": ["key"],
@@ -77,7 +77,7 @@ async fn what_became_invalid_may_stay_but_not_change() {
 
 #[tokio::test]
 async fn the_status_of_a_definition_is_written_by_others_and_kept_true() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     establish(&api, &definition(&json!({"type": "object"}))).await;
     let status = format!("{DEFINITION}/status");
@@ -104,7 +104,7 @@ async fn the_status_of_a_definition_is_written_by_others_and_kept_true() {
 
 #[tokio::test]
 async fn many_definitions_go_by_their_label() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     for number in 0..3 {
         let mut defined = definition(&json!({"type": "object"}));
@@ -124,7 +124,7 @@ async fn many_definitions_go_by_their_label() {
 
 #[tokio::test]
 async fn built_in_objects_do_not_go_with_a_definition_that_has_their_place() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     establish(&api, &definition(&json!({"type": "object"}))).await;
     let mut overlapping = definition(&json!({"type": "object"}));

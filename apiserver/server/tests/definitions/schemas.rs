@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 #[tokio::test]
 async fn objects_are_pruned_defaulted_and_held_to_their_schema() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let spec = json!({"type": "object", "required": ["size"],
         "x-kubernetes-validations": [{"rule": "self.size >= oldSelf.size", "message": "widgets never shrink"}],
@@ -89,7 +89,7 @@ async fn objects_are_pruned_defaulted_and_held_to_their_schema() {
 
 #[tokio::test]
 async fn definitions_that_cannot_be_served_are_refused() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let sound = definition(&json!({"type": "object"}));
     let schema = "/spec/versions/0/schema/openAPIV3Schema";
@@ -135,7 +135,7 @@ async fn definitions_that_cannot_be_served_are_refused() {
 
 #[tokio::test]
 async fn schemas_are_published_for_explain_and_clients() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let size = json!({"type": "integer", "description": "How big it is."});
     establish(&api, &definition(&json!({"type": "object", "properties": {"size": size}}))).await;

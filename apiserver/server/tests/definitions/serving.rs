@@ -11,7 +11,7 @@ fn open() -> Value {
 
 #[tokio::test]
 async fn a_definition_is_served_by_every_master_and_takes_its_instances_along() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let servers = [world.server().await, world.server().await];
     let [api, other] = servers.each_ref().map(|url| world.client(url, Some("admin")));
     assert_eq!(api.get(WIDGETS).await.0, StatusCode::NOT_FOUND);
@@ -75,7 +75,7 @@ async fn a_definition_is_served_by_every_master_and_takes_its_instances_along() 
 
 #[tokio::test]
 async fn names_that_are_taken_are_not_accepted_until_they_are_free() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     establish(&api, &definition(&open())).await;
     let mut rival = definition(&open());
@@ -97,7 +97,7 @@ async fn names_that_are_taken_are_not_accepted_until_they_are_free() {
 
 #[tokio::test]
 async fn instances_are_written_selected_and_watched_like_built_in_objects() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let spec = json!({"type": "object", "properties": {"color": {"type": "string"}, "replicas": {"type": "integer"},
         "parts": {"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"],
@@ -177,7 +177,7 @@ async fn instances_are_written_selected_and_watched_like_built_in_objects() {
 
 #[tokio::test]
 async fn versions_without_conversion_differ_in_their_schemas_alone() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let mut defined = definition(&json!({"type": "object", "properties": {"size": {"type": "integer"}}}));
     let mut second = defined["spec"]["versions"][0].clone();

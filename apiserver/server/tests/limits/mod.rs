@@ -17,7 +17,7 @@ async fn cached(api: &Api, collection: &str) -> Value {
 
 #[tokio::test]
 async fn a_quota_is_not_overrun_by_two_servers() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let apis = [world.client(&world.server().await, Some("admin")), world.client(&world.server().await, Some("admin"))];
     let hard = json!({"configmaps": "7", "count/configmaps": "50"});
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"}, "spec": {"hard": hard}});
@@ -47,7 +47,7 @@ async fn a_quota_is_not_overrun_by_two_servers() {
 
 #[tokio::test]
 async fn evictions_spend_a_budget_and_no_more() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     world.with_account(&api).await;
     for name in ["a", "b"] {

@@ -15,7 +15,7 @@ const NOTICED_MAX: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn a_watch_ends_with_the_way_to_the_store_and_goes_on_where_it_was() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let url = world.server().await;
     let api = world.client(&url, Some("admin"));
     let (code, created) = api.post(MAPS, &map("a")).await;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// The words are those of kubernetes `test/integration/apiserver/field_validation_test.go`.
 #[tokio::test]
 async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     assert_eq!(api.post(MAPS, &map("a")).await.0, StatusCode::CREATED);
     let (post, one) = (MAPS.to_owned(), format!("{MAPS}/a"));
@@ -95,7 +95,7 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
 
 #[tokio::test]
 async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
-    let Some(world) = World::new() else { return };
+    let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "d"},

@@ -1,5 +1,9 @@
 //! A world for tests: etcd, certificates, API servers in this process, and a client.
 
+mod mock;
+
+pub use mock::{Mock, Received, json_response};
+
 use base64::Engine as _;
 use bytes::Bytes;
 use clap::Parser as _;
@@ -16,8 +20,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
-use xebec_proto::etcdserverpb::RangeRequest;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
+use xebec_proto::etcdserverpb::{PutRequest, RangeRequest};
 
 const ETCD: [&str; 2] = ["/usr/bin/etcd", "/usr/local/bin/etcd"];
 /// Longest wait for anything.
@@ -51,9 +55,9 @@ pub struct World {
 }
 
 impl World {
-    /// `None` where etcd is not installed (`cargo xtask test` installs it).
-    pub fn new() -> Option<Self> {
-        let program = ETCD.into_iter().find(|path| Path::new(path).exists())?;
+    /// Starts the store, and issues certificates.
+    pub fn new() -> Self {
+        let program = ETCD.into_iter().find(|path| Path::new(path).exists()).expect("etcd is installed");
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [url, peer] = [0; 2].map(|_| format!("http://127.0.0.1:{}", xebec_machine::free_ports(1)[0]));
         let etcd = Command::new(program)
@@ -76,16 +80,22 @@ impl World {
         authorities.write_master(&names, &pki).expect("certificates");
         let alice = authorities.issue_client("alice", None).expect("a certificate");
         alice.write(&pki, "alice").expect("written");
-        Some(Self { etcd, directory, etcd_url: url, stop: CancellationToken::new() })
+        Self { etcd, directory, etcd_url: url, stop: CancellationToken::new() }
     }
 
-    fn pki(&self, name: &str) -> PathBuf {
+    /// A file of the certificate directory, such as `ca.crt`.
+    pub fn pki(&self, name: &str) -> PathBuf {
         self.directory.path().join("pki").join(name)
     }
 
     /// Starts an API server and waits until it is ready; its URL.
     pub async fn server(&self) -> String {
-        let url = self.starting_server().await;
+        self.server_with(&[]).await
+    }
+
+    /// As [`Self::server`], with more flags.
+    pub async fn server_with(&self, flags: &[&str]) -> String {
+        let url = self.start(flags).await;
         let client = self.client(&url, None);
         eventually("the API server is ready", async || client.get("/readyz").await.0 == StatusCode::OK).await;
         url
@@ -93,21 +103,31 @@ impl World {
 
     /// Starts an API server; its URL.
     pub async fn starting_server(&self) -> String {
+        self.start(&[]).await
+    }
+
+    async fn start(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         let path = |name: &str| self.pki(name).display().to_string();
-        let cli = Cli::parse_from([
-            "apiserver",
-            "--bind-address=127.0.0.1",
-            "--advertise-address=10.77.0.11",
-            &format!("--etcd-servers={}", self.etcd_url),
-            &format!("--tls-cert-file={}", path("apiserver.crt")),
-            &format!("--tls-private-key-file={}", path("apiserver.key")),
-            &format!("--client-ca-file={}", path("ca.crt")),
-            &format!("--service-account-key-file={}", path("sa.pub")),
-            &format!("--service-account-signing-key-file={}", path("sa.key")),
-            "--shutdown-grace-seconds=0",
-        ]);
+        let cli = Cli::parse_from(
+            [
+                "apiserver",
+                "--bind-address=127.0.0.1",
+                "--advertise-address=10.77.0.11",
+                &format!("--etcd-servers={}", self.etcd_url),
+                &format!("--tls-cert-file={}", path("apiserver.crt")),
+                &format!("--tls-private-key-file={}", path("apiserver.key")),
+                &format!("--client-ca-file={}", path("ca.crt")),
+                &format!("--service-account-key-file={}", path("sa.pub")),
+                &format!("--service-account-signing-key-file={}", path("sa.key")),
+                &format!("--kubelet-client-certificate={}", path("apiserver-kubelet-client.crt")),
+                &format!("--kubelet-client-key={}", path("apiserver-kubelet-client.key")),
+                "--shutdown-grace-seconds=0",
+            ]
+            .iter()
+            .chain(flags),
+        );
         tokio::spawn(xebec_apiserver::run_on(cli.flags, listener, self.stop.clone()));
         url
     }
@@ -125,6 +145,13 @@ impl World {
         let key = Bytes::copy_from_slice(key.as_bytes());
         let answer = KvClient::new(channel).range(RangeRequest { key, ..Default::default() }).await.expect("an answer");
         answer.into_inner().kvs.pop().map(|kv| kv.value.to_vec())
+    }
+
+    /// Puts a value into the store, as another release might have.
+    pub async fn store(&self, key: &str, value: Bytes) {
+        let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        KvClient::new(channel).put(PutRequest { key, value, ..Default::default() }).await.expect("a response");
     }
 
     /// Node ports that the store holds claims on, read as upstream reads them: bit `i` of a big-endian number in
@@ -192,6 +219,22 @@ impl Api {
         let mut other = self.clone();
         other.headers.insert(name, value.parse().expect("a header"));
         other
+    }
+
+    /// The same client, impersonating a user of these groups.
+    pub fn as_user(&self, user: &str, groups: &[&str]) -> Self {
+        let mut other = self.with("impersonate-user", user);
+        for group in groups {
+            other.headers.append("impersonate-group", group.parse().expect("a header"));
+        }
+        other
+    }
+
+    /// Creates an object, which must succeed.
+    pub async fn create(&self, path: &str, body: &Value) -> Value {
+        let (code, created) = self.post(path, body).await;
+        assert_eq!(code, StatusCode::CREATED, "{path}: {created}");
+        created
     }
 
     /// Sends a request; the answer's head and body as they come.
