@@ -41,10 +41,10 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Flags of `xebec balancer`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BalancerFlags {
-    /// Address to listen on.
+    /// Address to listen on (IP:PORT).
     #[arg(long, default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
-    /// Addresses to balance over, separated by commas.
+    /// Addresses of the API servers (IP:PORT), comma-separated.
     #[arg(long, required = true, value_delimiter = ',')]
     pub backends: Vec<SocketAddr>,
 }
@@ -53,10 +53,10 @@ pub struct BalancerFlags {
 #[derive(Debug, thiserror::Error)]
 pub enum BalancerError {
     /// It was given nothing to balance over.
-    #[error("no backends")]
+    #[error("no backend addresses given")]
     NoBackends,
     /// The address cannot be listened on.
-    #[error("cannot listen on {listen}: {source}")]
+    #[error("failed to listen on {listen}: {source}")]
     Listen {
         /// The address.
         listen: SocketAddr,
@@ -105,7 +105,7 @@ pub async fn serve(
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -149,7 +149,7 @@ impl Backend {
     fn mark(&self, works: bool) {
         let was = std::mem::replace(&mut *self.failed.lock(), (!works).then(Instant::now));
         if was.is_none() != works {
-            tracing::info!(backend = %self.address, works, "backend changed");
+            tracing::info!(backend = %self.address, healthy = works, "backend health changed");
         }
     }
 

@@ -21,7 +21,7 @@ use tower::{BoxError, ServiceBuilder};
 
 use crate::dial::{Dial, Server};
 use crate::failure::LEADERSHIP_LOST;
-use crate::fence::{FENCE_HEADER, Fence, Verdict};
+use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
 use crate::identity::{FileIdentity, IdentityError};
 
 /// Time between HTTP/2 pings.
@@ -64,10 +64,10 @@ pub struct ConnectOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The kubeconfig is unreadable or inconsistent.
-    #[error("unusable kubeconfig: {0}")]
+    #[error("invalid kubeconfig: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
     /// A server URL is none.
-    #[error("{url:?} is no server URL: {reason}")]
+    #[error("invalid server URL {url:?}: {reason}")]
     Server {
         /// The URL as given.
         url: String,
@@ -78,10 +78,10 @@ pub enum ConnectError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// TLS or authentication settings are unusable.
-    #[error("unusable connection settings: {0}")]
+    #[error("invalid connection settings: {0}")]
     Settings(#[source] Box<kube::Error>),
     /// A bearer token or component name that cannot stand in a header.
-    #[error("{0} cannot stand in an HTTP header")]
+    #[error("{0} is not a valid HTTP header value")]
     Header(&'static str),
 }
 
@@ -222,7 +222,7 @@ fn http_client(dial: Dial) -> HttpClient<Dial, Body> {
 
 /// A request was not answered in time.
 #[derive(Debug, thiserror::Error)]
-#[error("no answer from the API server within {0:?}")]
+#[error("no response from the API server within {0:?}")]
 pub struct NoAnswer(Duration);
 
 /// Adds the User-Agent and the fence, and bounds the wait for an answer's head.
@@ -248,12 +248,12 @@ impl tower::Service<Request<Body>> for Transport {
         request.headers_mut().insert(http::header::USER_AGENT, self.user_agent.clone());
         let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         if let (false, Some(fence)) = (reads, &self.fence) {
-            match fence.judge() {
-                Verdict::Tagged(token) => {
+            match fence.decide() {
+                FenceDecision::Tagged(token) => {
                     request.headers_mut().insert(FENCE_HEADER, token);
                 }
-                Verdict::Plain => {}
-                Verdict::Refused => return Box::pin(async { Err(BoxError::from(leadership_lost())) }),
+                FenceDecision::Plain => {}
+                FenceDecision::Refused => return Box::pin(async { Err(BoxError::from(leadership_lost())) }),
             }
         }
         let (answer, head_timeout) = (self.http.request(request), self.head_timeout);
@@ -267,7 +267,8 @@ impl tower::Service<Request<Body>> for Transport {
 }
 
 fn leadership_lost() -> kube::Error {
-    let mut status = kube::core::Status::failure("the leadership this write belongs to is over", LEADERSHIP_LOST);
+    let mut status =
+        kube::core::Status::failure("fencing token is stale: the client is no longer the leader", LEADERSHIP_LOST);
     status.code = 409;
     kube::Error::Api(status.boxed())
 }

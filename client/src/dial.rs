@@ -40,7 +40,7 @@ pub(crate) struct Server {
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// Resolving, connecting or the handshake failed.
-    #[error("cannot reach {server}: {source}")]
+    #[error("failed to connect to {server}: {source}")]
     Io {
         /// Host and port.
         server: String,
@@ -49,7 +49,7 @@ pub enum DialError {
         source: std::io::Error,
     },
     /// The server did not answer in time.
-    #[error("no answer from {server} in time")]
+    #[error("timed out connecting to {server}")]
     Timeout {
         /// Host and port.
         server: String,
@@ -87,7 +87,7 @@ impl Dial {
                     return Ok(link);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "server not reached");
+                    tracing::debug!(%error, "failed to connect to an API server");
                     failure = error;
                 }
             }

@@ -49,13 +49,13 @@ pub struct Recorder(Arc<Shared>);
 struct Shared {
     component: String,
     host: String,
-    pending: Mutex<VecDeque<Note>>,
+    pending: Mutex<VecDeque<PendingEvent>>,
     wake: Notify,
     dropped: AtomicU64,
     stop: CancellationToken,
 }
 
-struct Note {
+struct PendingEvent {
     regarding: ObjectReference,
     kind: EventType,
     reason: String,
@@ -65,7 +65,7 @@ struct Note {
 
 /// What makes two events the same (client-go `getEventKey`).
 #[derive(PartialEq, Eq, Hash, Clone)]
-struct Sameness(String, String, String, String);
+struct EventKey(String, String, String, String);
 
 struct Written {
     namespace: String,
@@ -103,7 +103,7 @@ impl Recorder {
         if message.len() > MESSAGE_BYTES_MAX {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         }
-        let note = Note { regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
+        let note = PendingEvent { regarding, kind, reason: reason.to_owned(), message, at: jiff::Timestamp::now() };
         {
             let mut pending = self.0.pending.lock();
             if pending.len() >= PENDING_EVENTS_MAX {
@@ -122,7 +122,7 @@ impl Recorder {
 }
 
 async fn write_all(shared: Arc<Shared>, client: Client) {
-    let mut written: HashMap<Sameness, Written> = HashMap::new();
+    let mut written: HashMap<EventKey, Written> = HashMap::new();
     loop {
         let note = shared.pending.lock().pop_front();
         let Some(note) = note else {
@@ -139,7 +139,7 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
         if let Err(error) = result {
             // Events are best effort: one that cannot be written is told here and forgotten.
             let object = note.regarding.name.as_deref().unwrap_or_default();
-            tracing::debug!(%error, object, reason = note.reason, message = note.message, "event not written");
+            tracing::debug!(%error, object, reason = note.reason, message = note.message, "failed to write an event");
         }
     }
 }
@@ -147,17 +147,17 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
 async fn write(
     shared: &Shared,
     client: &Client,
-    note: &Note,
-    written: &mut HashMap<Sameness, Written>,
+    note: &PendingEvent,
+    written: &mut HashMap<EventKey, Written>,
 ) -> Result<(), kube::Error> {
     let regarding = &note.regarding;
-    let sameness = Sameness(
+    let event_key = EventKey(
         format!("{:?}/{:?}/{:?}", regarding.kind, regarding.uid, regarding.field_path),
         format!("{:?}/{:?}", regarding.namespace, regarding.name),
         note.reason.clone(),
         note.message.clone(),
     );
-    if let Some(earlier) = written.get_mut(&sameness)
+    if let Some(earlier) = written.get_mut(&event_key)
         && earlier.last.elapsed() < REMEMBER
     {
         earlier.count = earlier.count.saturating_add(1);
@@ -182,11 +182,11 @@ async fn write(
             written.clear();
         }
     }
-    written.insert(sameness, Written { namespace, name, count: 1, last: Instant::now() });
+    written.insert(event_key, Written { namespace, name, count: 1, last: Instant::now() });
     Ok(())
 }
 
-fn build(shared: &Shared, note: &Note) -> Event {
+fn build(shared: &Shared, note: &PendingEvent) -> Event {
     // Events about objects of the cluster's scope live in "default", as upstream's recorder puts them.
     let namespace = note.regarding.namespace.clone().filter(|namespace| !namespace.is_empty());
     let namespace = namespace.unwrap_or_else(|| "default".to_owned());

@@ -24,7 +24,7 @@ enum State {
 }
 
 /// What the fence says about a write.
-pub(crate) enum Verdict {
+pub(crate) enum FenceDecision {
     /// Send it, with this token.
     Tagged(HeaderValue),
     /// Send it as it is.
@@ -64,11 +64,11 @@ impl Fence {
         matches!(*self.0.read(), State::Leading(_))
     }
 
-    pub(crate) fn judge(&self) -> Verdict {
+    pub(crate) fn decide(&self) -> FenceDecision {
         match &*self.0.read() {
-            State::Lost => Verdict::Refused,
-            State::Leading(None) => Verdict::Plain,
-            State::Leading(Some(token)) => Verdict::Tagged(token.clone()),
+            State::Lost => FenceDecision::Refused,
+            State::Leading(None) => FenceDecision::Plain,
+            State::Leading(Some(token)) => FenceDecision::Tagged(token.clone()),
         }
     }
 }

@@ -32,7 +32,7 @@ pub trait Health: Send + Sync + 'static {
 
 /// The address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {address}: {source}")]
+#[error("failed to listen on {address}: {source}")]
 pub struct HealthError {
     address: SocketAddr,
     #[source]
@@ -64,7 +64,7 @@ async fn accept(listener: TcpListener, health: Arc<dyn Health>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// A file cannot be read or is not PEM.
-    #[error("cannot load {path}: {source}")]
+    #[error("failed to load {path}: {source}")]
     Load {
         /// The file.
         path: PathBuf,
@@ -25,7 +25,7 @@ pub enum IdentityError {
     #[error("no certificate in {0}")]
     Empty(PathBuf),
     /// The key is of no supported kind.
-    #[error("unusable key in {path}: {source}")]
+    #[error("unsupported private key in {path}: {source}")]
     Key {
         /// The file.
         path: PathBuf,
@@ -57,7 +57,9 @@ impl FileIdentity {
         if stamp != loaded.0 {
             match load(&self.cert, &self.key) {
                 Ok(pair) => *loaded = (stamp, Arc::new(pair)),
-                Err(error) => tracing::warn!(%error, "keeping the previous client certificate"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to reload the client certificate; keeping the previous one")
+                }
             }
         }
         loaded.1.clone()

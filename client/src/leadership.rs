@@ -51,24 +51,24 @@ enum Line {
 
 /// Why a campaign ended without, or after, leading.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ended {
+pub(crate) enum CampaignEnd {
     /// The server has no elections: a stock kube-apiserver.
-    #[error("the server offers no elections")]
+    #[error("the API server does not support fenced leader election")]
     Unsupported,
     /// The request failed.
-    #[error("campaign failed: {0}")]
+    #[error("leader election request failed: {0}")]
     Request(#[source] kube::Error),
     /// The stream broke.
-    #[error("campaign interrupted: {0}")]
+    #[error("leader election stream failed: {0}")]
     Stream(#[source] std::io::Error),
     /// The server closed the stream or said that the leadership is lost.
     #[error("leadership lost")]
     Lost,
     /// Nothing was heard for too long.
-    #[error("the server fell silent")]
+    #[error("no election heartbeat from the API server for 1.5 s")]
     Silent,
     /// The work ended by itself.
-    #[error("the work ended")]
+    #[error("the leader's task exited")]
     Finished,
     /// No client could be made.
     #[error(transparent)]
@@ -93,8 +93,8 @@ where
             () = after_stop(&stop) => return,
         };
         match ended {
-            Ended::Finished if stop.is_cancelled() => return,
-            ended => tracing::info!(leadership = campaign.name, reason = %ended, "not leading"),
+            CampaignEnd::Finished if stop.is_cancelled() => return,
+            ended => tracing::info!(leadership = campaign.name, reason = %ended, "not the leader"),
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -109,27 +109,30 @@ async fn after_stop(stop: &CancellationToken) {
 }
 
 /// One campaign, and one term if it is won.
-async fn term<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> Ended
+async fn term<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
 {
     match elected_by_stream(campaign, stop, work).await {
-        Ended::Unsupported => {
-            tracing::info!(leadership = campaign.name, "no elections on this server, using a Lease");
+        CampaignEnd::Unsupported => {
+            tracing::info!(
+                leadership = campaign.name,
+                "the API server does not support fenced leader election; using a Lease"
+            );
             lease::term(campaign, stop, work).await
         }
         ended => ended,
     }
 }
 
-async fn elected_by_stream<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> Ended
+async fn elected_by_stream<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
 {
     let opened = tokio::select! {
-        () = stop.cancelled() => return Ended::Finished,
+        () = stop.cancelled() => return CampaignEnd::Finished,
         opened = open(campaign) => opened,
     };
     let mut lines = match opened {
@@ -138,22 +141,22 @@ where
     };
     let token = loop {
         let line = tokio::select! {
-            () = stop.cancelled() => return Ended::Finished,
+            () = stop.cancelled() => return CampaignEnd::Finished,
             line = next_line(&mut lines, CANDIDATE_SILENCE_MAX) => line,
         };
         match line {
             Ok(Line::Leading { fence }) => break fence,
-            Ok(Line::Lost) => return Ended::Lost,
+            Ok(Line::Lost) => return CampaignEnd::Lost,
             Ok(Line::Campaigning | Line::Alive | Line::Unknown) => {}
             Err(ended) => return ended,
         }
     };
-    tracing::info!(leadership = campaign.name, identity = campaign.identity, "leading");
+    tracing::info!(leadership = campaign.name, identity = campaign.identity, "became the leader");
     let fence = Fence::leading(Some(&token));
     let watch = async {
         loop {
             match next_line(&mut lines, SILENCE_MAX).await {
-                Ok(Line::Lost) => return Ended::Lost,
+                Ok(Line::Lost) => return CampaignEnd::Lost,
                 Ok(_) => {}
                 Err(ended) => return ended,
             }
@@ -168,9 +171,9 @@ pub(crate) async fn serve<W, Fut>(
     fence: Fence,
     stop: &CancellationToken,
     work: &mut W,
-    lost: impl Future<Output = Ended>,
+    lost: impl Future<Output = CampaignEnd>,
     mirror: impl Future<Output = ()>,
-) -> Ended
+) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
@@ -185,8 +188,8 @@ where
         tokio::select! {
             biased;
             ended = &mut lost => break ended,
-            () = stop.cancelled() => break Ended::Finished,
-            () = &mut working => return Ended::Finished,
+            () = stop.cancelled() => break CampaignEnd::Finished,
+            () = &mut working => return CampaignEnd::Finished,
             () = &mut mirror => {}
         }
     };
@@ -195,7 +198,7 @@ where
     }
     cancel.cancel();
     if tokio::time::timeout(WORK_END_MAX, working).await.is_err() {
-        tracing::warn!("work did not end when cancelled, dropped it");
+        tracing::warn!("the leader's task did not exit after cancellation; aborted it");
     }
     ended
 }
@@ -215,34 +218,34 @@ impl Drop for Term {
 /// The lines, and when the last one was read.
 type Lines = (futures::stream::BoxStream<'static, std::io::Result<String>>, Instant);
 
-async fn open(campaign: &Campaign) -> Result<Lines, Ended> {
+async fn open(campaign: &Campaign) -> Result<Lines, CampaignEnd> {
     let client = campaign.connection.separate().client()?;
     let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, encode(&campaign.identity));
     let request = Request::builder()
         .method(Method::POST)
         .uri(path)
         .body(Vec::new())
-        .map_err(|error| Ended::Request(kube::Error::HttpError(error)))?;
+        .map_err(|error| CampaignEnd::Request(kube::Error::HttpError(error)))?;
     let reader = match client.request_stream(request).await {
         Ok(reader) => reader,
-        Err(error) if failure::is_not_found(&error) => return Err(Ended::Unsupported),
-        Err(error) => return Err(Ended::Request(error)),
+        Err(error) if failure::is_not_found(&error) => return Err(CampaignEnd::Unsupported),
+        Err(error) => return Err(CampaignEnd::Request(error)),
     };
     Ok((reader.lines().boxed(), Instant::now()))
 }
 
-async fn next_line((lines, heard): &mut Lines, silence_max: Duration) -> Result<Line, Ended> {
+async fn next_line((lines, heard): &mut Lines, silence_max: Duration) -> Result<Line, CampaignEnd> {
     let line = tokio::time::timeout_at(*heard + silence_max, lines.next()).await;
     let now = Instant::now();
     // After this process was paused, lines from before may still be buffered: they prove nothing about now.
     if now.duration_since(*heard) > silence_max {
-        return Err(Ended::Silent);
+        return Err(CampaignEnd::Silent);
     }
     *heard = now;
     match line {
-        Err(_) => Err(Ended::Silent),
-        Ok(None) => Err(Ended::Lost),
-        Ok(Some(Err(error))) => Err(Ended::Stream(error)),
+        Err(_) => Err(CampaignEnd::Silent),
+        Ok(None) => Err(CampaignEnd::Lost),
+        Ok(Some(Err(error))) => Err(CampaignEnd::Stream(error)),
         Ok(Some(Ok(text))) => Ok(serde_json::from_str(&text).unwrap_or(Line::Unknown)),
     }
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::failure;
 use crate::fence::Fence;
-use crate::leadership::{Campaign, Ended, serve};
+use crate::leadership::{Campaign, CampaignEnd, serve};
 
 /// The namespace of the components' Leases.
 const NAMESPACE: &str = "kube-system";
@@ -29,12 +29,12 @@ const MIRROR_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
     let client = match campaign.connection.fenced(&fence) {
         Ok(client) => client,
-        Err(error) => return tracing::warn!(%error, "the Lease is not mirrored"),
+        Err(error) => return tracing::warn!(%error, "failed to create the client that mirrors the leader in a Lease"),
     };
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     while fence.stands() {
         if let Err(error) = hold(&leases, campaign, true).await {
-            tracing::debug!(%error, lease = campaign.name, "mirroring the leader failed");
+            tracing::debug!(%error, lease = campaign.name, "failed to mirror the leader in its Lease");
         }
         tokio::time::sleep(MIRROR_PERIOD).await;
     }
@@ -82,7 +82,7 @@ fn record(mut spec: LeaseSpec, campaign: &Campaign, now: MicroTime) -> LeaseSpec
 }
 
 /// One campaign by Lease, and one term if it is won.
-pub(crate) async fn term<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> Ended
+pub(crate) async fn term<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
@@ -93,10 +93,14 @@ where
     };
     let leases: Api<Lease> = Api::namespaced(client, NAMESPACE);
     tokio::select! {
-        () = stop.cancelled() => return Ended::Finished,
+        () = stop.cancelled() => return CampaignEnd::Finished,
         () = acquire(&leases, campaign) => {}
     }
-    tracing::info!(leadership = campaign.name, identity = campaign.identity, "leading by Lease");
+    tracing::info!(
+        leadership = campaign.name,
+        identity = campaign.identity,
+        "became the leader (Lease-based election)"
+    );
     let ended = serve(Fence::leading(None), stop, work, renew(&leases, campaign), std::future::pending()).await;
     release(&leases, campaign).await;
     ended
@@ -116,22 +120,22 @@ async fn acquire(leases: &Api<Lease>, campaign: &Campaign) {
                 _ => observed = Some((record, Instant::now())),
             },
             Err(error) if failure::is_conflict(&error) => observed = None,
-            Err(error) => tracing::warn!(%error, lease = campaign.name, "campaigning by Lease failed"),
+            Err(error) => tracing::warn!(%error, lease = campaign.name, "failed to acquire the leader Lease"),
         }
         tokio::time::sleep(RETRY_PERIOD).await;
     }
 }
 
 /// Renews until the Lease is lost.
-async fn renew(leases: &Api<Lease>, campaign: &Campaign) -> Ended {
+async fn renew(leases: &Api<Lease>, campaign: &Campaign) -> CampaignEnd {
     let mut renewed = Instant::now();
     loop {
         tokio::time::sleep(RETRY_PERIOD).await;
         match tokio::time::timeout_at(renewed + RENEW_DEADLINE, hold(leases, campaign, false)).await {
             Ok(Ok(Attempt::Held)) => renewed = Instant::now(),
-            Ok(Ok(Attempt::Other(_))) => return Ended::Lost,
-            Ok(Err(error)) => tracing::warn!(%error, lease = campaign.name, "renewing failed"),
-            Err(_) => return Ended::Silent,
+            Ok(Ok(Attempt::Other(_))) => return CampaignEnd::Lost,
+            Ok(Err(error)) => tracing::warn!(%error, lease = campaign.name, "failed to renew the leader Lease"),
+            Err(_) => return CampaignEnd::Silent,
         }
     }
 }
@@ -150,7 +154,7 @@ async fn release(leases: &Api<Lease>, campaign: &Campaign) {
     };
     match tokio::time::timeout(RETRY_PERIOD, vacated).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, lease = campaign.name, "releasing failed"),
-        Err(_) => tracing::debug!(lease = campaign.name, "releasing took too long"),
+        Ok(Err(error)) => tracing::debug!(%error, lease = campaign.name, "failed to release the leader Lease"),
+        Err(_) => tracing::debug!(lease = campaign.name, "timed out releasing the leader Lease"),
     }
 }

@@ -4,6 +4,8 @@
 //! The scheduler, the controllers and the node agent are built on this crate and on [`kube`]; they pass
 //! authentication, authorization and admission like any other client.
 
+#![forbid(unsafe_code)]
+
 pub mod balancer;
 pub mod cache;
 pub mod connect;

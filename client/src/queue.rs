@@ -263,7 +263,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
                 Err(error) => {
                     let pause = self.add_rate_limited(item.key.clone());
                     let failures = self.failures(&item.key);
-                    tracing::warn!(queue = name, key = ?item.key, %error, failures, ?pause, "retrying");
+                    tracing::warn!(queue = name, key = ?item.key, %error, failures, ?pause, "failed to process a work item; retrying");
                 }
             }
         }

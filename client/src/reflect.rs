@@ -25,9 +25,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Doubling pauses between the bounds. The spread over clients comes from their failing at different times.
-struct Pauses(Duration);
+struct RetryDelays(Duration);
 
-impl Iterator for Pauses {
+impl Iterator for RetryDelays {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -37,7 +37,7 @@ impl Iterator for Pauses {
     }
 }
 
-impl Backoff for Pauses {
+impl Backoff for RetryDelays {
     fn reset(&mut self) {
         self.0 = BACKOFF_MIN;
     }
@@ -124,7 +124,7 @@ pub(crate) fn start<K: Cached>(
             Some(object)
         }
         Err(error) => {
-            tracing::error!(kind = %K::kind(&()), %error, "an object that cannot be read is left out");
+            tracing::error!(kind = %K::kind(&()), %error, "failed to decode an object; skipping it");
             None
         }
     };
@@ -146,7 +146,7 @@ async fn follow(
     mut take: Box<dyn FnMut(watcher::Event<Raw>) + Send>,
     stop: CancellationToken,
 ) {
-    let mut events = std::pin::pin!(watcher(api, config).backoff(Pauses(BACKOFF_MIN)));
+    let mut events = std::pin::pin!(watcher(api, config).backoff(RetryDelays(BACKOFF_MIN)));
     loop {
         let event = tokio::select! {
             biased;
@@ -155,7 +155,7 @@ async fn follow(
         };
         match event {
             Some(Ok(event)) => take(event),
-            Some(Err(error)) => tracing::warn!(%kind, %error, "watch interrupted, resuming"),
+            Some(Err(error)) => tracing::warn!(%kind, %error, "failed to list or watch; retrying"),
             None => return,
         }
     }
