@@ -105,16 +105,16 @@ pub(crate) fn preferences(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<Node
 fn matching(snapshot: &Snapshot, term: &Term) -> Placement {
     let mut found = Placement::new();
     let mut namespace: Option<(&String, Arc<crate::selector::Labels>)> = None;
-    for (alike, placement) in &snapshot.alike {
+    for (pod_group, placement) in &snapshot.pod_group {
         let labels = match &namespace {
-            Some((name, labels)) if *name == &alike.namespace => labels.clone(),
+            Some((name, labels)) if *name == &pod_group.namespace => labels.clone(),
             _ => {
-                let labels = snapshot.namespace_labels(&alike.namespace);
-                namespace = Some((&alike.namespace, labels.clone()));
+                let labels = snapshot.namespace_labels(&pod_group.namespace);
+                namespace = Some((&pod_group.namespace, labels.clone()));
                 labels
             }
         };
-        if term.matches(&alike.namespace, &labels, &alike.labels) {
+        if term.matches(&pod_group.namespace, &labels, &pod_group.labels) {
             for (node, count) in placement {
                 let total = found.get(node).copied().unwrap_or(0) + count;
                 found.insert(node.clone(), total);

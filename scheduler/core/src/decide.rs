@@ -11,7 +11,7 @@ use crate::pod::PodInfo;
 use crate::score::scores;
 use crate::snapshot::{NodeInfo, Snapshot};
 use crate::spread::HardSpread;
-use crate::volumes::Claimed;
+use crate::volumes::PodVolumes;
 
 /// Where a pod goes, or why nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) fn decide(snapshot: &Snapshot, pod: &PodInfo) -> Decision {
 
 /// All filters, with what they share between nodes worked out once.
 pub(crate) struct Filters {
-    claimed: Claimed,
+    claimed: PodVolumes,
     spread: HardSpread,
     affinity: Required,
 }
@@ -109,7 +109,7 @@ pub(crate) struct Filters {
 impl Filters {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         Self {
-            claimed: Claimed::new(snapshot, pod),
+            claimed: PodVolumes::new(snapshot, pod),
             spread: HardSpread::new(snapshot, pod),
             affinity: Required::new(snapshot, pod),
         }

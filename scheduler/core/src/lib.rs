@@ -5,6 +5,8 @@
 //! words. The snapshot is changed incrementally and aggregates pods by their labels and affinity terms, so that no
 //! decision visits every pod of the cluster.
 
+#![forbid(unsafe_code)]
+
 mod affinity;
 mod budget;
 mod decide;

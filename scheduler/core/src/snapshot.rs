@@ -16,7 +16,7 @@ pub(crate) type Placement = OrdMap<Arc<str>, u32>;
 
 /// Pods alike in everything selectors can see.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Alike {
+pub(crate) struct PodGroup {
     pub(crate) namespace: String,
     pub(crate) terminating: bool,
     pub(crate) labels: Arc<Labels>,
@@ -82,7 +82,7 @@ pub struct Snapshot {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeInfo>>,
     /// Which node a pod (by uid) is on.
     placed: HashMap<String, Arc<str>>,
-    pub(crate) alike: OrdMap<Alike, Placement>,
+    pub(crate) pod_group: OrdMap<PodGroup, Placement>,
     pub(crate) required: PlacedTerms,
     pub(crate) forbidden: PlacedTerms,
     pub(crate) preferred: PlacedTerms,
@@ -243,14 +243,14 @@ impl Snapshot {
         } else {
             self.nodes.insert(node.clone(), Arc::new(info));
         }
-        let alike =
-            Alike { namespace: pod.namespace.clone(), terminating: pod.terminating, labels: pod.labels.clone() };
-        let mut placement = self.alike.get(&alike).cloned().unwrap_or_default();
+        let pod_group =
+            PodGroup { namespace: pod.namespace.clone(), terminating: pod.terminating, labels: pod.labels.clone() };
+        let mut placement = self.pod_group.get(&pod_group).cloned().unwrap_or_default();
         tally(&mut placement, node, add);
         if placement.is_empty() {
-            self.alike.remove(&alike);
+            self.pod_group.remove(&pod_group);
         } else {
-            self.alike.insert(alike, placement);
+            self.pod_group.insert(pod_group, placement);
         }
         pod.affinity.iter().for_each(|term| tally_term(&mut self.required, term, node, add));
         pod.anti_affinity.iter().for_each(|term| tally_term(&mut self.forbidden, term, node, add));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::filter::{Reason, node_affinity_accepts, taints_tolerated};
 use crate::pod::PodInfo;
 use crate::selector::{Labels, Selector};
-use crate::snapshot::{Alike, NodeInfo, Snapshot};
+use crate::snapshot::{NodeInfo, PodGroup, Snapshot};
 
 /// Label of a node's host name.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -64,11 +64,11 @@ fn constraints(pod: &PodInfo, when: &str) -> Vec<Constraint> {
 
 /// Matching pods per node: visits label sets of the pod's namespace, not pods. Pods being deleted do not count.
 fn matching(snapshot: &Snapshot, namespace: &str, selector: &Selector) -> HashMap<Arc<str>, i64> {
-    let first = Alike { namespace: namespace.to_owned(), terminating: false, labels: Arc::default() };
+    let first = PodGroup { namespace: namespace.to_owned(), terminating: false, labels: Arc::default() };
     let mut counts = HashMap::new();
-    let of_namespace = snapshot.alike.range(first..).take_while(|(alike, _)| alike.namespace == namespace);
-    for (alike, placement) in of_namespace {
-        if !alike.terminating && selector.matches(&alike.labels) {
+    let of_namespace = snapshot.pod_group.range(first..).take_while(|(pod_group, _)| pod_group.namespace == namespace);
+    for (pod_group, placement) in of_namespace {
+        if !pod_group.terminating && selector.matches(&pod_group.labels) {
             for (node, count) in placement {
                 *counts.entry(node.clone()).or_insert(0) += i64::from(*count);
             }

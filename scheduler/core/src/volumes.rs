@@ -57,7 +57,7 @@ impl Snapshot {
 
     /// What a pod's claims need before it is bound to `node`.
     pub fn volume_steps(&self, pod: &Pod, node: &str) -> Vec<VolumeStep> {
-        let (claimed, node) = (Claimed::new(self, &PodInfo::new(pod)), self.node(node));
+        let (claimed, node) = (PodVolumes::new(self, &PodInfo::new(pod)), self.node(node));
         node.and_then(|node| claimed.plan(node)).unwrap_or_default()
     }
 }
@@ -70,7 +70,7 @@ fn put<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: Option<V
 }
 
 /// A pod's claims, looked up once for all nodes.
-pub(crate) struct Claimed {
+pub(crate) struct PodVolumes {
     /// Why no node will do.
     problem: Option<Reason>,
     bound: Vec<Volume>,
@@ -79,7 +79,7 @@ pub(crate) struct Claimed {
     volumes: OrdMap<String, Volume>,
 }
 
-impl Claimed {
+impl PodVolumes {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let storage = &snapshot.storage;
         let mut claimed = Self { problem: None, bound: Vec::new(), open: Vec::new(), volumes: storage.volumes.clone() };
@@ -119,7 +119,7 @@ impl Claimed {
         if self.problem.is_some() {
             return self.problem.clone();
         }
-        if !self.bound.iter().all(|volume| reaches(volume, node)) {
+        if !self.bound.iter().all(|volume| is_accessible_from(volume, node)) {
             return Some(Reason::VolumeElsewhere);
         }
         self.plan(node).is_none().then_some(Reason::NoVolume)
@@ -129,7 +129,7 @@ impl Claimed {
     fn plan(&self, node: &NodeInfo) -> Option<Vec<VolumeStep>> {
         let mut free: Vec<&Volume> = Vec::new();
         if !self.open.is_empty() {
-            free.extend(self.volumes.values().filter(|volume| reaches(volume, node)));
+            free.extend(self.volumes.values().filter(|volume| is_accessible_from(volume, node)));
         }
         let mut steps = Vec::new();
         for (claim, is_made) in &self.open {
@@ -148,7 +148,7 @@ impl Claimed {
 }
 
 /// Whether a volume can be used on a node.
-fn reaches(volume: &PersistentVolume, node: &NodeInfo) -> bool {
+fn is_accessible_from(volume: &PersistentVolume, node: &NodeInfo) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());
     required.is_none_or(|required| {

@@ -11,10 +11,10 @@ pub struct Flags {
     /// Elect one leader among all instances before any pod is scheduled.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,
-    /// Name under which this instance campaigns; the host's name and a unique identifier when absent.
+    /// Identity of this instance in leader election [default: the host name and a UUID].
     #[arg(long)]
     pub leader_elect_identity: Option<String>,
-    /// Name of the leadership and of the Lease that mirrors it.
+    /// Name of the leader election, and of the Lease in kube-system that shows the leader.
     #[arg(long, default_value = "kube-scheduler")]
     pub leader_elect_resource_name: String,
     /// The `spec.schedulerName` of the pods to schedule.

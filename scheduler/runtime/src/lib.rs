@@ -3,6 +3,8 @@
 //! Caches are kept warm on every master; decisions are made, and written under the leadership's fence, only where the
 //! leadership `kube-scheduler` is.
 
+#![forbid(unsafe_code)]
+
 mod bind;
 mod flags;
 mod run;

@@ -11,7 +11,7 @@ use xebec_client::health::{self, Health, HealthError};
 use xebec_client::{Campaign, Fence, Recorder, run_while_leading};
 
 use crate::flags::Flags;
-use crate::state::{State, Surroundings};
+use crate::state::{Informers, State};
 use crate::term::{Counters, Term};
 
 /// Why the scheduler cannot run.
@@ -42,9 +42,9 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let stop = stop.child_token();
     let _ends_watches = stop.clone().drop_guard();
     let pods = Cache::builder(kube::Api::all(client.clone())).transform(strip).start(stop.clone());
-    let around = Surroundings::start(&client, &stop);
+    let informers = Informers::start(&client, &stop);
     let state = State::new(flags.scheduler_name.clone());
-    state.follow(&pods, &around);
+    state.follow(&pods, &informers);
     let status = Arc::new(Status {
         synced: AtomicBool::new(false),
         leading: AtomicBool::new(false),
@@ -54,7 +54,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     health::start(flags.health_address, status.clone(), stop.clone()).await?;
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
-        _ = futures::future::join(pods.synced(), around.synced()) => {}
+        _ = futures::future::join(pods.synced(), informers.synced()) => {}
     }
     status.synced.store(true, Ordering::Relaxed);
 
@@ -65,7 +65,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         async move {
             let client = match connection.fenced(&fence) {
                 Ok(client) => client,
-                Err(error) => return tracing::error!(%error, "no client for this term"),
+                Err(error) => return tracing::error!(%error, "failed to create a fenced client"),
             };
             let recorder = Recorder::start(client.clone(), "default-scheduler", &host, cancel.clone());
             let counters = status.counters.clone();

@@ -15,7 +15,7 @@ use xebec_client::cache::{Cache, Cached, Change};
 use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, is_waiting_at_gate, scheduler_name};
 
 /// What decisions look at besides pods.
-pub(crate) struct Surroundings {
+pub(crate) struct Informers {
     nodes: Cache<Node>,
     services: Cache<Service>,
     namespaces: Cache<Namespace>,
@@ -25,7 +25,7 @@ pub(crate) struct Surroundings {
     classes: Cache<StorageClass>,
 }
 
-impl Surroundings {
+impl Informers {
     /// Starts the watches. They run until `stop`.
     pub(crate) fn start(client: &kube::Client, stop: &CancellationToken) -> Self {
         Self {
@@ -67,17 +67,17 @@ struct Inner {
     /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet, with their keys.
     assumed: HashMap<String, ObjectKey>,
     /// Pending pods that may fit because another pod arrives (affinity, spreading).
-    sociable: HashSet<String>,
+    awaiting_pods: HashSet<String>,
 }
 
 /// What a pod is to the scheduler.
-enum Role {
+enum PodState {
     /// Bound to a node, or finished.
-    Settled,
+    Assigned,
     /// Waiting to be scheduled by us.
-    Ours,
+    Pending,
     /// Not for us, or not yet: gated, being deleted, another scheduler's.
-    Apart,
+    Ignored,
 }
 
 impl State {
@@ -86,19 +86,19 @@ impl State {
             snapshot: Snapshot::new(),
             queue: SchedulingQueue::new(),
             assumed: HashMap::new(),
-            sociable: HashSet::new(),
+            awaiting_pods: HashSet::new(),
         };
         Arc::new(Self { inner: Mutex::new(inner), wake: Notify::new(), start: Instant::now(), scheduler_name })
     }
 
     /// Keeps the state current with the caches.
-    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<Pod>, around: &Surroundings) {
+    pub(crate) fn follow(self: &Arc<Self>, pods: &Cache<Pod>, informers: &Informers) {
         let state = self.clone();
         pods.on_change(move |change| state.pod_changed(change));
         let state = self.clone();
-        around.nodes.on_change(move |change| state.node_changed(change));
+        informers.nodes.on_change(move |change| state.node_changed(change));
         let state = self.clone();
-        around.services.on_change(move |change| {
+        informers.services.on_change(move |change| {
             let mut inner = state.inner.lock();
             match &change.new {
                 Some(service) => inner.snapshot.set_service(service),
@@ -106,7 +106,7 @@ impl State {
             }
         });
         let state = self.clone();
-        around.namespaces.on_change(move |change| {
+        informers.namespaces.on_change(move |change| {
             let mut inner = state.inner.lock();
             match &change.new {
                 Some(namespace) => {
@@ -117,20 +117,20 @@ impl State {
             }
         });
         let state = self.clone();
-        around.budgets.on_change(move |change| {
+        informers.budgets.on_change(move |change| {
             let mut inner = state.inner.lock();
             match &change.new {
                 Some(budget) => inner.snapshot.set_budget(budget),
                 None => inner.snapshot.remove_budget(&change.key.namespace, &change.key.name),
             }
         });
-        self.follow_storage(&around.claims, |snapshot, change| {
+        self.follow_storage(&informers.claims, |snapshot, change| {
             snapshot.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
         });
-        self.follow_storage(&around.volumes, |snapshot, change| {
+        self.follow_storage(&informers.volumes, |snapshot, change| {
             snapshot.set_volume(&change.key.name, change.new.clone());
         });
-        self.follow_storage(&around.classes, |snapshot, change| {
+        self.follow_storage(&informers.classes, |snapshot, change| {
             snapshot.set_class(&change.key.name, change.new.clone());
         });
     }
@@ -152,18 +152,18 @@ impl State {
         self.start.elapsed()
     }
 
-    fn role(&self, pod: &Pod) -> Role {
+    fn role(&self, pod: &Pod) -> PodState {
         let bound = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_some_and(|name| !name.is_empty());
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         if bound || matches!(phase, Some("Succeeded" | "Failed")) {
-            Role::Settled
+            PodState::Assigned
         } else if pod.metadata.deletion_timestamp.is_some()
             || is_waiting_at_gate(pod)
             || scheduler_name(pod) != self.scheduler_name
         {
-            Role::Apart
+            PodState::Ignored
         } else {
-            Role::Ours
+            PodState::Pending
         }
     }
 
@@ -183,24 +183,24 @@ impl State {
         };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         match self.role(pod) {
-            Role::Settled => {
+            PodState::Assigned => {
                 let finished = pod.status.as_ref().and_then(|status| status.phase.as_deref());
                 let frees = matches!(finished, Some("Succeeded" | "Failed"));
                 inner.assumed.remove(&uid);
                 inner.queue.remove(&key);
-                inner.sociable.remove(&key);
+                inner.awaiting_pods.remove(&key);
                 inner.snapshot.set_pod(pod);
-                if frees || !inner.sociable.is_empty() {
+                if frees || !inner.awaiting_pods.is_empty() {
                     inner.queue.changed(now);
                 }
             }
-            Role::Apart => {
+            PodState::Ignored => {
                 inner.queue.remove(&key);
-                inner.sociable.remove(&key);
+                inner.awaiting_pods.remove(&key);
             }
-            Role::Ours if inner.assumed.contains_key(&uid) => {}
-            Role::Ours => {
-                if !inner.queue.contains(&key) || reshaped(change.old.as_deref(), pod) {
+            PodState::Pending if inner.assumed.contains_key(&uid) => {}
+            PodState::Pending => {
+                if !inner.queue.contains(&key) || affects_scheduling(change.old.as_deref(), pod) {
                     inner.enqueue(&key, pod);
                 }
             }
@@ -232,9 +232,9 @@ impl State {
         let assumed: Vec<String> = inner.assumed.drain().map(|(uid, _)| uid).collect();
         assumed.iter().for_each(|uid| inner.snapshot.remove_pod(uid));
         inner.queue = SchedulingQueue::new();
-        inner.sociable.clear();
+        inner.awaiting_pods.clear();
         for pod in all {
-            if matches!(self.role(&pod), Role::Ours) {
+            if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
             }
         }
@@ -280,13 +280,13 @@ impl State {
     }
 
     /// The pod fits nowhere, or its attempt failed (`transient`).
-    pub(crate) fn failed(&self, key: &str, transient: bool, sociable: bool) {
+    pub(crate) fn failed(&self, key: &str, transient: bool, awaiting_pods: bool) {
         let now = self.now();
         let mut inner = self.inner.lock();
-        if sociable && inner.queue.contains(key) {
-            inner.sociable.insert(key.to_owned());
+        if awaiting_pods && inner.queue.contains(key) {
+            inner.awaiting_pods.insert(key.to_owned());
         } else {
-            inner.sociable.remove(key);
+            inner.awaiting_pods.remove(key);
         }
         inner.queue.failed(key, transient, now);
     }
@@ -295,7 +295,7 @@ impl State {
     pub(crate) fn drop_key(&self, key: &str) {
         let mut inner = self.inner.lock();
         inner.queue.remove(key);
-        inner.sociable.remove(key);
+        inner.awaiting_pods.remove(key);
     }
 
     /// How many pods wait, and how many nodes are known.
@@ -316,14 +316,14 @@ impl Inner {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         self.assumed.remove(&uid);
         self.queue.remove(key);
-        self.sociable.remove(key);
+        self.awaiting_pods.remove(key);
         self.snapshot.remove_pod(&uid);
         self.queue.changed(now);
     }
 }
 
 /// Whether a change of the pod may change the decision; its status does not.
-fn reshaped(old: Option<&Pod>, new: &Pod) -> bool {
+fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
     old.is_none_or(|old| old.spec != new.spec || old.metadata.labels != new.metadata.labels)
 }
 

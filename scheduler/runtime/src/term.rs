@@ -87,10 +87,10 @@ impl Term {
             Decision::Unfit(unfit) => {
                 self.counters.unschedulable.fetch_add(1, Ordering::Relaxed);
                 let plugins = unfit.plugins();
-                let sociable = plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread");
+                let awaiting_pods = plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread");
                 let preemption = self.preemption(snapshot, &pod, &unfit);
-                self.state.failed(name, false, sociable);
-                Some(Box::pin(self.clone().refuse(pod, unfit, preemption)))
+                self.state.failed(name, false, awaiting_pods);
+                Some(Box::pin(self.clone().report_unschedulable(pod, unfit, preemption)))
             }
         }
     }
@@ -116,14 +116,14 @@ impl Term {
                 self.counters.scheduled.fetch_add(1, Ordering::Relaxed);
                 let message = format!("Successfully assigned {key} to {node}");
                 self.recorder.event(pod.as_ref(), EventType::Normal, "Scheduled", message);
-                tracing::info!(pod = %key, node, "bound");
+                tracing::info!(pod = %key, node, "bound pod to node");
             }
             Err(error) => {
                 self.counters.error.fetch_add(1, Ordering::Relaxed);
                 let gone = failure::is_not_found(&error);
                 self.state.forget(&key, &pod, !gone);
                 if !gone {
-                    tracing::warn!(pod = %key, node, %error, "binding failed");
+                    tracing::warn!(pod = %key, node, %error, "failed to bind pod");
                     let message = format!("binding rejected: {error}");
                     self.recorder.event(pod.as_ref(), EventType::Warning, "FailedScheduling", message);
                 }
@@ -131,7 +131,12 @@ impl Term {
         }
     }
 
-    async fn refuse(self, pod: Arc<Pod>, unfit: Unfit, preemption: Option<xebec_scheduler_core::Preemption>) {
+    async fn report_unschedulable(
+        self,
+        pod: Arc<Pod>,
+        unfit: Unfit,
+        preemption: Option<xebec_scheduler_core::Preemption>,
+    ) {
         let message = match &preemption {
             Some(_) => unfit.to_string(),
             None => format!("{unfit} {}", unfit.preemption_note()).trim_end().to_owned(),
@@ -141,7 +146,7 @@ impl Term {
         if let Err(error) = bind::report(&self.client, &pod, "Unschedulable", &message, nominated).await
             && !failure::is_not_found(&error)
         {
-            tracing::warn!(pod = %ObjectKey::of(pod.as_ref()), %error, "condition not written");
+            tracing::warn!(pod = %ObjectKey::of(pod.as_ref()), %error, "failed to update the PodScheduled condition");
         }
         let Some(preemption) = preemption else { return };
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
@@ -149,7 +154,7 @@ impl Term {
             let uid = pod.metadata.uid.as_deref().unwrap_or_default();
             match bind::evict(&self.client, &key, &victim.uid).await {
                 Ok(()) => {
-                    tracing::info!(pod = %key, by = %ObjectKey::of(pod.as_ref()), node = preemption.node, "preempted");
+                    tracing::info!(pod = %key, by = %ObjectKey::of(pod.as_ref()), node = preemption.node, "preempted pod");
                     if let Some(object) = self.pods.get(&key) {
                         let message = format!("Preempted by pod {uid} on node {}", preemption.node);
                         self.recorder.event(object.as_ref(), EventType::Normal, "Preempted", message);
@@ -157,7 +162,7 @@ impl Term {
                 }
                 Err(error) if failure::is_not_found(&error) => {}
                 // The preemptor is tried again with the next change, and then preempts again.
-                Err(error) => return tracing::warn!(pod = %key, %error, "preemption failed"),
+                Err(error) => return tracing::warn!(pod = %key, %error, "failed to preempt pod"),
             }
         }
     }
