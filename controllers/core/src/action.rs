@@ -134,7 +134,7 @@ pub enum Action {
         /// The request.
         target: Target,
         /// What to put into the certificate.
-        order: Box<crate::csr::Order>,
+        order: Box<crate::csr::SigningParameters>,
     },
     /// Put a ServiceAccount token, obtained from the API server, into a Secret.
     FillToken {

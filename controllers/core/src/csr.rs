@@ -11,6 +11,8 @@ use k8s_openapi::api::{
     core::v1::Node,
 };
 
+#[allow(deprecated)]
+pub use crate::deprecated::Order;
 use crate::{
     action::{Action, Target},
     meta,
@@ -49,7 +51,7 @@ pub struct Parsed {
 
 /// What to put into a certificate, beside the request's own names.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Order {
+pub struct SigningParameters {
     /// The request.
     pub request: CertificateSigningRequest,
     /// For serving, rather than for calling.
@@ -81,7 +83,7 @@ pub struct Observed {
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let request = &*observed.request;
-    if let Some(done) = clear_away(observed) {
+    if let Some(done) = delete_expired(observed) {
         return done;
     }
     let conditions = request.status.iter().flat_map(|s| s.conditions.iter().flatten());
@@ -114,7 +116,7 @@ fn expiry(observed: &Observed) -> Option<Timestamp> {
     ))
 }
 
-fn clear_away(observed: &Observed) -> Option<Vec<Action>> {
+fn delete_expired(observed: &Observed) -> Option<Vec<Action>> {
     (expiry(observed)? <= observed.now).then(|| vec![Action::delete(&*observed.request)])
 }
 
@@ -153,7 +155,7 @@ fn in_group(spec: &CertificateSigningRequestSpec, group: &str) -> bool {
 }
 
 /// The reason for an approval without a person, if there is one.
-fn grounds(observed: &Observed, parsed: &Parsed) -> Option<&'static str> {
+fn approval_reason(observed: &Observed, parsed: &Parsed) -> Option<&'static str> {
     let spec = &observed.request.spec;
     if !is_well_formed(spec, parsed) {
         return None;
@@ -189,7 +191,7 @@ fn known_names(node: &Node) -> Vec<String> {
 
 fn approve(observed: &Observed) -> Option<Action> {
     let parsed = observed.parsed.as_ref().ok()?;
-    let message = grounds(observed, parsed)?;
+    let message = approval_reason(observed, parsed)?;
     Some(decide(observed, "approval", "Approved", "AutoApproved", message))
 }
 
@@ -233,7 +235,7 @@ fn sign(observed: &Observed) -> Option<Action> {
     let serving = spec.signer_name == KUBELET_SERVING;
     Some(Action::Sign {
         target: Target::of(&*observed.request),
-        order: Box::new(Order {
+        order: Box::new(SigningParameters {
             request: (*observed.request).clone(),
             server_auth: serving,
             client_auth: !serving,

@@ -16,6 +16,8 @@ use k8s_openapi::{
 };
 use serde_json::json;
 
+#[allow(deprecated)]
+pub use crate::deprecated::spare;
 use crate::{action::Action, deployment::resolve_percent, meta, pods, replicaset::count, selector};
 
 /// How long an evicted pod may live on before it counts as spared, and how long a pod is marked as a target of a
@@ -217,7 +219,7 @@ pub fn is_target(pod: &Pod) -> bool {
 /// Takes the mark of a disruption off a pod that was not deleted after all. `since` is when the mark was first seen: the time in
 /// it is by the clock of the API server that made it.
 #[must_use]
-pub fn spare(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
+pub fn clear_stale_target(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
     if !is_target(pod) {
         return Vec::new();
     }
@@ -305,7 +307,8 @@ mod tests {
                 .unwrap()
         };
         let after = |pod: &Pod, seconds| {
-            let actions = spare(pod, Timestamp::UNIX_EPOCH, meta::after_seconds(Timestamp::UNIX_EPOCH, seconds));
+            let actions =
+                clear_stale_target(pod, Timestamp::UNIX_EPOCH, meta::after_seconds(Timestamp::UNIX_EPOCH, seconds));
             actions.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let target = pod("True", "Running");

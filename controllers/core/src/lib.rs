@@ -4,6 +4,8 @@
 //! it wants done. The time is part of what it sees. The runtime carries the actions out, and a write's own event brings
 //! the key back, so that one path serves normal running, retry and restart.
 
+#![forbid(unsafe_code)]
+
 pub mod action;
 pub mod autoscaler;
 pub mod claim;
@@ -13,6 +15,7 @@ pub mod cron_job;
 pub mod csr;
 pub mod daemonset;
 pub mod deployment;
+mod deprecated;
 pub mod disruption;
 pub mod endpoint;
 pub mod ephemeral_volume;

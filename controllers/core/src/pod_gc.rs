@@ -5,13 +5,15 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
+#[allow(deprecated)]
+pub use crate::deprecated::Home;
 use crate::{action::Action, meta, node, pods};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// Where a pod's node stands.
 #[derive(Clone, Debug)]
-pub enum Home {
+pub enum NodeState {
     /// The pod is bound to no node.
     None,
     /// The node exists.
@@ -26,7 +28,7 @@ pub struct Observed {
     /// The pod.
     pub pod: Arc<Pod>,
     /// Its node.
-    pub home: Home,
+    pub home: NodeState,
     /// The time.
     pub now: Timestamp,
 }
@@ -36,9 +38,9 @@ pub struct Observed {
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let pod = &*observed.pod;
     match &observed.home {
-        Home::None if meta::is_deleting(pod) => vec![Action::delete_now(pod)],
-        Home::Absent => remove(observed, "PodGC: node no longer exists"),
-        Home::Present(home) if meta::is_deleting(pod) && node::readiness(home) != "True" => {
+        NodeState::None if meta::is_deleting(pod) => vec![Action::delete_now(pod)],
+        NodeState::Absent => remove(observed, "PodGC: node no longer exists"),
+        NodeState::Present(home) if meta::is_deleting(pod) && node::readiness(home) != "True" => {
             let taints = home.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
             if taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE) {
                 remove(observed, "PodGC: node is out of service")
@@ -46,7 +48,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
                 Vec::new()
             }
         }
-        Home::None | Home::Present(_) => Vec::new(),
+        NodeState::None | NodeState::Present(_) => Vec::new(),
     }
 }
 

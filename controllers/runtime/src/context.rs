@@ -3,18 +3,18 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::autoscaler::Past;
+use xebec_controllers_core::autoscaler::ScaleHistory;
 
-use crate::{discovery::Discovery, garbage::Garbage, meter::Meter, world::World};
+use crate::{discovery::Discovery, garbage::GraphBuilder, informers::Informers, pod_metrics::PodMetricsClient};
 
 /// What every controller may look at.
 pub(crate) struct Context {
-    pub(crate) world: Arc<World>,
-    pub(crate) garbage: Arc<Garbage>,
+    pub(crate) informers: Arc<Informers>,
+    pub(crate) garbage: Arc<GraphBuilder>,
     pub(crate) discovery: Arc<Discovery>,
-    pub(crate) meter: Meter,
+    pub(crate) pod_metrics: PodMetricsClient,
     /// What autoscalers did lately.
-    pub(crate) autoscaled: Mutex<HashMap<ObjectKey, Past>>,
+    pub(crate) scale_history: Mutex<HashMap<ObjectKey, ScaleHistory>>,
     pub(crate) settings: Settings,
 }
 

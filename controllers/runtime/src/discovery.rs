@@ -24,12 +24,12 @@ const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=met
 
 /// A kind the API server serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Served {
+pub(crate) struct DiscoveredResource {
     pub(crate) resource: Resource,
     pub(crate) verbs: Vec<String>,
 }
 
-impl Served {
+impl DiscoveredResource {
     pub(crate) fn allows(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|have| have == verb))
     }
@@ -37,12 +37,12 @@ impl Served {
 
 /// What the API server serves, and what it would not say.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Catalog {
-    pub(crate) kinds: Vec<Served>,
+pub(crate) struct DiscoveredResources {
+    pub(crate) kinds: Vec<DiscoveredResource>,
     pub(crate) failures: Vec<String>,
 }
 
-impl Catalog {
+impl DiscoveredResources {
     /// The kind an owner reference names, in whatever version.
     pub(crate) fn find(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
@@ -56,7 +56,7 @@ impl Catalog {
 /// Remembers what the API server serves.
 #[derive(Default)]
 pub(crate) struct Discovery {
-    last: Mutex<Option<(Instant, Arc<Catalog>)>>,
+    last: Mutex<Option<(Instant, Arc<DiscoveredResources>)>>,
 }
 
 #[derive(Deserialize)]
@@ -79,7 +79,7 @@ impl Discovery {
     }
 
     /// What is served, at most [`FRESH`] old.
-    pub(crate) async fn catalog(&self, client: &Client) -> Result<Arc<Catalog>, kube::Error> {
+    pub(crate) async fn catalog(&self, client: &Client) -> Result<Arc<DiscoveredResources>, kube::Error> {
         if let Some((at, catalog)) = &*self.last.lock()
             && at.elapsed() < FRESH
             && catalog.failures.is_empty()
@@ -159,8 +159,8 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
     }
 }
 
-async fn discover(client: &Client) -> Result<Catalog, kube::Error> {
-    let mut catalog = Catalog::default();
+async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
+    let mut catalog = DiscoveredResources::default();
     catalog.add("v1", client.list_core_api_resources("v1").await?);
     for group in client.list_api_groups().await?.groups {
         // Not every resource is there in the version that its group prefers: each definition has versions of its own.
@@ -176,7 +176,7 @@ async fn discover(client: &Client) -> Result<Catalog, kube::Error> {
     Ok(catalog)
 }
 
-impl Catalog {
+impl DiscoveredResources {
     /// Adds the resources of a version that no earlier one has.
     fn add(&mut self, group_version: &str, list: APIResourceList) {
         let (group, version) = group_version.rsplit_once('/').unwrap_or(("", group_version));
@@ -191,7 +191,7 @@ impl Catalog {
         for found in
             list.resources.into_iter().filter(|found| !found.name.contains('/') && !known.contains(&found.name))
         {
-            self.kinds.push(Served {
+            self.kinds.push(DiscoveredResource {
                 resource: Resource {
                     group: Cow::Owned(group.to_owned()),
                     version: Cow::Owned(version.to_owned()),
@@ -218,7 +218,7 @@ mod tests {
             let resources: Vec<_> = names.iter().map(resource).collect();
             serde_json::from_value(json!({"groupVersion": "e.com/v1", "resources": resources})).expect("a list")
         };
-        let mut catalog = Catalog::default();
+        let mut catalog = DiscoveredResources::default();
         catalog.add("e.com/v1", list(&["widgets", "widgets/status"]));
         catalog.add("e.com/v1beta1", list(&["widgets", "gadgets"]));
         let found: Vec<_> =

@@ -14,7 +14,7 @@ use xebec_controllers_core::{Action, Failure};
 
 use crate::{
     context::Context,
-    execute::{Error, Executor, Written},
+    execute::{Error, Executor, PendingWrite},
 };
 
 /// How long one attempt waits for the caches to show this process's own writes.
@@ -33,7 +33,7 @@ pub(crate) enum Decide {
     Live(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey) -> Observing<'a>),
 }
 
-/// One controller: a row of the table.
+/// One controller: its informers, event handlers and reconcile function.
 pub(crate) struct Controller {
     /// Upstream's name, as in `--controllers`.
     pub(crate) name: &'static str,
@@ -50,40 +50,40 @@ pub(crate) struct Controller {
 }
 
 #[derive(Default)]
-struct Memory {
+struct KeyState {
     /// Own writes per key.
-    writes: HashMap<ObjectKey, (Instant, Vec<Written>)>,
+    writes: HashMap<ObjectKey, (Instant, Vec<PendingWrite>)>,
     /// Why a key failed last.
     failures: HashMap<ObjectKey, Failure>,
 }
 
 /// A controller with its queue, which outlives leaderships: on a master that does not lead it collects the keys that
 /// changed, each once.
-pub(crate) struct Loop {
-    row: &'static Controller,
+pub(crate) struct ControllerLoop {
+    controller: &'static Controller,
     context: Arc<Context>,
     queue: Queue<ObjectKey>,
-    memory: Mutex<Memory>,
+    state: Mutex<KeyState>,
 }
 
-impl Loop {
-    pub(crate) fn new(row: &'static Controller, context: &Arc<Context>) -> Arc<Self> {
+impl ControllerLoop {
+    pub(crate) fn new(controller: &'static Controller, context: &Arc<Context>) -> Arc<Self> {
         let queue = Queue::new();
-        (row.wake)(context, &queue);
-        Arc::new(Self { row, context: Arc::clone(context), queue, memory: Mutex::default() })
+        (controller.wake)(context, &queue);
+        Arc::new(Self { controller, context: Arc::clone(context), queue, state: Mutex::default() })
     }
 
     /// Works until `stop`. Work under way is dropped then; the fence has fallen already.
     pub(crate) async fn lead(self: Arc<Self>, executor: Executor, workers: usize, stop: CancellationToken) {
         let work = async {
-            (self.row.synced)(&self.context).await;
+            (self.controller.synced)(&self.context).await;
             // An earlier leadership of this process may have ended in the middle of a key. What it wrote is still
             // waited for.
-            self.memory.lock().failures.clear();
-            for key in (self.row.keys)(&self.context) {
+            self.state.lock().failures.clear();
+            for key in (self.controller.keys)(&self.context) {
                 self.queue.add(key);
             }
-            let workers = if self.row.concurrent { workers.max(1) } else { 1 };
+            let workers = if self.controller.concurrent { workers.max(1) } else { 1 };
             futures::future::join_all((0..workers).map(|_| self.work(&executor))).await;
         };
         tokio::select! {
@@ -110,10 +110,10 @@ impl Loop {
                 }
                 Err(error) => {
                     let pause = self.queue.add_rate_limited(key.clone());
-                    if error.is_ordinary() {
-                        tracing::debug!(controller = self.row.name, %key, %error, ?pause, "again");
+                    if error.is_expected() {
+                        tracing::debug!(controller = self.controller.name, %key, %error, ?pause, "cache is stale; retrying");
                     } else {
-                        tracing::warn!(controller = self.row.name, %key, %error, ?pause, "retrying");
+                        tracing::warn!(controller = self.controller.name, %key, %error, ?pause, "failed to reconcile; retrying");
                     }
                 }
             }
@@ -121,17 +121,17 @@ impl Loop {
     }
 
     async fn attempt(&self, executor: &Executor, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let before = self.memory.lock().writes.remove(key);
+        let before = self.state.lock().writes.remove(key);
         if let Some((at, writes)) = before
-            && !self.context.world.catch_up(&writes, CATCH_UP_MAX).await
+            && !self.context.informers.catch_up(&writes, CATCH_UP_MAX).await
             && at.elapsed() < WRITE_REMEMBERED_MAX
         {
-            self.memory.lock().writes.insert(key.clone(), (at, writes));
+            self.state.lock().writes.insert(key.clone(), (at, writes));
             return Err(Error::Behind);
         }
-        let failure = self.memory.lock().failures.remove(key);
+        let failure = self.state.lock().failures.remove(key);
         let actions =
-            match self.row.decide {
+            match self.controller.decide {
                 Decide::Cached(decide) => decide(&self.context, key, failure),
                 Decide::Live(decide) => decide(&self.context, executor, key).await.map_err(|source| {
                     Error::Request { action: "observe".to_owned(), failure: None, source: Box::new(source) }
@@ -140,14 +140,14 @@ impl Loop {
         if actions.is_empty() {
             return Ok(None);
         }
-        tracing::debug!(controller = self.row.name, %key, ?actions, "reconciling");
+        tracing::debug!(controller = self.controller.name, %key, ?actions, "reconciling");
         let done = executor.run(actions).await;
-        let mut memory = self.memory.lock();
+        let mut state = self.state.lock();
         if !done.written.is_empty() {
-            memory.writes.insert(key.clone(), (Instant::now(), done.written));
+            state.writes.insert(key.clone(), (Instant::now(), done.written));
         }
         if let Err(Error::Request { failure: Some(failure), .. }) = &done.result {
-            memory.failures.insert(key.clone(), (**failure).clone());
+            state.failures.insert(key.clone(), (**failure).clone());
         }
         done.result.map(|()| done.wake)
     }

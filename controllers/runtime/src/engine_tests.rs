@@ -7,18 +7,18 @@ use xebec_client::{ObjectKey, Recorder};
 
 use crate::{
     context::{Context, Settings},
-    engine::{Controller, Loop},
+    controllers,
+    engine::{Controller, ControllerLoop},
     execute::Executor,
     fake::Fake,
-    meter::Meter,
-    rows,
-    world::World,
+    informers::Informers,
+    pod_metrics::PodMetricsClient,
 };
 
 struct Cluster {
     fake: Fake,
     stop: CancellationToken,
-    loops: Vec<Arc<Loop>>,
+    loops: Vec<Arc<ControllerLoop>>,
 }
 
 impl Drop for Cluster {
@@ -32,11 +32,11 @@ fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let stop = CancellationToken::new();
     let client = fake.client();
     let context = Arc::new(Context {
-        world: World::open(&client, &stop),
+        informers: Informers::open(&client, &stop),
         garbage: Arc::default(),
         discovery: Arc::default(),
-        meter: Meter::default(),
-        autoscaled: Mutex::default(),
+        pod_metrics: PodMetricsClient::default(),
+        scale_history: Mutex::default(),
         settings: Settings {
             root_ca: Some("PEM".into()),
             fills_tokens: false,
@@ -53,8 +53,12 @@ fn start(fake: &Fake, names: &[&str]) -> Cluster {
     });
     let recorder = Recorder::start(client.clone(), "test", "test", stop.clone());
     let executor = Executor { client, recorder, authority: None };
-    let chosen = |row: &&&Controller| names.contains(&row.name);
-    let loops: Vec<_> = rows::TABLE.iter().filter(chosen).map(|row| Loop::new(row, &context)).collect();
+    let chosen = |controller: &&&Controller| names.contains(&controller.name);
+    let loops: Vec<_> = controllers::ALL_CONTROLLERS
+        .iter()
+        .filter(chosen)
+        .map(|controller| ControllerLoop::new(controller, &context))
+        .collect();
     for each in &loops {
         tokio::spawn(Arc::clone(each).lead(executor.clone(), 4, stop.clone()));
     }

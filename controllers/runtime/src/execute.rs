@@ -16,7 +16,7 @@ const SECRET_TOKEN_SECONDS: i64 = 10 * 365 * 24 * 3600;
 
 /// A write of this process that the caches must show before its key is looked at again.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
+pub(crate) struct PendingWrite {
     pub(crate) resource: Resource,
     pub(crate) key: ObjectKey,
     pub(crate) uid: Option<String>,
@@ -33,7 +33,7 @@ pub(crate) enum Error {
     #[error("{action}: {source}")]
     Outdated { action: String, source: Box<kube::Error> },
     /// The owner no longer is what the cache says.
-    #[error("{0} is gone or going")]
+    #[error("owner {0} is deleted or being deleted")]
     OwnerGone(Box<Target>),
     /// The API server refused or could not be reached.
     #[error("{action}: {source}")]
@@ -42,7 +42,7 @@ pub(crate) enum Error {
     #[error("{action}: {source}")]
     Sign { action: String, source: xebec_pki::Error },
     /// The caches do not show our own writes yet.
-    #[error("the caches are behind our own writes")]
+    #[error("the informer caches do not show this controller's last writes yet")]
     Behind,
     /// A request could not be built: a name that cannot stand in a URL.
     #[error("{action}: {source}")]
@@ -51,7 +51,7 @@ pub(crate) enum Error {
 
 impl Error {
     /// Whether this happens in ordinary running.
-    pub(crate) fn is_ordinary(&self) -> bool {
+    pub(crate) fn is_expected(&self) -> bool {
         matches!(self, Self::Outdated { .. } | Self::OwnerGone(_) | Self::Behind)
     }
 }
@@ -65,16 +65,16 @@ pub(crate) struct Executor {
 }
 
 /// What came of a list of actions.
-pub(crate) struct Done {
-    pub(crate) written: Vec<Written>,
+pub(crate) struct Execution {
+    pub(crate) written: Vec<PendingWrite>,
     pub(crate) wake: Option<std::time::Duration>,
     pub(crate) result: Result<(), Error>,
 }
 
 impl Executor {
     /// Carries out `actions` in order until one fails.
-    pub(crate) async fn run(&self, actions: Vec<Action>) -> Done {
-        let mut done = Done { written: Vec::new(), wake: None, result: Ok(()) };
+    pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
+        let mut done = Execution { written: Vec::new(), wake: None, result: Ok(()) };
         let mut rest = actions.into_iter().peekable();
         while let Some(action) = rest.next() {
             let mut batch = vec![action];
@@ -91,7 +91,7 @@ impl Executor {
 
     /// Creations start slowly, so that a quota or a broken webhook is met by one request and not by hundreds
     /// (upstream's `slowStartBatch`).
-    async fn run_batch(&self, batch: Vec<Action>, done: &mut Done) -> Result<(), Error> {
+    async fn run_batch(&self, batch: Vec<Action>, done: &mut Execution) -> Result<(), Error> {
         let slow = matches!(batch[0], Action::Create { .. });
         let mut rest = batch.into_iter();
         let mut size = if slow { 1 } else { usize::MAX };
@@ -105,7 +105,7 @@ impl Executor {
                     done.wake = Some(done.wake.map_or(*after, |earlier| earlier.min(*after)));
                 }
             }
-            let results: Vec<Result<Option<Written>, Error>> =
+            let results: Vec<Result<Option<PendingWrite>, Error>> =
                 stream::iter(part).map(|action| self.one(action)).buffered(WRITES_AT_ONCE_MAX).collect().await;
             for result in results.iter().flatten() {
                 done.written.extend(result.clone());
@@ -115,9 +115,9 @@ impl Executor {
         }
     }
 
-    async fn one(&self, action: Action) -> Result<Option<Written>, Error> {
+    async fn one(&self, action: Action) -> Result<Option<PendingWrite>, Error> {
         let name = action.to_string();
-        tracing::debug!(action = name, "acting");
+        tracing::debug!(action = name, "executing action");
         match action {
             Action::Wake { .. } => Ok(None),
             Action::Event { involved, warning, reason, message } => {
@@ -167,7 +167,7 @@ impl Executor {
         self.client.request(request).await
     }
 
-    async fn verify(&self, action: &str, target: Target, uid: &str) -> Result<Option<Written>, Error> {
+    async fn verify(&self, action: &str, target: Target, uid: &str) -> Result<Option<PendingWrite>, Error> {
         match self.send(Method::GET, &target, None, &Value::Null).await {
             Ok(object) => {
                 let meta = &object["metadata"];
@@ -179,7 +179,7 @@ impl Executor {
         }
     }
 
-    async fn create(&self, action: &str, target: Target, body: Value) -> Result<Option<Written>, Error> {
+    async fn create(&self, action: &str, target: Target, body: Value) -> Result<Option<PendingWrite>, Error> {
         let owner = controller(&body);
         match self.send(Method::POST, &target, None, &body).await {
             Ok(object) => {
@@ -207,7 +207,12 @@ impl Executor {
         }
     }
 
-    async fn delete(&self, action: &str, target: &Target, options: &DeleteOptions) -> Result<Option<Written>, Error> {
+    async fn delete(
+        &self,
+        action: &str,
+        target: &Target,
+        options: &DeleteOptions,
+    ) -> Result<Option<PendingWrite>, Error> {
         let mut body = json!({ "kind": "DeleteOptions", "apiVersion": "v1" });
         if let Some(uid) = &options.uid {
             body["preconditions"]["uid"] = json!(uid);
@@ -222,7 +227,7 @@ impl Executor {
             body["propagationPolicy"] = json!(propagation.as_str());
         }
         match self.send(Method::DELETE, target, None, &body).await {
-            Ok(_) => Ok(Some(Written {
+            Ok(_) => Ok(Some(PendingWrite {
                 resource: target.resource.clone(),
                 key: ObjectKey::new(target.namespace.clone().unwrap_or_default(), &target.name),
                 uid: options.uid.clone(),
@@ -241,7 +246,7 @@ impl Executor {
         }
     }
 
-    async fn delete_all(&self, action: &str, target: &Target) -> Result<Option<Written>, Error> {
+    async fn delete_all(&self, action: &str, target: &Target) -> Result<Option<PendingWrite>, Error> {
         let body = json!({ "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background" });
         match self.send(Method::DELETE, target, None, &body).await {
             Ok(_) => Ok(None),
@@ -264,7 +269,12 @@ impl Executor {
         }
     }
 
-    async fn sign(&self, action: &str, target: &Target, order: csr::Order) -> Result<Option<Written>, Error> {
+    async fn sign(
+        &self,
+        action: &str,
+        target: &Target,
+        order: csr::SigningParameters,
+    ) -> Result<Option<PendingWrite>, Error> {
         let Some(authority) = self.authority.clone() else { return Ok(None) };
         let usages = [(order.server_auth, Usage::Server), (order.client_auth, Usage::Client)];
         let options = SignOptions {
@@ -289,7 +299,7 @@ impl Executor {
         uid: &str,
         account: &str,
         mut body: Value,
-    ) -> Result<Option<Written>, Error> {
+    ) -> Result<Option<PendingWrite>, Error> {
         let accounts = Target {
             resource: Resource::of::<k8s_openapi::api::core::v1::ServiceAccount>(),
             namespace: target.namespace.clone(),
@@ -327,7 +337,7 @@ fn together(first: &Action, next: &Action) -> bool {
     }
 }
 
-fn settle(action: &str, target: &Target, answer: Result<Value, kube::Error>) -> Result<Option<Written>, Error> {
+fn settle(action: &str, target: &Target, answer: Result<Value, kube::Error>) -> Result<Option<PendingWrite>, Error> {
     match answer {
         Ok(object) => Ok(Some(written(target, &object, false))),
         Err(error) if failure::is_not_found(&error) => Ok(None),
@@ -341,9 +351,9 @@ fn settle(action: &str, target: &Target, answer: Result<Value, kube::Error>) -> 
     }
 }
 
-fn written(target: &Target, object: &Value, removed: bool) -> Written {
+fn written(target: &Target, object: &Value, removed: bool) -> PendingWrite {
     let text = |field: &str| object["metadata"][field].as_str().map(str::to_owned);
-    Written {
+    PendingWrite {
         resource: target.resource.clone(),
         key: ObjectKey::new(
             target.namespace.clone().unwrap_or_default(),

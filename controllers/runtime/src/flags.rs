@@ -11,55 +11,55 @@ pub struct Flags {
     /// Elect one leader among all instances before any controller starts.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,
-    /// Name under which this instance campaigns; the host's name and a process identifier when absent.
+    /// Identity of this instance in leader election [default: the host name and a UUID].
     #[arg(long)]
     pub leader_elect_identity: Option<String>,
-    /// Address range of all pods, of which every node gets its own part.
+    /// CIDR of all pod IPs; each node gets a subnet of it.
     #[arg(long)]
     pub cluster_cidr: Option<IpNet>,
-    /// Address range of Services; never handed out to nodes.
+    /// CIDR of Service ClusterIPs; never allocated to nodes.
     #[arg(long)]
     pub service_cluster_ip_range: Option<IpNet>,
-    /// Give each Node a range of `--cluster-cidr`.
+    /// Allocate each Node a podCIDR from `--cluster-cidr`.
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
-    /// Prefix length of a node's IPv4 range.
+    /// Prefix length of a node's IPv4 podCIDR.
     #[arg(long, default_value_t = 24)]
     pub node_cidr_mask_size_ipv4: u8,
-    /// Certificate authority published to every namespace as ConfigMap `kube-root-ca.crt`.
+    /// CA bundle (PEM) published in every namespace as ConfigMap `kube-root-ca.crt`.
     #[arg(long)]
     pub root_ca_file: Option<PathBuf>,
     /// Private key of ServiceAccount tokens; legacy token Secrets are filled only when it is given.
     #[arg(long)]
     pub service_account_private_key_file: Option<PathBuf>,
-    /// Certificate of the authority that signs CertificateSigningRequests.
+    /// Certificate (PEM) of the CA that signs CertificateSigningRequests.
     #[arg(long)]
     pub cluster_signing_cert_file: Option<PathBuf>,
-    /// Private key of the authority that signs CertificateSigningRequests.
+    /// Private key (PEM) for `--cluster-signing-cert-file`.
     #[arg(long)]
     pub cluster_signing_key_file: Option<PathBuf>,
-    /// Longest life of a signed certificate.
+    /// Maximum validity of a signed certificate, such as 8760h.
     #[arg(long, default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,
-    /// A node whose Lease is older than this is counted as lost.
+    /// Time without a heartbeat after which a node is marked unreachable, such as 40s.
     #[arg(long, default_value = "40s", value_parser = parse_duration)]
     pub node_monitor_grace_period: Duration,
     /// Accepted for compatibility and unused: nodes are watched, with one timer each, never polled.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     pub node_monitor_period: Duration,
-    /// Terminated pods kept before the oldest are removed.
+    /// Number of terminated pods kept before the oldest are deleted; 0 keeps all.
     #[arg(long, default_value_t = 12_500)]
     pub terminated_pod_gc_threshold: usize,
-    /// Workers of each controller.
+    /// Number of objects that each controller reconciles concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_syncs: usize,
     /// Controllers to run: `*` for all, `name` to add, `-name` to leave out.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     pub controllers: Vec<String>,
-    /// Cloud provider whose loops run here: `none`, or `bare` for machines of one's own.
+    /// Cloud provider: `none`, or `bare` for bare-metal machines.
     #[arg(long, default_value = "none")]
     pub cloud_provider: String,
-    /// Addresses the `bare` provider gives to Services of type LoadBalancer.
+    /// CIDR from which the `bare` provider allocates addresses to LoadBalancer Services.
     #[arg(long)]
     pub load_balancer_cidr: Option<IpNet>,
     /// Address of `/healthz`, `/livez`, `/readyz` and `/metrics`, plain HTTP on the loopback by default.
@@ -74,7 +74,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     while !rest.is_empty() {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (number, after) = rest.split_at(end);
-        let number: f64 = number.parse().map_err(|_| format!("{text:?} is no duration"))?;
+        let number: f64 = number.parse().map_err(|_| format!("invalid duration {text:?}"))?;
         let end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
         let (unit, after) = after.split_at(end);
         total += number
@@ -83,7 +83,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
                 "m" => 60.0,
                 "s" => 1.0,
                 "ms" => 0.001,
-                _ => return Err(format!("{text:?} is no duration: units are h, m, s, ms")),
+                _ => return Err(format!("invalid duration {text:?}: the units are h, m, s, ms")),
             };
         rest = after;
     }

@@ -45,7 +45,7 @@ type ListListener = Box<dyn Fn() + Send + Sync>;
 
 /// The graph of every object, kept by watches.
 #[derive(Default)]
-pub(crate) struct Garbage {
+pub(crate) struct GraphBuilder {
     graph: Mutex<Graph>,
     queue: Mutex<Option<Queue<ObjectKey>>>,
     /// Kinds whose first list is not complete; `None` before the first discovery.
@@ -58,7 +58,7 @@ pub(crate) struct Garbage {
     rediscover: Notify,
 }
 
-impl Garbage {
+impl GraphBuilder {
     /// Watches every kind until `stop`.
     pub(crate) async fn watch(self: Arc<Self>, client: Client, discovery: Arc<Discovery>, stop: CancellationToken) {
         let work = async {
@@ -96,7 +96,7 @@ impl Garbage {
         let catalog = match discovery.catalog(client).await {
             Ok(catalog) => catalog,
             Err(error) => {
-                tracing::warn!(%error, "cannot discover what the API server serves");
+                tracing::warn!(%error, "failed to discover API resources");
                 return true;
             }
         };
@@ -154,7 +154,7 @@ impl Garbage {
             let event = match event {
                 Ok(event) => event,
                 Err(error) => {
-                    tracing::debug!(%resource, %error, "watch interrupted, resuming");
+                    tracing::debug!(%resource, %error, "failed to list or watch; retrying");
                     continue;
                 }
             };
@@ -229,10 +229,10 @@ impl Garbage {
 
     /// Sends to `queue` the name of a namespace that ends whenever an object in it is gone.
     pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &Queue<ObjectKey>) {
-        let (world, queue) = (Arc::downgrade(&context.world), queue.clone());
+        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
         self.on_gone(move |namespace| {
             let key = ObjectKey::cluster(namespace);
-            let object = world.upgrade().and_then(|world| world.namespaces.get(&key));
+            let object = informers.upgrade().and_then(|informers| informers.namespaces.get(&key));
             if object.is_some_and(|object| meta::is_deleting(&*object)) {
                 queue.add(key);
             }
@@ -296,13 +296,13 @@ pub(crate) fn decide<'a>(
         };
         let mut absent = BTreeSet::new();
         for owner in owners {
-            match ask(context, executor, &owner, namespace.as_deref()).await? {
-                Standing::Absent => {
+            match look_up_owner(context, executor, &owner, namespace.as_deref()).await? {
+                OwnerState::Absent => {
                     garbage.remember_absent(&owner.uid);
                     absent.insert(owner.uid);
                 }
-                Standing::Present => {}
-                Standing::Unknown => return Ok(vec![Action::Wake { after: UNKNOWN_KIND }]),
+                OwnerState::Present => {}
+                OwnerState::Unknown => return Ok(vec![Action::Wake { after: UNKNOWN_KIND }]),
             }
         }
         let graph = garbage.graph.lock();
@@ -311,38 +311,38 @@ pub(crate) fn decide<'a>(
     .boxed()
 }
 
-enum Standing {
+enum OwnerState {
     Present,
     Absent,
     /// The owner's kind is not served: nothing can be said, so nothing is deleted.
     Unknown,
 }
 
-async fn ask(
+async fn look_up_owner(
     context: &Context,
     executor: &Executor,
     owner: &OwnerReference,
     namespace: Option<&str>,
-) -> Result<Standing, kube::Error> {
+) -> Result<OwnerState, kube::Error> {
     if context.garbage.is_known_absent(&owner.uid) {
-        return Ok(Standing::Absent);
+        return Ok(OwnerState::Absent);
     }
     let catalog = context.discovery.catalog(&executor.client).await?;
     let Some(resource) = catalog.find(&owner.api_version, &owner.kind) else {
-        return Ok(Standing::Unknown);
+        return Ok(OwnerState::Unknown);
     };
     if resource.namespaced && namespace.is_none() {
         // A namespaced object cannot own one of the cluster's scope; upstream leaves such objects alone too.
-        return Ok(Standing::Unknown);
+        return Ok(OwnerState::Unknown);
     }
     let request = Request::get(resource.path(namespace, Some(&owner.name), None))
         .header(http::header::ACCEPT, "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json")
         .body(Vec::new())
         .map_err(kube::Error::HttpError)?;
     match executor.client.request::<Value>(request).await {
-        Ok(object) if object["metadata"]["uid"] == owner.uid.as_str() => Ok(Standing::Present),
-        Ok(_) => Ok(Standing::Absent),
-        Err(error) if failure::is_not_found(&error) => Ok(Standing::Absent),
+        Ok(object) if object["metadata"]["uid"] == owner.uid.as_str() => Ok(OwnerState::Present),
+        Ok(_) => Ok(OwnerState::Absent),
+        Err(error) if failure::is_not_found(&error) => Ok(OwnerState::Absent),
         Err(error) => Err(error),
     }
 }

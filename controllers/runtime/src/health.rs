@@ -32,7 +32,7 @@ pub(crate) async fn serve(address: SocketAddr, health: Arc<Health>, stop: Cancel
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    tracing::debug!(%error, "health connection not accepted");
+                    tracing::debug!(%error, "failed to accept a health connection");
                     continue;
                 }
             },

@@ -4,7 +4,10 @@
 //! out its actions, and the two things it must ask the API server itself: what kinds there are, and whether an owner is
 //! really gone.
 
+#![forbid(unsafe_code)]
+
 mod context;
+mod controllers;
 mod discovery;
 mod engine;
 #[cfg(test)]
@@ -16,10 +19,9 @@ mod first_seen;
 mod flags;
 mod garbage;
 mod health;
-mod meter;
-mod rows;
+mod informers;
+mod pod_metrics;
 mod run;
-mod world;
 
 pub use flags::Flags;
 pub use run::{Error, run};

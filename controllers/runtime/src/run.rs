@@ -11,15 +11,15 @@ use xebec_pki::Authority;
 
 use crate::{
     context::{Context, Settings},
+    controllers,
     discovery::Discovery,
-    engine::Loop,
+    engine::ControllerLoop,
     execute::Executor,
     flags::Flags,
-    garbage::Garbage,
+    garbage::GraphBuilder,
     health::{self, Health},
-    meter::Meter,
-    rows,
-    world::World,
+    informers::Informers,
+    pod_metrics::PodMetricsClient,
 };
 
 /// Name of the leadership, and of the Lease that mirrors it.
@@ -32,7 +32,7 @@ pub enum Error {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// A file could not be read.
-    #[error("cannot read {path}: {source}")]
+    #[error("failed to read {path}: {source}")]
     File {
         /// The file.
         path: PathBuf,
@@ -41,13 +41,13 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The signing authority is unusable.
-    #[error("the cluster signing certificate or key is unusable: {0}")]
+    #[error("invalid cluster signing certificate or key: {0}")]
     Authority(#[from] xebec_pki::Error),
     /// Flags contradict each other.
     #[error("{0}")]
     Flags(String),
     /// The health address cannot be served.
-    #[error("cannot serve health on {address}: {source}")]
+    #[error("failed to serve health endpoints on {address}: {source}")]
     Health {
         /// The address.
         address: std::net::SocketAddr,
@@ -81,20 +81,22 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let stop = stop.child_token();
     let guard = stop.clone().drop_guard();
     let context = Arc::new(Context {
-        world: World::open(&client, &stop),
+        informers: Informers::open(&client, &stop),
         garbage: Arc::default(),
         discovery: Arc::default(),
-        meter: Meter::default(),
-        autoscaled: Mutex::default(),
+        pod_metrics: PodMetricsClient::default(),
+        scale_history: Mutex::default(),
         settings,
     });
-    let (garbage, discovery): (Arc<Garbage>, Arc<Discovery>) = (context.garbage.clone(), context.discovery.clone());
+    let (garbage, discovery): (Arc<GraphBuilder>, Arc<Discovery>) =
+        (context.garbage.clone(), context.discovery.clone());
     tokio::spawn(garbage.watch(client.clone(), discovery, stop.clone()));
-    let loops: Vec<Arc<Loop>> = table.iter().map(|row| Loop::new(row, &context)).collect();
+    let loops: Vec<Arc<ControllerLoop>> =
+        table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();
     let health = Arc::new(Health::default());
     health.ready.store(true, Ordering::Relaxed);
 
-    let work = Work {
+    let work = LeaderTask {
         connection: connection.clone(),
         context,
         loops,
@@ -113,7 +115,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     result
 }
 
-async fn lead(flags: &Flags, connection: Connection, work: Work, stop: CancellationToken) {
+async fn lead(flags: &Flags, connection: Connection, work: LeaderTask, stop: CancellationToken) {
     if !flags.leader_elect {
         return work.lead(Fence::leading(None), stop).await;
     }
@@ -123,22 +125,22 @@ async fn lead(flags: &Flags, connection: Connection, work: Work, stop: Cancellat
 
 /// What one leadership needs.
 #[derive(Clone)]
-struct Work {
+struct LeaderTask {
     connection: Connection,
     context: Arc<Context>,
-    loops: Vec<Arc<Loop>>,
+    loops: Vec<Arc<ControllerLoop>>,
     authority: Option<Arc<Authority>>,
     workers: usize,
     host: String,
     health: Arc<Health>,
 }
 
-impl Work {
+impl LeaderTask {
     async fn lead(self, fence: Fence, stop: CancellationToken) {
         let client = match self.connection.fenced(&fence) {
             Ok(client) => client,
             Err(error) => {
-                tracing::error!(%error, "cannot make a client for this leadership");
+                tracing::error!(%error, "failed to create a fenced client");
                 return;
             }
         };
@@ -148,7 +150,7 @@ impl Work {
         // What an earlier leader wrote last must be seen before anything is decided.
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.context.world.catch_up_with_store(&executor.client) => {
+            () = self.context.informers.catch_up_with_store(&executor.client) => {
                 let runs = self.loops.iter().map(|each| {
                     Arc::clone(each).lead(executor.clone(), self.workers, stop.clone())
                 });
@@ -168,23 +170,26 @@ fn identity(flags: &Flags) -> String {
 
 fn chosen(wanted: &[String]) -> Result<Vec<&'static crate::engine::Controller>, Error> {
     let bare = |name: &str| name.trim_start_matches('-').to_owned();
-    if let Some(unknown) =
-        wanted.iter().find(|name| *name != "*" && !rows::TABLE.iter().any(|row| row.name == bare(name)))
-    {
-        let known: Vec<_> = rows::TABLE.iter().map(|row| row.name).collect();
-        return Err(Error::Flags(format!("--controllers: {unknown:?} is none of {}", known.join(", "))));
+    if let Some(unknown) = wanted.iter().find(|name| {
+        *name != "*" && !controllers::ALL_CONTROLLERS.iter().any(|controller| controller.name == bare(name))
+    }) {
+        let known: Vec<_> = controllers::ALL_CONTROLLERS.iter().map(|controller| controller.name).collect();
+        return Err(Error::Flags(format!(
+            "--controllers: unknown controller {unknown:?}; known controllers: {}",
+            known.join(", ")
+        )));
     }
     let is_chosen = |name: &str| {
         let named = wanted.iter().any(|want| want == name);
         let dropped = wanted.iter().any(|want| want.strip_prefix('-') == Some(name));
         named || (!dropped && wanted.iter().any(|want| want == "*"))
     };
-    Ok(rows::TABLE.iter().copied().filter(|row| is_chosen(row.name)).collect())
+    Ok(controllers::ALL_CONTROLLERS.iter().copied().filter(|controller| is_chosen(controller.name)).collect())
 }
 
 fn settings(flags: &Flags) -> Result<Settings, Error> {
     if flags.allocate_node_cidrs && flags.cluster_cidr.is_none() {
-        return Err(Error::Flags("--allocate-node-cidrs needs --cluster-cidr".to_owned()));
+        return Err(Error::Flags("--allocate-node-cidrs requires --cluster-cidr".to_owned()));
     }
     if let Some(cluster) = flags.cluster_cidr
         && flags.allocate_node_cidrs
@@ -196,7 +201,10 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         )));
     }
     if !matches!(flags.cloud_provider.as_str(), "none" | "bare") {
-        return Err(Error::Flags(format!("--cloud-provider: {:?} is neither none nor bare", flags.cloud_provider)));
+        return Err(Error::Flags(format!(
+            "--cloud-provider: unknown provider {:?}; use none or bare",
+            flags.cloud_provider
+        )));
     }
     let bare = flags.cloud_provider == "bare";
     Ok(Settings {
@@ -218,7 +226,9 @@ fn authority(flags: &Flags) -> Result<Option<Arc<Authority>>, Error> {
     match (&flags.cluster_signing_cert_file, &flags.cluster_signing_key_file) {
         (Some(certificate), Some(key)) => Ok(Some(Arc::new(Authority::load(certificate, key)?))),
         (None, None) => Ok(None),
-        _ => Err(Error::Flags("--cluster-signing-cert-file and --cluster-signing-key-file go together".to_owned())),
+        _ => Err(Error::Flags(
+            "--cluster-signing-cert-file and --cluster-signing-key-file must be set together".to_owned(),
+        )),
     }
 }
 

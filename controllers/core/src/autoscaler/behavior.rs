@@ -21,12 +21,12 @@ enum Way {
 
 /// What was recommended and done lately. It may be lost: then the next steps are a bit hastier.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct ScaleHistory {
     recommendations: Vec<(Timestamp, i32)>,
     changes: Vec<(Timestamp, i32)>,
 }
 
-impl Past {
+impl ScaleHistory {
     pub(super) fn note_change(&mut self, now: Timestamp, by: i32) {
         self.changes.push((now, by));
     }
@@ -50,7 +50,7 @@ pub(super) struct Limited {
 
 pub(super) fn limit(
     spec: &HorizontalPodAutoscalerSpec,
-    past: &mut Past,
+    past: &mut ScaleHistory,
     current: i32,
     wanted: i32,
     now: Timestamp,
@@ -96,7 +96,7 @@ pub(super) fn limit(
     Limited { replicas, able_to_scale, scaling_limited: scaling_limited.unwrap_or(within) }
 }
 
-impl Past {
+impl ScaleHistory {
     fn recent(&self, rules: Option<&HPAScalingRules>, default: i64, now: Timestamp) -> impl Iterator<Item = i32> {
         let seconds = rules.and_then(|rules| rules.stabilization_window_seconds).map_or(default, i64::from);
         let recent = self.recommendations.iter().filter(move |(at, _)| meta::after_seconds(*at, seconds) > now);

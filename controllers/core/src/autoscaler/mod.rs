@@ -21,11 +21,13 @@ use k8s_openapi::{
 };
 use serde_json::{Value, json};
 
+#[allow(deprecated)]
+pub use crate::deprecated::Past;
 use crate::{
     action::{Action, Target},
     meta,
 };
-pub use behavior::Past;
+pub use behavior::ScaleHistory;
 pub use ratio::Usage;
 
 /// Time between two looks (upstream's `--horizontal-pod-autoscaler-sync-period`): what pods use cannot be watched.
@@ -52,7 +54,7 @@ pub struct Observed {
     /// What their containers use, by the pod's UID and the container's name; of pods that are missing, nothing is known.
     pub usage: BTreeMap<String, BTreeMap<String, Usage>>,
     /// What was recommended and done lately.
-    pub past: Past,
+    pub past: ScaleHistory,
     /// The time.
     pub now: Timestamp,
 }
@@ -66,7 +68,7 @@ struct Proposal {
 
 /// Looks, scales if need be, and looks again after a while. The second value is the past as the next look has to see it.
 #[must_use]
-pub fn reconcile(observed: &Observed) -> (Vec<Action>, Past) {
+pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
     let autoscaler = &*observed.autoscaler;
     let mut past = observed.past.clone();
     let Some(spec) = autoscaler.spec.as_ref().filter(|_| !meta::is_deleting(autoscaler)) else {
@@ -135,7 +137,7 @@ fn decide(
     spec: &HorizontalPodAutoscalerSpec,
     current: i32,
     status: &mut Status<'_>,
-    past: &mut Past,
+    past: &mut ScaleHistory,
     actions: &mut Vec<Action>,
 ) -> Decided {
     let least = spec.min_replicas.unwrap_or(1);

@@ -54,7 +54,7 @@ fn observed(spec: Value, pods: &[Option<f64>]) -> Observed {
         }),
         usage: pods.iter().enumerate().filter_map(|(index, cpu)| Some((name(index), usage((*cpu)?)))).collect(),
         pods: (0..pods.len()).map(|index| pod(&name(index), true)).collect(),
-        past: Past::default(),
+        past: ScaleHistory::default(),
         now: at(0),
     }
 }
@@ -126,7 +126,7 @@ fn what_is_unknown_speaks_against_change() {
 fn shrinking_waits_and_growth_has_a_pace() {
     let busy = observed(json!({}), &[Some(100.0), Some(100.0)]);
     let past = reconcile(&busy).1;
-    let idle = |past: &Past, seconds| {
+    let idle = |past: &ScaleHistory, seconds| {
         let now = at(seconds);
         Observed { past: past.clone(), now, ..observed(json!({}), &[Some(10.0), Some(10.0)]) }
     };

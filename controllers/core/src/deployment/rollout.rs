@@ -289,7 +289,7 @@ impl<'a> Rollout<'a> {
     /// Ends a step of a rollout: judges progress too.
     pub(super) fn finish(mut self) -> Vec<Action> {
         let status = status::counts(&self);
-        let wake = self.conditions.judge_progress(
+        let wake = self.conditions.update_progress(
             self.deployment(),
             self.spec,
             &status,

@@ -167,7 +167,7 @@ impl Conditions {
     }
 
     /// Complete, progressing or stuck. Returns when to look again for the deadline's sake.
-    pub(super) fn judge_progress(
+    pub(super) fn update_progress(
         &mut self,
         deployment: &Deployment,
         spec: &DeploymentSpec,

@@ -8,9 +8,10 @@ use k8s_openapi::api::{
 };
 
 use super::{
-    Observed, indexes,
-    policy::{self, Verdict},
-    tally::Tally,
+    Observed,
+    counts::PodCounts,
+    indexes,
+    policy::{self, PolicyAction},
 };
 use crate::{action::Action, meta, pods, replicaset::count};
 
@@ -31,7 +32,7 @@ impl End {
     }
 }
 
-impl Tally<'_> {
+impl PodCounts<'_> {
     pub(super) fn end(&self, observed: &Observed, active: &[Arc<Pod>]) -> Option<End> {
         self.decided().or_else(|| self.failure(observed, active)).or_else(|| self.success(active))
     }
@@ -54,7 +55,7 @@ impl Tally<'_> {
         let spec = self.spec;
         let failed = self.owned.iter().filter(|pod| self.has_failed(pod));
         for pod in failed {
-            if let Verdict::FailJob(message) = policy::judge(spec.pod_failure_policy.as_ref(), pod) {
+            if let PolicyAction::FailJob(message) = policy::evaluate(spec.pod_failure_policy.as_ref(), pod) {
                 return Some(End::new(true, "PodFailurePolicy", message));
             }
         }

@@ -3,11 +3,11 @@
 //! Ends are counted exactly once although a pod and the Job are two objects (KEP-2307): a pod carries a finalizer, its UID
 //! goes into `status.uncountedTerminatedPods`, the finalizer comes off, and only then the counter moves.
 
+mod counts;
 mod end;
 mod indexes;
 mod policy;
 mod start;
-mod tally;
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::{
     claim::claim,
     meta, pods,
 };
-use tally::Tally;
+use counts::PodCounts;
 
 const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";
@@ -59,23 +59,23 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         actions.extend(time_to_live(observed, spec).filter(|_| !meta::is_deleting(job)));
         return actions;
     }
-    let tally = Tally::of(job, spec, &owned);
+    let counts = PodCounts::of(job, spec, &owned);
     let active: Vec<Arc<Pod>> = owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
-    let end = tally.end(observed, &active);
-    let status = tally.status(observed, end.as_ref(), &active);
+    let end = counts.end(observed, &active);
+    let status = counts.status(observed, end.as_ref(), &active);
     if job.status.as_ref() != Some(&status) {
         actions.extend(end::events(job, &status));
         let mut copy = job.clone();
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
-    actions.extend(tally.to_untrack.iter().map(untrack));
+    actions.extend(counts.to_untrack.iter().map(untrack));
     if end.is_some() {
         actions.extend(active.iter().map(|pod| Action::delete(&**pod)));
     } else if spec.suspend == Some(true) {
-        actions.extend(start::dismiss(&active));
+        actions.extend(start::delete_excess(&active));
     } else {
-        actions.extend(tally.run(observed, &active));
+        actions.extend(counts.run(observed, &active));
     }
     actions
 }

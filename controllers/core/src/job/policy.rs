@@ -12,7 +12,7 @@ use crate::meta;
 
 /// What a failed pod means.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PolicyAction {
     /// It counts towards the limits.
     Count,
     /// It counts for nothing.
@@ -24,15 +24,15 @@ pub(super) enum Verdict {
 }
 
 /// The verdict of the first rule that matches.
-pub(super) fn judge(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
+pub(super) fn evaluate(policy: Option<&PodFailurePolicy>, pod: &Pod) -> PolicyAction {
     let rules = policy.iter().flat_map(|policy| &policy.rules).enumerate();
     let matched = rules.filter_map(|(index, rule)| Some((index, rule, cause(rule, pod)?))).next();
-    let Some((index, rule, cause)) = matched else { return Verdict::Count };
+    let Some((index, rule, cause)) = matched else { return PolicyAction::Count };
     match rule.action.as_str() {
-        "Ignore" => Verdict::Ignore,
-        "FailIndex" => Verdict::FailIndex,
-        "FailJob" => Verdict::FailJob(format!("{cause} matching FailJob rule at index {index}")),
-        _ => Verdict::Count,
+        "Ignore" => PolicyAction::Ignore,
+        "FailIndex" => PolicyAction::FailIndex,
+        "FailJob" => PolicyAction::FailJob(format!("{cause} matching FailJob rule at index {index}")),
+        _ => PolicyAction::Count,
     }
 }
 
@@ -97,13 +97,13 @@ mod tests {
                 "conditions": [{ "type": condition, "status": "True" }],
                 "containerStatuses": [{ "name": container, "image": "", "imageID": "", "ready": false, "restartCount": 0,
                     "state": { "terminated": { "exitCode": code } } }] } });
-            judge(Some(&policy), &serde_json::from_value(pod).unwrap())
+            evaluate(Some(&policy), &serde_json::from_value(pod).unwrap())
         };
-        assert_eq!(judged("main", 3, "DisruptionTarget"), Verdict::Ignore);
-        assert_eq!(judged("side", 3, "Ready"), Verdict::FailIndex);
-        assert_eq!(judged("main", 1, "Ready"), Verdict::Count);
+        assert_eq!(judged("main", 3, "DisruptionTarget"), PolicyAction::Ignore);
+        assert_eq!(judged("side", 3, "Ready"), PolicyAction::FailIndex);
+        assert_eq!(judged("main", 1, "Ready"), PolicyAction::Count);
         let why = "Container main for pod a/p failed with exit code 3 matching FailJob rule at index 2";
-        assert_eq!(judged("main", 3, "Ready"), Verdict::FailJob(why.into()));
+        assert_eq!(judged("main", 3, "Ready"), PolicyAction::FailJob(why.into()));
     }
 
     #[test]

@@ -6,9 +6,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EnvVar, Pod};
 
 use super::{
-    INDEX, Observed, TRACKING, index_of,
-    policy::{self, Verdict},
-    tally::{INDEX_FAILURES, Tally, ended_at, failures_before},
+    INDEX, Observed, TRACKING,
+    counts::{INDEX_FAILURES, PodCounts, ended_at, failures_before},
+    index_of,
+    policy::{self, PolicyAction},
     untrack,
 };
 use crate::{
@@ -22,7 +23,7 @@ const BACKOFF_SECONDS_MIN: i64 = 10;
 /// Longest pause after a failed pod.
 const BACKOFF_SECONDS_MAX: i64 = 600;
 
-impl Tally<'_> {
+impl PodCounts<'_> {
     /// Starts what is missing, after a pause where pods failed, and ends what is too much.
     pub(super) fn run(&self, observed: &Observed, active: &[Arc<Pod>]) -> Vec<Action> {
         let parallelism = self.spec.parallelism.unwrap_or(1);
@@ -36,7 +37,7 @@ impl Tally<'_> {
         if active.len() > want {
             let mut surplus = active.to_vec();
             pods::rank_for_deletion(&mut surplus, observed.now, |_| 0);
-            actions.extend(dismiss(&surplus[..active.len() - want]));
+            actions.extend(delete_excess(&surplus[..active.len() - want]));
             return actions;
         }
         let missing = want.saturating_sub(active.len() + self.held_by_ending()).min(BURST_PODS_MAX);
@@ -108,7 +109,7 @@ impl Tally<'_> {
         annotations.insert(INDEX.to_owned(), index.to_string());
         if self.spec.backoff_limit_per_index.is_some() {
             let failures = self.last_failed(index).map_or(0, |last| {
-                let ignored = policy::judge(self.spec.pod_failure_policy.as_ref(), last) == Verdict::Ignore;
+                let ignored = policy::evaluate(self.spec.pod_failure_policy.as_ref(), last) == PolicyAction::Ignore;
                 failures_before(last) + i32::from(!ignored)
             });
             annotations.insert(INDEX_FAILURES.to_owned(), failures.to_string());
@@ -130,7 +131,7 @@ impl Tally<'_> {
 }
 
 /// Ends pods that are not needed. Without their finalizer they do not count as failed.
-pub(super) fn dismiss(pods: &[Arc<Pod>]) -> impl Iterator<Item = Action> {
+pub(super) fn delete_excess(pods: &[Arc<Pod>]) -> impl Iterator<Item = Action> {
     pods.iter().map(untrack).chain(pods.iter().map(|pod| Action::delete(&**pod)))
 }
 

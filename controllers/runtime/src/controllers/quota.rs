@@ -18,7 +18,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    world::{Kind, World},
+    informers::{Informer, Informers},
 };
 
 /// ResourceQuotas.
@@ -27,43 +27,57 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
     synced: synced!(quotas),
     wake: |context, queue| {
         context
-            .world
+            .informers
             .quotas
             .feed_with(queue, |quota| if quota::is_outdated(quota) { vec![ObjectKey::of(quota)] } else { Vec::new() });
         // Admission counts up; what makes room again has to be noticed here.
-        let (world, waken) = (Arc::downgrade(&context.world), queue.clone());
+        let (informers, quotas) = (Arc::downgrade(&context.informers), queue.clone());
         context.garbage.on_gone(move |namespace| {
-            world.upgrade().iter().for_each(|world| wake_namespace(world, &waken, namespace));
+            informers.upgrade().iter().for_each(|informers| wake_namespace(informers, &quotas, namespace));
         });
-        let (world, waken) = (Arc::downgrade(&context.world), queue.clone());
+        let (informers, quotas) = (Arc::downgrade(&context.informers), queue.clone());
         context.garbage.on_listed(move || {
-            world.upgrade().iter().flat_map(|world| world.quotas.keys()).for_each(|quota| waken.add(quota));
+            informers
+                .upgrade()
+                .iter()
+                .flat_map(|informers| informers.quotas.keys())
+                .for_each(|quota| quotas.add(quota));
         });
-        wake_by(context, queue, |world| &world.pods, |old, new| pods::is_terminated(old) != pods::is_terminated(new));
-        wake_by(context, queue, |world| &world.services, |old, new| old.spec != new.spec);
-        wake_by(context, queue, |world| &world.claims, |old, new| old.spec != new.spec || old.status != new.status);
+        wake_by(
+            context,
+            queue,
+            |informers| &informers.pods,
+            |old, new| pods::is_terminated(old) != pods::is_terminated(new),
+        );
+        wake_by(context, queue, |informers| &informers.services, |old, new| old.spec != new.spec);
+        wake_by(
+            context,
+            queue,
+            |informers| &informers.claims,
+            |old, new| old.spec != new.spec || old.status != new.status,
+        );
     },
-    keys: |context| context.world.quotas.keys(),
+    keys: |context| context.informers.quotas.keys(),
     decide: Decide::Live(count),
     concurrent: true,
 };
 
-fn wake_namespace(world: &World, queue: &Queue<ObjectKey>, namespace: &str) {
-    world.quotas.namespace(namespace).iter().for_each(|quota| queue.add(ObjectKey::of(&**quota)));
+fn wake_namespace(informers: &Informers, queue: &Queue<ObjectKey>, namespace: &str) {
+    informers.quotas.namespace(namespace).iter().for_each(|quota| queue.add(ObjectKey::of(&**quota)));
 }
 
 /// Wakes the quotas of a namespace when an object there may use less than before.
 fn wake_by<K: Cached + Object>(
     context: &Arc<Context>,
     queue: &Queue<ObjectKey>,
-    kind: fn(&World) -> &Arc<Kind<K>>,
+    kind: fn(&Informers) -> &Arc<Informer<K>>,
     matters: fn(&K, &K) -> bool,
 ) {
-    let (world, queue) = (Arc::downgrade(&context.world), queue.clone());
-    kind(&context.world).on_change(move |change| {
-        let (Some(old), Some(new), Some(world)) = (&change.old, &change.new, world.upgrade()) else { return };
+    let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+    kind(&context.informers).on_change(move |change| {
+        let (Some(old), Some(new), Some(informers)) = (&change.old, &change.new, informers.upgrade()) else { return };
         if matters(old, new) {
-            wake_namespace(&world, &queue, &change.key.namespace);
+            wake_namespace(&informers, &queue, &change.key.namespace);
         }
     });
 }

@@ -20,18 +20,18 @@ const REMEMBERED_MAX: Duration = Duration::from_secs(300);
 
 /// What containers use, as their kubelets tell.
 #[derive(Default)]
-pub(crate) struct Meter {
+pub(crate) struct PodMetricsClient {
     nodes: parking_lot::Mutex<BTreeMap<String, Known>>,
 }
 
 /// When a node was last asked for, and what its kubelet said.
-type Known = (Instant, Arc<Mutex<Reading>>);
+type Known = (Instant, Arc<Mutex<NodeSample>>);
 
 /// By the pods' UIDs and the containers' names.
 type Of<T> = BTreeMap<String, BTreeMap<String, T>>;
 
 #[derive(Default)]
-struct Reading {
+struct NodeSample {
     asked: Option<Instant>,
     /// Processor time used in all, and when that was.
     totals: Of<(Timestamp, u64)>,
@@ -61,12 +61,12 @@ struct PodReference {
 #[derive(Deserialize)]
 struct ContainerStats {
     name: String,
-    cpu: Option<Processor>,
+    cpu: Option<CpuStats>,
     memory: Option<Memory>,
 }
 
 #[derive(Deserialize)]
-struct Processor {
+struct CpuStats {
     time: Timestamp,
     #[serde(rename = "usageCoreNanoSeconds")]
     total: Option<u64>,
@@ -78,7 +78,7 @@ struct Memory {
     working_set: Option<u64>,
 }
 
-impl Meter {
+impl PodMetricsClient {
     /// What the containers on a node use; nothing while its kubelet does not say.
     pub(crate) async fn read(&self, client: &kube::Client, node: &str) -> Of<Usage> {
         let reading = {
@@ -93,7 +93,7 @@ impl Meter {
             match tokio::time::timeout(ANSWER_MAX, ask(client, node)).await {
                 Ok(Ok(summary)) => reading.take(summary),
                 Ok(Err(error)) => {
-                    tracing::debug!(node, %error, "its kubelet does not say what pods use");
+                    tracing::debug!(node, %error, "failed to read the kubelet's stats summary");
                     reading.usage.clear();
                 }
                 Err(_) => reading.usage.clear(),
@@ -109,7 +109,7 @@ async fn ask(client: &kube::Client, node: &str) -> Result<Summary, kube::Error> 
     client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
 }
 
-impl Reading {
+impl NodeSample {
     /// A rate takes two readings, so processor use is unknown after the first.
     fn take(&mut self, summary: Summary) {
         let (before, mut totals, mut usage) = (std::mem::take(&mut self.totals), Of::new(), Of::new());
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn processor_use_is_the_difference_of_two_readings() {
-        let mut reading = Reading::default();
+        let mut reading = NodeSample::default();
         reading.take(summary("2027-01-01T00:00:00Z", 5_000_000_000));
         assert_eq!(reading.usage["u"]["c"], Usage { cpu_milli: None, memory_bytes: 4096.0 });
         reading.take(summary("2027-01-01T00:00:10Z", 7_500_000_000));

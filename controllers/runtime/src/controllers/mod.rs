@@ -1,4 +1,4 @@
-//! The table of controllers. A row says which changes wake which keys and what is seen of a key; the decision is in the
+//! The controllers. Each entry says which changes enqueue which keys and what is read for a key; the decision is in the
 //! core crate.
 
 mod apps;
@@ -14,16 +14,16 @@ mod volumes;
 
 use crate::engine::Controller;
 
-/// Waits for the caches a row reads.
+/// Waits for the informers that a controller reads.
 macro_rules! synced {
     ($($kind:ident),+) => {
-        |context| Box::pin(async move { $(context.world.$kind.synced().await;)+ })
+        |context| Box::pin(async move { $(context.informers.$kind.synced().await;)+ })
     };
 }
 pub(crate) use synced;
 
 /// Every controller there is.
-pub(crate) const TABLE: &[&Controller] = &[
+pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &apps::REPLICA_SET,
     &apps::REPLICATION_CONTROLLER,
     &apps::DEPLOYMENT,
@@ -32,7 +32,7 @@ pub(crate) const TABLE: &[&Controller] = &[
     &network::ENDPOINT_SLICE_MIRROR,
     &nodes::LIFECYCLE,
     &nodes::EVICTION,
-    &nodes::ADDRESS_RANGES,
+    &nodes::NODE_IPAM,
     &nodes::POD_GC,
     &nodes::TERMINATED_PODS,
     &cluster::SERVICE_ACCOUNT,
@@ -48,7 +48,7 @@ pub(crate) const TABLE: &[&Controller] = &[
     &autoscaler::AUTOSCALER,
     &quota::RESOURCE_QUOTA,
     &disruption::DISRUPTION,
-    &disruption::SPARED_PODS,
+    &disruption::STALE_DISRUPTION,
     &volumes::BINDER,
     &volumes::EPHEMERAL,
     &volumes::CLAIM_PROTECTION,

@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 
 use super::{
     TRACKING, index_of, indexes,
-    policy::{self, Verdict},
+    policy::{self, PolicyAction},
 };
 use crate::{meta, pods, replicaset::count};
 
@@ -20,7 +20,7 @@ pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-c
 const UNCOUNTED_MAX: usize = 500;
 
 /// Ends of pods, and what they mean.
-pub(super) struct Tally<'a> {
+pub(super) struct PodCounts<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a JobSpec,
     /// Pods of the Job.
@@ -37,13 +37,13 @@ pub(super) struct Tally<'a> {
     ending: bool,
 }
 
-impl<'a> Tally<'a> {
+impl<'a> PodCounts<'a> {
     pub(super) fn of(job: &'a Job, spec: &'a JobSpec, owned: &'a [Arc<Pod>]) -> Self {
         let status = job.status.clone().unwrap_or_default();
         let ending = status.conditions.iter().flatten().any(|condition| {
             matches!(condition.type_.as_str(), "FailureTarget" | "SuccessCriteriaMet") && condition.status == "True"
         });
-        let mut tally = Self {
+        let mut counts = Self {
             job,
             spec,
             owned,
@@ -62,27 +62,27 @@ impl<'a> Tally<'a> {
         let mut known: BTreeSet<String> = BTreeSet::new();
         for uid in noted.succeeded.into_iter().flatten() {
             if tracked(&uid) {
-                tally.uncounted.succeeded.get_or_insert_default().push(uid.clone());
-            } else if !tally.is_indexed() {
-                tally.succeeded += 1;
+                counts.uncounted.succeeded.get_or_insert_default().push(uid.clone());
+            } else if !counts.is_indexed() {
+                counts.succeeded += 1;
             }
             known.insert(uid);
         }
         for uid in noted.failed.into_iter().flatten() {
             if tracked(&uid) {
-                tally.uncounted.failed.get_or_insert_default().push(uid.clone());
+                counts.uncounted.failed.get_or_insert_default().push(uid.clone());
             } else {
-                tally.failed += 1;
+                counts.failed += 1;
             }
             known.insert(uid);
         }
         for pod in owned {
-            tally.note(pod, &known);
+            counts.note(pod, &known);
         }
-        if tally.is_indexed() {
-            tally.succeeded = count(tally.completed.len());
+        if counts.is_indexed() {
+            counts.succeeded = count(counts.completed.len());
         }
-        tally
+        counts
     }
 
     pub(super) fn is_indexed(&self) -> bool {
@@ -111,26 +111,26 @@ impl<'a> Tally<'a> {
             if noted.sum::<usize>() >= UNCOUNTED_MAX {
                 return;
             }
-            self.judge(pod, uid, succeeded);
+            self.evaluate(pod, uid, succeeded);
         }
         if !(failed && self.is_remembered(pod)) {
             self.to_untrack.push(Arc::clone(pod));
         }
     }
 
-    fn judge(&mut self, pod: &Pod, uid: String, succeeded: bool) {
+    fn evaluate(&mut self, pod: &Pod, uid: String, succeeded: bool) {
         let index = index_of(pod).filter(|index| self.is_indexed() && *index < self.spec.completions.unwrap_or(0));
         if succeeded {
             self.uncounted.succeeded.get_or_insert_default().push(uid);
             self.completed.extend(index);
             return;
         }
-        let verdict = policy::judge(self.spec.pod_failure_policy.as_ref(), pod);
+        let verdict = policy::evaluate(self.spec.pod_failure_policy.as_ref(), pod);
         let worn_out = self.spec.backoff_limit_per_index.is_some_and(|limit| failures_before(pod) >= limit);
-        if verdict == Verdict::FailIndex || verdict == Verdict::Count && worn_out {
+        if verdict == PolicyAction::FailIndex || verdict == PolicyAction::Count && worn_out {
             self.failed_indexes.extend(index.filter(|index| !self.completed.contains(index)));
         }
-        if verdict != Verdict::Ignore {
+        if verdict != PolicyAction::Ignore {
             self.uncounted.failed.get_or_insert_default().push(uid);
         }
     }

@@ -18,11 +18,11 @@ fn provider(context: &Context) -> Option<Bare> {
 pub(crate) static NODES: Controller = Controller {
     name: "cloud-node-controller",
     synced: synced!(nodes),
-    wake: |context, queue| context.world.nodes.feed(queue),
-    keys: |context| context.world.nodes.keys(),
+    wake: |context, queue| context.informers.nodes.feed(queue),
+    keys: |context| context.informers.nodes.keys(),
     decide: Decide::Cached(|context, key, _| {
         let Some(provider) = provider(context) else { return Vec::new() };
-        let node = context.world.nodes.get(key);
+        let node = context.informers.nodes.get(key);
         node.map(|node| cloud::reconcile_node(&node, &provider)).unwrap_or_default()
     }),
     concurrent: true,
@@ -33,11 +33,11 @@ pub(crate) static SERVICES: Controller = Controller {
     name: "service-lb-controller",
     synced: synced!(services),
     // One key for all Services: two at once could be given the same address.
-    wake: |context, queue| context.world.services.feed_with(queue, |_| vec![ObjectKey::cluster(ALL)]),
+    wake: |context, queue| context.informers.services.feed_with(queue, |_| vec![ObjectKey::cluster(ALL)]),
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
         let Some(provider) = provider(context) else { return Vec::new() };
-        cloud::reconcile_services(&context.world.services.list(), &provider)
+        cloud::reconcile_services(&context.informers.services.list(), &provider)
     }),
     concurrent: false,
 };

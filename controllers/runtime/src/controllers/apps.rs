@@ -14,7 +14,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    world::{Kind, OWNER, World, owner_key},
+    informers::{Informer, Informers, OWNER, owner_key},
 };
 
 /// ReplicaSets.
@@ -22,15 +22,15 @@ pub(crate) static REPLICA_SET: Controller = Controller {
     name: "replicaset-controller",
     synced: synced!(replica_sets, pods),
     wake: |context, queue| {
-        context.world.replica_sets.feed(queue);
-        wake_by_pods(context, queue, "ReplicaSet", |world| &world.replica_sets);
+        context.informers.replica_sets.feed(queue);
+        wake_by_pods(context, queue, "ReplicaSet", |informers| &informers.replica_sets);
     },
-    keys: |context| context.world.replica_sets.keys(),
+    keys: |context| context.informers.replica_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
-        let world = &context.world;
-        let Some(owner) = world.replica_sets.get(key) else { return Vec::new() };
-        let related = siblings(world, &owner);
-        replicaset::reconcile(&observe_pods(world, owner, related, failure))
+        let informers = &context.informers;
+        let Some(owner) = informers.replica_sets.get(key) else { return Vec::new() };
+        let related = siblings(informers, &owner);
+        replicaset::reconcile(&observe_pods(informers, owner, related, failure))
     }),
     concurrent: true,
 };
@@ -40,14 +40,14 @@ pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     name: "replicationcontroller-controller",
     synced: synced!(replication_controllers, pods),
     wake: |context, queue| {
-        context.world.replication_controllers.feed(queue);
-        wake_by_pods(context, queue, "ReplicationController", |world| &world.replication_controllers);
+        context.informers.replication_controllers.feed(queue);
+        wake_by_pods(context, queue, "ReplicationController", |informers| &informers.replication_controllers);
     },
-    keys: |context| context.world.replication_controllers.keys(),
+    keys: |context| context.informers.replication_controllers.keys(),
     decide: Decide::Cached(|context, key, failure| {
-        let world = &context.world;
-        let Some(owner) = world.replication_controllers.get(key) else { return Vec::new() };
-        replicaset::reconcile(&observe_pods(world, owner, Vec::new(), failure))
+        let informers = &context.informers;
+        let Some(owner) = informers.replication_controllers.get(key) else { return Vec::new() };
+        replicaset::reconcile(&observe_pods(informers, owner, Vec::new(), failure))
     }),
     concurrent: true,
 };
@@ -57,14 +57,14 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
     name: "deployment-controller",
     synced: synced!(deployments, replica_sets, pods),
     wake: |context, queue| {
-        context.world.deployments.feed(queue);
-        let world = Arc::downgrade(&context.world);
-        context.world.replica_sets.feed_with(queue, move |set| {
+        context.informers.deployments.feed(queue);
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.replica_sets.feed_with(queue, move |set| {
             if let Some(owner) = owner_key(set, "Deployment") {
                 return vec![owner];
             }
-            let Some(world) = world.upgrade() else { return Vec::new() };
-            let here = world.deployments.namespace(meta::namespace(set));
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let here = informers.deployments.namespace(meta::namespace(set));
             let selects = |deployment: &Arc<k8s_openapi::api::apps::v1::Deployment>| {
                 let spec = deployment.spec.as_ref();
                 spec.is_some_and(|s| selector::matches(&s.selector, set.metadata.labels.as_ref()))
@@ -72,32 +72,32 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
             here.iter().filter(|d| selects(d)).map(|d| ObjectKey::of(&**d)).collect()
         });
         // `Recreate` waits for pods to end.
-        let world = Arc::downgrade(&context.world);
+        let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
-        context.world.pods.on_change(move |change| {
+        context.informers.pods.on_change(move |change| {
             let (Some(pod), None) = (&change.old, &change.new) else { return };
-            let (Some(set), Some(world)) = (owner_key(&**pod, "ReplicaSet"), world.upgrade()) else {
+            let (Some(set), Some(informers)) = (owner_key(&**pod, "ReplicaSet"), informers.upgrade()) else {
                 return;
             };
-            let owner = world.replica_sets.get(&set).and_then(|set| owner_key(&*set, "Deployment"));
+            let owner = informers.replica_sets.get(&set).and_then(|set| owner_key(&*set, "Deployment"));
             if let Some(owner) = owner {
                 queue.add(owner);
             }
         });
     },
-    keys: |context| context.world.deployments.keys(),
+    keys: |context| context.informers.deployments.keys(),
     decide: Decide::Cached(|context, key, failure| {
-        let world = &context.world;
-        let Some(deployment) = world.deployments.get(key) else { return Vec::new() };
-        let replica_sets = owned_or_free(&world.replica_sets, &*deployment);
-        let pods = replica_sets.iter().flat_map(|set| world.pods.indexed(OWNER, meta::uid(&**set))).collect();
+        let informers = &context.informers;
+        let Some(deployment) = informers.deployments.get(key) else { return Vec::new() };
+        let replica_sets = owned_or_free(&informers.replica_sets, &*deployment);
+        let pods = replica_sets.iter().flat_map(|set| informers.pods.indexed(OWNER, meta::uid(&**set))).collect();
         deployment::reconcile(&deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() })
     }),
     concurrent: true,
 };
 
 /// What an owner controls, and what nobody does in its namespace.
-pub(super) fn owned_or_free<K: Cached + Object, O: Object>(kind: &Kind<K>, owner: &O) -> Vec<Arc<K>> {
+pub(super) fn owned_or_free<K: Cached + Object, O: Object>(kind: &Informer<K>, owner: &O) -> Vec<Arc<K>> {
     let wanted = meta::uid(owner);
     let objects = kind.namespace(meta::namespace(owner));
     let mine =
@@ -106,21 +106,21 @@ pub(super) fn owned_or_free<K: Cached + Object, O: Object>(kind: &Kind<K>, owner
 }
 
 fn observe_pods<O: Replicating>(
-    world: &World,
+    informers: &Informers,
     owner: Arc<O>,
     related: Vec<Arc<Pod>>,
     failure: Option<Failure>,
 ) -> replicaset::Observed<O> {
-    let pods = owned_or_free(&world.pods, &*owner);
+    let pods = owned_or_free(&informers.pods, &*owner);
     replicaset::Observed { owner, pods, related, failure, now: Timestamp::now() }
 }
 
 /// Pods of the other ReplicaSets of the same Deployment.
-fn siblings(world: &World, set: &k8s_openapi::api::apps::v1::ReplicaSet) -> Vec<Arc<Pod>> {
+fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet) -> Vec<Arc<Pod>> {
     let Some(owner) = meta::controller_of(&set.metadata) else { return Vec::new() };
-    let sets = world.replica_sets.indexed(OWNER, &owner.uid);
+    let sets = informers.replica_sets.indexed(OWNER, &owner.uid);
     let others = sets.iter().filter(|other| meta::uid(&***other) != meta::uid(set));
-    others.flat_map(|other| world.pods.indexed(OWNER, meta::uid(&**other))).collect()
+    others.flat_map(|other| informers.pods.indexed(OWNER, meta::uid(&**other))).collect()
 }
 
 /// A pod wakes its controller; a pod without one wakes whoever may adopt it.
@@ -128,19 +128,19 @@ pub(super) fn wake_by_pods<K: Cached + Replicating>(
     context: &Arc<Context>,
     queue: &Queue<ObjectKey>,
     kind: &'static str,
-    owners: fn(&World) -> &Arc<Kind<K>>,
+    owners: fn(&Informers) -> &Arc<Informer<K>>,
 ) {
-    let world = Arc::downgrade(&context.world);
-    context.world.pods.feed_with(queue, move |pod| {
+    let informers = Arc::downgrade(&context.informers);
+    context.informers.pods.feed_with(queue, move |pod| {
         if meta::controller_of(&pod.metadata).is_some() {
             return owner_key(pod, kind).into_iter().collect();
         }
-        let Some(world) = world.upgrade() else { return Vec::new() };
+        let Some(informers) = informers.upgrade() else { return Vec::new() };
         let adopts = |owner: &Arc<K>| {
             let wanted = owner.selector();
             !selector::is_empty(&wanted) && selector::matches(&wanted, pod.metadata.labels.as_ref())
         };
-        let here = owners(&world).namespace(meta::namespace(pod));
+        let here = owners(&informers).namespace(meta::namespace(pod));
         let keys: BTreeSet<ObjectKey> =
             here.iter().filter(|owner| adopts(owner)).map(|owner| key_of(&**owner)).collect();
         keys.into_iter().collect()

@@ -24,22 +24,22 @@ pub(crate) static SERVICE_ACCOUNT: Controller = Controller {
     name: "serviceaccount-controller",
     synced: synced!(namespaces, accounts, root_cas),
     wake: |context, queue| {
-        context.world.namespaces.feed(queue);
-        context.world.accounts.feed_with(queue, |account| {
+        context.informers.namespaces.feed(queue);
+        context.informers.accounts.feed_with(queue, |account| {
             let ours = meta::name(account) == service_account::DEFAULT_ACCOUNT;
             ours.then(|| ObjectKey::cluster(meta::namespace(account))).into_iter().collect()
         });
-        context.world.root_cas.feed_with(queue, |map| vec![ObjectKey::cluster(meta::namespace(map))]);
+        context.informers.root_cas.feed_with(queue, |map| vec![ObjectKey::cluster(meta::namespace(map))]);
     },
-    keys: |context| context.world.namespaces.keys(),
+    keys: |context| context.informers.namespaces.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(namespace) = world.namespaces.get(key) else { return Vec::new() };
+        let informers = &context.informers;
+        let Some(namespace) = informers.namespaces.get(key) else { return Vec::new() };
         let named = |name: &str| ObjectKey::new(&key.name, name);
         service_account::reconcile(&service_account::Observed {
             namespace,
-            account: world.accounts.get(&named(service_account::DEFAULT_ACCOUNT)),
-            root_ca: world.root_cas.get(&named(service_account::ROOT_CA_CONFIG_MAP)),
+            account: informers.accounts.get(&named(service_account::DEFAULT_ACCOUNT)),
+            root_ca: informers.root_cas.get(&named(service_account::ROOT_CA_CONFIG_MAP)),
             wanted_root_ca: context.settings.root_ca.clone(),
         })
     }),
@@ -51,15 +51,15 @@ pub(crate) static TOKENS: Controller = Controller {
     name: "serviceaccount-token-controller",
     synced: synced!(secrets, accounts),
     wake: |context, queue| {
-        context.world.secrets.feed_with(queue, |secret| {
+        context.informers.secrets.feed_with(queue, |secret| {
             let tokens = [token::BOOTSTRAP, token::SERVICE_ACCOUNT];
             let ours = secret.type_.as_deref().is_some_and(|kind| tokens.contains(&kind));
             ours.then(|| ObjectKey::of(secret)).into_iter().collect()
         });
-        let world = Arc::downgrade(&context.world);
-        context.world.accounts.feed_with(queue, move |account| {
-            let Some(world) = world.upgrade() else { return Vec::new() };
-            let here = world.secrets.namespace(meta::namespace(account));
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.accounts.feed_with(queue, move |account| {
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let here = informers.secrets.namespace(meta::namespace(account));
             let tokens = here.iter().filter(|secret| {
                 secret.type_.as_deref() == Some(token::SERVICE_ACCOUNT)
                     && token::account_name(secret) == Some(meta::name(account))
@@ -67,16 +67,16 @@ pub(crate) static TOKENS: Controller = Controller {
             tokens.map(|secret| ObjectKey::of(&**secret)).collect()
         });
     },
-    keys: |context| context.world.secrets.keys(),
+    keys: |context| context.informers.secrets.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(secret) = world.secrets.get(key) else { return Vec::new() };
+        let informers = &context.informers;
+        let Some(secret) = informers.secrets.get(key) else { return Vec::new() };
         let legacy = secret.type_.as_deref() == Some(token::SERVICE_ACCOUNT);
         if legacy && !context.settings.fills_tokens {
             return Vec::new();
         }
         let account =
-            token::account_name(&secret).and_then(|name| world.accounts.get(&ObjectKey::new(&key.namespace, name)));
+            token::account_name(&secret).and_then(|name| informers.accounts.get(&ObjectKey::new(&key.namespace, name)));
         token::reconcile(&token::Observed {
             secret,
             account,
@@ -92,12 +92,12 @@ pub(crate) static NAMESPACE: Controller = Controller {
     name: "namespace-controller",
     synced: synced!(namespaces),
     wake: |context, queue| {
-        context.world.namespaces.feed_with(queue, |namespace| {
+        context.informers.namespaces.feed_with(queue, |namespace| {
             meta::is_deleting(namespace).then(|| ObjectKey::of(namespace)).into_iter().collect()
         });
         context.garbage.wake_namespaces(context, queue);
     },
-    keys: |context| context.world.namespaces.keys(),
+    keys: |context| context.informers.namespaces.keys(),
     decide: Decide::Live(empty_namespace),
     concurrent: true,
 };
@@ -108,7 +108,7 @@ fn empty_namespace<'a>(
     key: &'a ObjectKey,
 ) -> BoxFuture<'a, Result<Vec<Action>, kube::Error>> {
     async move {
-        let Some(namespace) = context.world.namespaces.get(key) else { return Ok(Vec::new()) };
+        let Some(namespace) = context.informers.namespaces.get(key) else { return Ok(Vec::new()) };
         if !meta::is_deleting(&*namespace) {
             return Ok(Vec::new());
         }
@@ -133,27 +133,27 @@ pub(crate) static CERTIFICATES: Controller = Controller {
     name: "certificatesigningrequest-controller",
     synced: synced!(requests, nodes),
     wake: |context, queue| {
-        context.world.requests.feed(queue);
+        context.informers.requests.feed(queue);
         // A node's serving certificate waits for the node's addresses.
-        let world = Arc::downgrade(&context.world);
-        context.world.nodes.feed_with(queue, move |node| {
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.nodes.feed_with(queue, move |node| {
             let user = format!("system:node:{}", meta::name(node));
-            let Some(world) = world.upgrade() else { return Vec::new() };
-            let all = world.requests.list();
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let all = informers.requests.list();
             let theirs = all.iter().filter(|request| request.spec.username.as_deref() == Some(&user));
             theirs.map(|request| ObjectKey::of(&**request)).collect()
         });
     },
-    keys: |context| context.world.requests.keys(),
+    keys: |context| context.informers.requests.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(request) = world.requests.get(key) else { return Vec::new() };
+        let informers = &context.informers;
+        let Some(request) = informers.requests.get(key) else { return Vec::new() };
         let node = request
             .spec
             .username
             .as_deref()
             .and_then(|user| user.strip_prefix("system:node:"))
-            .and_then(|name| world.nodes.get(&ObjectKey::cluster(name)));
+            .and_then(|name| informers.nodes.get(&ObjectKey::cluster(name)));
         csr::reconcile(&csr::Observed {
             parsed: parse(&request),
             request,
@@ -171,18 +171,18 @@ pub(crate) static AGGREGATION: Controller = Controller {
     name: "clusterrole-aggregation-controller",
     synced: synced!(cluster_roles),
     wake: |context, queue| {
-        let world = Arc::downgrade(&context.world);
+        let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
-        context.world.cluster_roles.on_change(move |_| {
-            let Some(world) = world.upgrade() else { return };
-            let all = world.cluster_roles.list();
+        context.informers.cluster_roles.on_change(move |_| {
+            let Some(informers) = informers.upgrade() else { return };
+            let all = informers.cluster_roles.list();
             let made = all.iter().filter(|role| role.aggregation_rule.is_some());
             made.for_each(|role| queue.add(ObjectKey::of(&**role)));
         });
     },
-    keys: |context| context.world.cluster_roles.keys(),
+    keys: |context| context.informers.cluster_roles.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let roles = &context.world.cluster_roles;
+        let roles = &context.informers.cluster_roles;
         let role = roles.get(key).filter(|role| role.aggregation_rule.is_some());
         role.map(|role| cluster_role::reconcile(&role, &roles.list())).unwrap_or_default()
     }),

@@ -18,7 +18,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    world::{World, owner_key},
+    informers::{Informers, owner_key},
 };
 
 /// PodDisruptionBudgets.
@@ -26,33 +26,37 @@ pub(crate) static DISRUPTION: Controller = Controller {
     name: "disruption-controller",
     synced: synced!(budgets, pods, deployments, replica_sets, replication_controllers, stateful_sets),
     wake: |context, queue| {
-        context.world.budgets.feed(queue);
-        let world = Arc::downgrade(&context.world);
-        context.world.pods.feed_with(queue, move |pod| {
-            let Some(world) = world.upgrade() else { return Vec::new() };
-            let here = world.budgets.namespace(meta::namespace(pod));
+        context.informers.budgets.feed(queue);
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.pods.feed_with(queue, move |pod| {
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let here = informers.budgets.namespace(meta::namespace(pod));
             here.iter().filter(|budget| disruption::selects(budget, pod)).map(|b| ObjectKey::of(&**b)).collect()
         });
     },
-    keys: |context| context.world.budgets.keys(),
+    keys: |context| context.informers.budgets.keys(),
     decide: Decide::Live(count),
     concurrent: true,
 };
 
 /// Pods that were to be disrupted, and were not.
-pub(crate) static SPARED_PODS: Controller = Controller {
+pub(crate) static STALE_DISRUPTION: Controller = Controller {
     name: "stale-disruption-controller",
     synced: synced!(pods),
     wake: |context, queue| {
         context
-            .world
+            .informers
             .pods
             .feed_with(queue, |pod| disruption::is_target(pod).then(|| ObjectKey::of(pod)).into_iter().collect());
     },
-    keys: |context| context.world.pods.keys(),
+    keys: |context| context.informers.pods.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let (world, now) = (&context.world, Timestamp::now());
-        world.pods.get(key).map(|pod| disruption::spare(&pod, world.target_since(key, now), now)).unwrap_or_default()
+        let (informers, now) = (&context.informers, Timestamp::now());
+        informers
+            .pods
+            .get(key)
+            .map(|pod| disruption::clear_stale_target(&pod, informers.target_since(key, now), now))
+            .unwrap_or_default()
     }),
     concurrent: true,
 };
@@ -63,10 +67,10 @@ fn count<'a>(
     key: &'a ObjectKey,
 ) -> BoxFuture<'a, Result<Vec<Action>, kube::Error>> {
     async move {
-        let world = &context.world;
-        let Some(budget) = world.budgets.get(key) else { return Ok(Vec::new()) };
+        let informers = &context.informers;
+        let Some(budget) = informers.budgets.get(key) else { return Ok(Vec::new()) };
         let mut pods = Vec::new();
-        for pod in world.pods.namespace(&key.namespace) {
+        for pod in informers.pods.namespace(&key.namespace) {
             if disruption::selects(&budget, &pod) {
                 let needed = disruption::needs_owners(&budget);
                 let owner = if needed { owner(context, executor, &pod).await? } else { Owner::None };
@@ -74,7 +78,7 @@ fn count<'a>(
             }
         }
         let now = Timestamp::now();
-        Ok(disruption::reconcile(&disruption::Observed { budget, pods, evicted: world.evicted(key, now), now }))
+        Ok(disruption::reconcile(&disruption::Observed { budget, pods, evicted: informers.evicted(key, now), now }))
     }
     .boxed()
 }
@@ -82,7 +86,7 @@ fn count<'a>(
 /// Who keeps a pod's number: the workloads from the caches, others by their `scale` subresource.
 async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owner, kube::Error> {
     let Some(reference) = meta::controller_of(&pod.metadata) else { return Ok(Owner::None) };
-    if let Some(owner) = workload(&context.world, pod) {
+    if let Some(owner) = workload(&context.informers, pod) {
         return Ok(owner);
     }
     let catalog = context.discovery.catalog(&executor.client).await?;
@@ -104,21 +108,21 @@ async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owne
     }
 }
 
-fn workload(world: &World, pod: &Pod) -> Option<Owner> {
+fn workload(informers: &Informers, pod: &Pod) -> Option<Owner> {
     fn scaled<O: Replicating>(owner: &O) -> Owner {
         Owner::Scaled { uid: meta::uid(owner).to_owned(), replicas: owner.replicas() }
     }
     if let Some(key) = owner_key(pod, "ReplicaSet") {
-        let set = world.replica_sets.get(&key)?;
+        let set = informers.replica_sets.get(&key)?;
         let Some(deployment) = owner_key(&*set, "Deployment") else { return Some(scaled(&*set)) };
-        let deployment = world.deployments.get(&deployment)?;
+        let deployment = informers.deployments.get(&deployment)?;
         let replicas = deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
         return Some(Owner::Scaled { uid: meta::uid(&*deployment).to_owned(), replicas });
     }
     if let Some(key) = owner_key(pod, "ReplicationController") {
-        return Some(scaled(&*world.replication_controllers.get(&key)?));
+        return Some(scaled(&*informers.replication_controllers.get(&key)?));
     }
-    let set = world.stateful_sets.get(&owner_key(pod, "StatefulSet")?)?;
+    let set = informers.stateful_sets.get(&owner_key(pod, "StatefulSet")?)?;
     let replicas = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     Some(Owner::Scaled { uid: meta::uid(&*set).to_owned(), replicas })
 }

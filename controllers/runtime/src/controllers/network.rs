@@ -11,7 +11,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    world::World,
+    informers::Informers,
 };
 
 /// EndpointSlices of Services.
@@ -19,26 +19,26 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     name: "endpointslice-controller",
     synced: synced!(services, pods, slices, nodes),
     wake: |context, queue| {
-        context.world.services.feed(queue);
+        context.informers.services.feed(queue);
         wake_by_pods(context, queue);
-        context.world.slices.feed_with(queue, |slice| {
+        context.informers.slices.feed_with(queue, |slice| {
             let service = meta::label(slice, SERVICE_NAME);
             service.map(|name| ObjectKey::new(meta::namespace(slice), name)).into_iter().collect()
         });
     },
-    keys: |context| context.world.services.keys(),
+    keys: |context| context.informers.services.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(service) = world.services.get(key) else { return Vec::new() };
-        let pods = selected(world, &service);
+        let informers = &context.informers;
+        let Some(service) = informers.services.get(key) else { return Vec::new() };
+        let pods = selected(informers, &service);
         let nodes: BTreeMap<_, _> = pods
             .iter()
             .filter_map(|pod| {
                 let name = pods::node_name(pod).to_owned();
-                Some((name.clone(), world.nodes.get(&ObjectKey::cluster(name))?))
+                Some((name.clone(), informers.nodes.get(&ObjectKey::cluster(name))?))
             })
             .collect();
-        let slices = world.slices_by(key, endpoint::MANAGER);
+        let slices = informers.slices_by(key, endpoint::MANAGER);
         endpoint::reconcile(&endpoint::Observed { service, pods, slices, nodes })
     }),
     concurrent: true,
@@ -49,20 +49,20 @@ pub(crate) static ENDPOINT_SLICE_MIRROR: Controller = Controller {
     name: "endpointslice-mirroring-controller",
     synced: synced!(services, endpoints, slices),
     wake: |context, queue| {
-        context.world.services.feed(queue);
-        context.world.endpoints.feed(queue);
-        context.world.slices.feed_with(queue, |slice| {
+        context.informers.services.feed(queue);
+        context.informers.endpoints.feed(queue);
+        context.informers.slices.feed_with(queue, |slice| {
             let service = meta::label(slice, SERVICE_NAME);
             service.map(|name| ObjectKey::new(meta::namespace(slice), name)).into_iter().collect()
         });
     },
-    keys: |context| context.world.services.keys(),
+    keys: |context| context.informers.services.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
+        let informers = &context.informers;
         endpoint::mirror(&endpoint::MirrorObserved {
-            service: world.services.get(key),
-            endpoints: world.endpoints.get(key),
-            slices: world.slices_by(key, endpoint::MIRROR),
+            service: informers.services.get(key),
+            endpoints: informers.endpoints.get(key),
+            slices: informers.slices_by(key, endpoint::MIRROR),
         })
     }),
     concurrent: true,
@@ -73,16 +73,16 @@ pub(crate) static ENDPOINT: Controller = Controller {
     name: "endpoints-controller",
     synced: synced!(services, pods, endpoints),
     wake: |context, queue| {
-        context.world.services.feed(queue);
+        context.informers.services.feed(queue);
         wake_by_pods(context, queue);
-        context.world.endpoints.feed(queue);
+        context.informers.endpoints.feed(queue);
     },
-    keys: |context| context.world.services.keys(),
+    keys: |context| context.informers.services.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(service) = world.services.get(key) else { return Vec::new() };
-        let pods = selected(world, &service);
-        let endpoints = world.endpoints.get(key);
+        let informers = &context.informers;
+        let Some(service) = informers.services.get(key) else { return Vec::new() };
+        let pods = selected(informers, &service);
+        let endpoints = informers.endpoints.get(key);
         endpoint::reconcile_legacy(&endpoint::LegacyObserved { service, pods, endpoints })
     }),
     concurrent: true,
@@ -92,19 +92,19 @@ fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {
     service.spec.as_ref()?.selector.as_ref().filter(|selector| !selector.is_empty())
 }
 
-fn selected(world: &World, service: &Service) -> Vec<Arc<Pod>> {
+fn selected(informers: &Informers, service: &Service) -> Vec<Arc<Pod>> {
     let Some(wanted) = selector_of(service) else { return Vec::new() };
-    let mut pods = world.pods.namespace(meta::namespace(service));
+    let mut pods = informers.pods.namespace(meta::namespace(service));
     pods.retain(|pod| selector::contains(wanted, pod.metadata.labels.as_ref()));
     pods
 }
 
 /// A pod wakes the Services that select it, or did before it changed.
 fn wake_by_pods(context: &Arc<Context>, queue: &Queue<ObjectKey>) {
-    let world = Arc::downgrade(&context.world);
-    context.world.pods.feed_with(queue, move |pod| {
-        let Some(world) = world.upgrade() else { return Vec::new() };
-        let here = world.services.namespace(meta::namespace(pod));
+    let informers = Arc::downgrade(&context.informers);
+    context.informers.pods.feed_with(queue, move |pod| {
+        let Some(informers) = informers.upgrade() else { return Vec::new() };
+        let here = informers.services.namespace(meta::namespace(pod));
         let selects = |service: &&Arc<Service>| {
             selector_of(service).is_some_and(|wanted| selector::contains(wanted, pod.metadata.labels.as_ref()))
         };

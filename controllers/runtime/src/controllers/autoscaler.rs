@@ -33,7 +33,7 @@ pub(crate) static AUTOSCALER: Controller = Controller {
     wake: |context, queue| {
         let queue = queue.clone();
         // What its own status says is no reason to look again.
-        context.world.autoscalers.on_change(move |change| {
+        context.informers.autoscalers.on_change(move |change| {
             let spec =
                 |object: &Option<Arc<HorizontalPodAutoscaler>>| object.as_ref().and_then(|found| found.spec.clone());
             if spec(&change.old) != spec(&change.new) {
@@ -41,33 +41,34 @@ pub(crate) static AUTOSCALER: Controller = Controller {
             }
         });
     },
-    keys: |context| context.world.autoscalers.keys(),
+    keys: |context| context.informers.autoscalers.keys(),
     decide: Decide::Live(|context, executor, key| look(context, executor, key).boxed()),
     concurrent: true,
 };
 
 async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
-    let Some(autoscaler) = context.world.autoscalers.get(key) else {
-        context.autoscaled.lock().remove(key);
+    let Some(autoscaler) = context.informers.autoscalers.get(key) else {
+        context.scale_history.lock().remove(key);
         return Ok(Vec::new());
     };
     let reference = autoscaler.spec.as_ref().map(|spec| spec.scale_target_ref.clone()).unwrap_or_default();
     let scale = scale(context, executor, &key.namespace, &reference).await?;
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
     let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
-    let mut pods = context.world.pods.namespace(&key.namespace);
+    let mut pods = context.informers.pods.namespace(&key.namespace);
     pods.retain(|pod| {
         let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
         selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))
     });
     let nodes: BTreeSet<String> =
         pods.iter().map(|pod| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty()).collect();
-    let readings = stream::iter(nodes).map(|node| async move { context.meter.read(&executor.client, &node).await });
+    let readings =
+        stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;
-    let past = context.autoscaled.lock().get(key).cloned().unwrap_or_default();
+    let past = context.scale_history.lock().get(key).cloned().unwrap_or_default();
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
     let (actions, past) = autoscaler::reconcile(&observed);
-    context.autoscaled.lock().insert(key.clone(), past);
+    context.scale_history.lock().insert(key.clone(), past);
     Ok(actions)
 }
 

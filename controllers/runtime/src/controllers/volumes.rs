@@ -15,42 +15,42 @@ pub(crate) static BINDER: Controller = Controller {
     name: "persistentvolume-binder-controller",
     synced: synced!(claims, volumes, classes),
     wake: |context, queue| {
-        let world = Arc::downgrade(&context.world);
-        context.world.claims.feed_with(queue, move |claim| {
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.claims.feed_with(queue, move |claim| {
             let mut keys = vec![ObjectKey::of(claim)];
             // The volume that is, or was, this claim's.
-            if let Some(world) = world.upgrade() {
-                let volumes = world.volumes.list();
+            if let Some(informers) = informers.upgrade() {
+                let volumes = informers.volumes.list();
                 keys.extend(volumes.iter().filter(|volume| volume::is_for(volume, claim)).map(|v| ObjectKey::of(&**v)));
             }
             keys
         });
-        let world = Arc::downgrade(&context.world);
-        context.world.volumes.feed_with(queue, move |volume| {
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.volumes.feed_with(queue, move |volume| {
             let mut keys = vec![ObjectKey::of(volume)];
             match claim_of(volume) {
                 Some(claim) => keys.push(claim),
                 // A free volume may be what a claim waits for.
-                None => keys.extend(world.upgrade().iter().flat_map(|world| pending(&world.claims.list()))),
+                None => keys.extend(informers.upgrade().iter().flat_map(|informers| pending(&informers.claims.list()))),
             }
             keys
         });
-        let world = Arc::downgrade(&context.world);
-        context.world.classes.feed_with(queue, move |_| {
-            world.upgrade().iter().flat_map(|world| pending(&world.claims.list())).collect()
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.classes.feed_with(queue, move |_| {
+            informers.upgrade().iter().flat_map(|informers| pending(&informers.claims.list())).collect()
         });
     },
-    keys: |context| context.world.claims.keys().into_iter().chain(context.world.volumes.keys()).collect(),
+    keys: |context| context.informers.claims.keys().into_iter().chain(context.informers.volumes.keys()).collect(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
+        let informers = &context.informers;
         if key.namespace.is_empty() {
-            let Some(volume) = world.volumes.get(key) else { return Vec::new() };
-            let claim = claim_of(&volume).and_then(|claim| world.claims.get(&claim));
+            let Some(volume) = informers.volumes.get(key) else { return Vec::new() };
+            let claim = claim_of(&volume).and_then(|claim| informers.claims.get(&claim));
             return volume::reconcile_volume(&VolumeObserved { volume, claim });
         }
-        let Some(claim) = world.claims.get(key) else { return Vec::new() };
-        let class = world.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
-        volume::reconcile_claim(&ClaimObserved { claim, class, volumes: world.volumes.list() })
+        let Some(claim) = informers.claims.get(key) else { return Vec::new() };
+        let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
+        volume::reconcile_claim(&ClaimObserved { claim, class, volumes: informers.volumes.list() })
     }),
     // Two claims at once would be after the same volume.
     concurrent: false,
@@ -74,15 +74,15 @@ pub(crate) static EPHEMERAL: Controller = Controller {
     synced: synced!(pods, claims),
     wake: |context, queue| {
         context
-            .world
+            .informers
             .pods
             .feed_with(queue, |pod| if ephemeral_volume::has_any(pod) { vec![ObjectKey::of(pod)] } else { Vec::new() });
     },
-    keys: |context| context.world.pods.keys(),
+    keys: |context| context.informers.pods.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let Some(pod) = world.pods.get(key) else { return Vec::new() };
-        let claims = world.claims.namespace(&key.namespace);
+        let informers = &context.informers;
+        let Some(pod) = informers.pods.get(key) else { return Vec::new() };
+        let claims = informers.claims.namespace(&key.namespace);
         let known = claims.iter().map(|claim| meta::name(&**claim).to_owned()).collect();
         ephemeral_volume::reconcile(&pod, &known)
     }),
@@ -94,17 +94,17 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
     name: "persistentvolumeclaim-protection-controller",
     synced: synced!(pods, claims),
     wake: |context, queue| {
-        context.world.claims.feed(queue);
-        context.world.pods.feed_with(queue, |pod| {
+        context.informers.claims.feed(queue);
+        context.informers.pods.feed_with(queue, |pod| {
             let names = protection::claims_of(pod).into_iter();
             names.map(|name| ObjectKey::new(meta::namespace(pod), name)).collect()
         });
     },
-    keys: |context| context.world.claims.keys(),
+    keys: |context| context.informers.claims.keys(),
     decide: Decide::Cached(|context, key, _| {
-        let world = &context.world;
-        let pods = world.pods.namespace(&key.namespace);
-        world.claims.get(key).and_then(|claim| protection::keep_claim(&claim, &pods)).into_iter().collect()
+        let informers = &context.informers;
+        let pods = informers.pods.namespace(&key.namespace);
+        informers.claims.get(key).and_then(|claim| protection::keep_claim(&claim, &pods)).into_iter().collect()
     }),
     concurrent: true,
 };
@@ -113,10 +113,10 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
 pub(crate) static VOLUME_PROTECTION: Controller = Controller {
     name: "persistentvolume-protection-controller",
     synced: synced!(volumes),
-    wake: |context, queue| context.world.volumes.feed(queue),
-    keys: |context| context.world.volumes.keys(),
+    wake: |context, queue| context.informers.volumes.feed(queue),
+    keys: |context| context.informers.volumes.keys(),
     decide: Decide::Cached(|context, key, _| {
-        context.world.volumes.get(key).and_then(|volume| protection::keep_volume(&volume)).into_iter().collect()
+        context.informers.volumes.get(key).and_then(|volume| protection::keep_volume(&volume)).into_iter().collect()
     }),
     concurrent: true,
 };

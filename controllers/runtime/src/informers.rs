@@ -38,7 +38,7 @@ use xebec_controllers_core::{
     node, service_account, token,
 };
 
-use crate::{execute::Written, first_seen::FirstSeen};
+use crate::{execute::PendingWrite, first_seen::FirstSeen};
 
 /// Namespace of the nodes' Leases.
 const NODE_LEASES: &str = "kube-node-lease";
@@ -52,13 +52,13 @@ pub(crate) const NODE: &str = "node";
 pub(crate) const SERVICE: &str = "service";
 
 /// A cache that knows how far it has come.
-pub(crate) struct Kind<K> {
+pub(crate) struct Informer<K> {
     cache: Cache<K>,
     /// Highest version seen. Marked changed by every change, deletions included.
     seen: watch::Sender<u64>,
 }
 
-impl<K> std::ops::Deref for Kind<K> {
+impl<K> std::ops::Deref for Informer<K> {
     type Target = Cache<K>;
     fn deref(&self) -> &Cache<K> {
         &self.cache
@@ -66,11 +66,11 @@ impl<K> std::ops::Deref for Kind<K> {
 }
 
 /// Whether a cache shows what this process wrote.
-trait Catches: Send + Sync {
-    fn catches_up<'a>(&'a self, written: &'a Written) -> BoxFuture<'a, ()>;
+trait ObservesWrites: Send + Sync {
+    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
 }
 
-impl<K: Cached + Object> Kind<K> {
+impl<K: Cached + Object> Informer<K> {
     pub(crate) fn new(cache: Cache<K>) -> Arc<Self> {
         let kind = Arc::new(Self { cache, seen: watch::Sender::new(0) });
         let seen = kind.seen.clone();
@@ -81,7 +81,7 @@ impl<K: Cached + Object> Kind<K> {
         kind
     }
 
-    fn shows(&self, written: &Written) -> bool {
+    fn shows(&self, written: &PendingWrite) -> bool {
         let now = self.cache.get(&written.key);
         let gone = || {
             now.as_deref()
@@ -99,8 +99,8 @@ fn version<K: Object>(object: &K) -> Option<u64> {
     object.metadata().resource_version.as_ref()?.parse().ok()
 }
 
-impl<K: Cached + Object> Catches for Kind<K> {
-    fn catches_up<'a>(&'a self, written: &'a Written) -> BoxFuture<'a, ()> {
+impl<K: Cached + Object> ObservesWrites for Informer<K> {
+    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
         async move {
             let mut changes = self.seen.subscribe();
             // The sender lives as long as `self`, so waiting cannot fail.
@@ -111,34 +111,34 @@ impl<K: Cached + Object> Catches for Kind<K> {
 }
 
 /// Everything the controllers see: one cache per kind, shared by all of them, kept warm on masters that do not lead.
-pub(crate) struct World {
-    pub(crate) pods: Arc<Kind<Pod>>,
-    pub(crate) nodes: Arc<Kind<Node>>,
-    pub(crate) leases: Arc<Kind<Lease>>,
-    pub(crate) namespaces: Arc<Kind<Namespace>>,
-    pub(crate) accounts: Arc<Kind<ServiceAccount>>,
-    pub(crate) root_cas: Arc<Kind<ConfigMap>>,
-    pub(crate) secrets: Arc<Kind<Secret>>,
-    pub(crate) services: Arc<Kind<Service>>,
-    pub(crate) endpoints: Arc<Kind<Endpoints>>,
-    pub(crate) slices: Arc<Kind<EndpointSlice>>,
-    pub(crate) replica_sets: Arc<Kind<ReplicaSet>>,
-    pub(crate) replication_controllers: Arc<Kind<ReplicationController>>,
-    pub(crate) deployments: Arc<Kind<Deployment>>,
-    pub(crate) daemon_sets: Arc<Kind<DaemonSet>>,
-    pub(crate) stateful_sets: Arc<Kind<StatefulSet>>,
-    pub(crate) revisions: Arc<Kind<ControllerRevision>>,
-    pub(crate) claims: Arc<Kind<PersistentVolumeClaim>>,
-    pub(crate) volumes: Arc<Kind<PersistentVolume>>,
-    pub(crate) classes: Arc<Kind<StorageClass>>,
-    pub(crate) jobs: Arc<Kind<Job>>,
-    pub(crate) cron_jobs: Arc<Kind<CronJob>>,
-    pub(crate) autoscalers: Arc<Kind<HorizontalPodAutoscaler>>,
-    pub(crate) quotas: Arc<Kind<ResourceQuota>>,
-    pub(crate) budgets: Arc<Kind<PodDisruptionBudget>>,
-    pub(crate) requests: Arc<Kind<CertificateSigningRequest>>,
-    pub(crate) cluster_roles: Arc<Kind<ClusterRole>>,
-    kinds: HashMap<Resource, Arc<dyn Catches>>,
+pub(crate) struct Informers {
+    pub(crate) pods: Arc<Informer<Pod>>,
+    pub(crate) nodes: Arc<Informer<Node>>,
+    pub(crate) leases: Arc<Informer<Lease>>,
+    pub(crate) namespaces: Arc<Informer<Namespace>>,
+    pub(crate) accounts: Arc<Informer<ServiceAccount>>,
+    pub(crate) root_cas: Arc<Informer<ConfigMap>>,
+    pub(crate) secrets: Arc<Informer<Secret>>,
+    pub(crate) services: Arc<Informer<Service>>,
+    pub(crate) endpoints: Arc<Informer<Endpoints>>,
+    pub(crate) slices: Arc<Informer<EndpointSlice>>,
+    pub(crate) replica_sets: Arc<Informer<ReplicaSet>>,
+    pub(crate) replication_controllers: Arc<Informer<ReplicationController>>,
+    pub(crate) deployments: Arc<Informer<Deployment>>,
+    pub(crate) daemon_sets: Arc<Informer<DaemonSet>>,
+    pub(crate) stateful_sets: Arc<Informer<StatefulSet>>,
+    pub(crate) revisions: Arc<Informer<ControllerRevision>>,
+    pub(crate) claims: Arc<Informer<PersistentVolumeClaim>>,
+    pub(crate) volumes: Arc<Informer<PersistentVolume>>,
+    pub(crate) classes: Arc<Informer<StorageClass>>,
+    pub(crate) jobs: Arc<Informer<Job>>,
+    pub(crate) cron_jobs: Arc<Informer<CronJob>>,
+    pub(crate) autoscalers: Arc<Informer<HorizontalPodAutoscaler>>,
+    pub(crate) quotas: Arc<Informer<ResourceQuota>>,
+    pub(crate) budgets: Arc<Informer<PodDisruptionBudget>>,
+    pub(crate) requests: Arc<Informer<CertificateSigningRequest>>,
+    pub(crate) cluster_roles: Arc<Informer<ClusterRole>>,
+    kinds: HashMap<Resource, Arc<dyn ObservesWrites>>,
     /// The time in each node's Lease: a new one is a sign of life.
     renewed: Arc<FirstSeen<Option<Timestamp>>>,
     /// The latest heartbeat in each node's conditions: so is this.
@@ -150,14 +150,14 @@ pub(crate) struct World {
     targets: Arc<FirstSeen<()>>,
 }
 
-struct Opener<'a> {
+struct InformerFactory<'a> {
     client: &'a kube::Client,
     stop: &'a CancellationToken,
-    kinds: HashMap<Resource, Arc<dyn Catches>>,
+    kinds: HashMap<Resource, Arc<dyn ObservesWrites>>,
 }
 
-impl Opener<'_> {
-    fn with<K>(&mut self, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Kind<K>>
+impl InformerFactory<'_> {
+    fn with<K>(&mut self, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Informer<K>>
     where
         K: Cached + Object,
         <K as k8s_openapi::Resource>::Scope: 'static,
@@ -165,7 +165,7 @@ impl Opener<'_> {
         self.of(Api::all(self.client.clone()), build)
     }
 
-    fn all<K>(&mut self) -> Arc<Kind<K>>
+    fn all<K>(&mut self) -> Arc<Informer<K>>
     where
         K: Cached + Object,
         <K as k8s_openapi::Resource>::Scope: 'static,
@@ -173,24 +173,24 @@ impl Opener<'_> {
         self.with(|builder| builder)
     }
 
-    fn of<K>(&mut self, api: Api<K>, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Kind<K>>
+    fn of<K>(&mut self, api: Api<K>, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Informer<K>>
     where
         K: Cached + Object,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        let kind = Kind::new(build(Cache::builder(api)).start(self.stop.clone()));
+        let kind = Informer::new(build(Cache::builder(api)).start(self.stop.clone()));
         self.kinds.insert(Resource::of::<K>(), kind.clone());
         kind
     }
 }
 
-impl World {
+impl Informers {
     /// Starts every cache. They run until `stop`.
     pub(crate) fn open(client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
-        let mut open = Opener { client, stop, kinds: HashMap::new() };
+        let mut open = InformerFactory { client, stop, kinds: HashMap::new() };
         let leases = Api::namespaced(client.clone(), NODE_LEASES);
         let root_ca = format!("metadata.name={}", service_account::ROOT_CA_CONFIG_MAP);
-        let world = Self {
+        let informers = Self {
             pods: open.with(|builder| {
                 builder.index(OWNER, xebec_client::cache::by_owner_uid).index(NODE, xebec_client::cache::by_node)
             }),
@@ -199,7 +199,7 @@ impl World {
             namespaces: open.all(),
             accounts: open.all(),
             root_cas: open.with(|builder| builder.fields(&root_ca)),
-            secrets: open.with(|builder| builder.transform(forget_secret)),
+            secrets: open.with(|builder| builder.transform(strip_secret)),
             services: open.all(),
             endpoints: open.all(),
             slices: open.with(|builder| builder.index(SERVICE, by_service)),
@@ -226,12 +226,12 @@ impl World {
             evicted: Arc::default(),
             targets: Arc::default(),
         };
-        world.listen();
-        Arc::new(world)
+        informers.listen();
+        Arc::new(informers)
     }
 
     /// Waits until the caches show a write of this process. Kinds without a cache are never waited for.
-    pub(crate) async fn catch_up(&self, written: &[Written], bound: Duration) -> bool {
+    pub(crate) async fn catch_up(&self, written: &[PendingWrite], bound: Duration) -> bool {
         let wait = async {
             for write in written {
                 if let Some(kind) = self.kinds.get(&write.resource) {
@@ -254,13 +254,13 @@ impl World {
         ]
         .map(|resource| async move {
             latest(client, &resource).await.unwrap_or_else(|error| {
-                tracing::debug!(%resource, %error, "cannot see its latest version");
+                tracing::debug!(%resource, %error, "failed to read the latest resourceVersion");
                 None
             })
         });
-        let writes: Vec<Written> = futures::future::join_all(newest).await.into_iter().flatten().collect();
+        let writes: Vec<PendingWrite> = futures::future::join_all(newest).await.into_iter().flatten().collect();
         if !self.catch_up(&writes, STORE_CATCH_UP_MAX).await {
-            tracing::warn!("caches are behind the API server, going on");
+            tracing::warn!("informer caches lag behind the API server; starting the controllers anyway");
         }
     }
 
@@ -315,7 +315,7 @@ impl World {
     }
 
     /// When the node was last heard of, as the wall clock has it `now`.
-    pub(crate) fn heard(&self, name: &str, now: Timestamp) -> Timestamp {
+    pub(crate) fn last_heartbeat(&self, name: &str, now: Timestamp) -> Timestamp {
         let node = ObjectKey::cluster(name);
         let signs = [&self.renewed, &self.posted].into_iter().flat_map(|signs| signs.of(&node, now));
         signs.map(|(_, since)| since).max().unwrap_or(now)
@@ -324,13 +324,13 @@ impl World {
     /// Whether any node is ready and was heard of within `grace`.
     pub(crate) fn any_node_ready(&self, grace: Duration, now: Timestamp) -> bool {
         self.nodes.list().iter().any(|node| {
-            let silence = now.duration_since(self.heard(meta::name(&**node), now));
+            let silence = now.duration_since(self.last_heartbeat(meta::name(&**node), now));
             node::readiness(node) == "True" && silence.unsigned_abs() < grace
         })
     }
 }
 
-fn owned<K>(open: &mut Opener<'_>) -> Arc<Kind<K>>
+fn owned<K>(open: &mut InformerFactory<'_>) -> Arc<Informer<K>>
 where
     K: Cached + Object + k8s_openapi::Resource<Scope = NamespaceResourceScope>,
 {
@@ -343,7 +343,7 @@ fn by_service(slice: &EndpointSlice) -> Vec<String> {
 }
 
 /// Only tokens are of interest, and of those only which keys are filled and when they end.
-fn forget_secret(secret: &mut Secret) {
+fn strip_secret(secret: &mut Secret) {
     match secret.type_.as_deref() {
         Some(token::BOOTSTRAP) => {
             if let Some(data) = &mut secret.data {
@@ -362,7 +362,7 @@ fn forget_secret(secret: &mut Secret) {
 }
 
 /// The newest object of a kind, as a write to wait for.
-async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<Written>, kube::Error> {
+async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<PendingWrite>, kube::Error> {
     let request = http::Request::get(resource.path(None, None, None))
         .header(
             http::header::ACCEPT,
@@ -378,7 +378,7 @@ async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<Wri
         .max_by_key(|meta| meta["resourceVersion"].as_str().and_then(|version| version.parse::<u64>().ok()));
     Ok(newest.map(|meta| {
         let text = |field: &str| meta[field].as_str().map(str::to_owned);
-        Written {
+        PendingWrite {
             resource: resource.clone(),
             key: ObjectKey::new(text("namespace").unwrap_or_default(), text("name").unwrap_or_default()),
             uid: text("uid"),
