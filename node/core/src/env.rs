@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{
     Container, EnvVar, ObjectFieldSelector, PersistentVolumeSpec, Pod, ResourceFieldSelector, Service,
 };
 
+#[allow(deprecated)]
+pub use crate::deprecated::Facts;
 use crate::{pod, resources};
 
 /// Why a container cannot get its environment; upstream's `CreateContainerConfigError`.
@@ -49,7 +51,7 @@ pub struct Objects {
 
 /// What the downward API tells besides the pod's own fields.
 #[derive(Debug, Clone, Default)]
-pub struct Facts {
+pub struct DownwardValues {
     /// The node's name.
     pub node_name: String,
     /// The node's address.
@@ -94,7 +96,7 @@ pub fn environment(
     container: &Container,
     objects: &Objects,
     services: &[&Service],
-    facts: &Facts,
+    facts: &DownwardValues,
 ) -> Result<Vec<(String, String)>, Error> {
     let mut known = BTreeMap::new();
     let mut order: Vec<String> = Vec::new();
@@ -145,7 +147,7 @@ fn variable_value(
     container: &Container,
     variable: &EnvVar,
     objects: &Objects,
-    facts: &Facts,
+    facts: &DownwardValues,
     known: &BTreeMap<String, String>,
 ) -> Result<Option<String>, Error> {
     let Some(source) = &variable.value_from else {
@@ -178,7 +180,7 @@ fn variable_value(
 }
 
 /// A field of the downward API.
-pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts) -> Result<String, Error> {
+pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &DownwardValues) -> Result<String, Error> {
     let path = field.field_path.as_str();
     let map = |map: &Option<BTreeMap<String, String>>| {
         let lines = map.iter().flatten().map(|(key, value)| format!("{key}={value:?}"));
@@ -211,7 +213,7 @@ pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts) -> Res
 }
 
 /// A resource field of the downward API, in units of its divisor, rounded up.
-pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector, facts: &Facts) -> String {
+pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector, facts: &DownwardValues) -> String {
     let named = field.container_name.as_deref().and_then(|name| pod::container(pod, name));
     let container = named.unwrap_or(own);
     let (list, name) = field.resource.split_once('.').unwrap_or_default();
@@ -315,7 +317,7 @@ mod tests {
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]},
         }))
         .unwrap();
-        let found = environment(&pod, &container, &objects, &[&service], &Facts::default()).unwrap();
+        let found = environment(&pod, &container, &objects, &[&service], &DownwardValues::default()).unwrap();
         let expected = [("P_k", "v"), ("A", "1"), ("B", "1-v-10.96.0.7"), ("N", "x"), ("M", "64"), ("S", "u")];
         let found: Vec<_> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(found[..6], expected);
@@ -325,7 +327,7 @@ mod tests {
     #[test]
     fn missing_objects_are_told_by_name() {
         let (pod, container) = example(json!([]));
-        let error = environment(&pod, &container, &Objects::default(), &[], &Facts::default()).unwrap_err();
+        let error = environment(&pod, &container, &Objects::default(), &[], &DownwardValues::default()).unwrap_err();
         assert_eq!(error.to_string(), "configmap \"m\" not found");
     }
 }

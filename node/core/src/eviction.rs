@@ -58,7 +58,7 @@ impl FromStr for Thresholds {
             match signal {
                 "memory.available" => thresholds.memory_available = threshold,
                 "nodefs.available" => thresholds.nodefs_available = threshold,
-                _ => return Err(format!("{signal:?} is not known; memory.available and nodefs.available are")),
+                _ => return Err(format!("unknown signal {signal:?}; use memory.available or nodefs.available")),
             }
         }
         Ok(thresholds)

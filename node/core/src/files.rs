@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
 
+#[allow(deprecated)]
+pub use crate::deprecated::{TokenWish, token_wishes};
 use crate::{
-    env::{self, Facts, Objects},
+    env::{self, DownwardValues, Objects},
     pod,
 };
 
@@ -26,7 +28,7 @@ pub type Files = BTreeMap<String, File>;
 
 /// A ServiceAccount token a projected volume asks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TokenWish {
+pub struct ProjectedToken {
     /// Audience; empty is the API server's.
     pub audience: String,
     /// Seconds it shall be good for.
@@ -51,11 +53,11 @@ pub enum Error {
 }
 
 /// The tokens a volume needs before [`volume_files`] can fill it.
-pub fn token_wishes(volume: &Volume) -> Vec<TokenWish> {
+pub fn projected_tokens(volume: &Volume) -> Vec<ProjectedToken> {
     let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
     sources
         .filter_map(|source| source.service_account_token.as_ref())
-        .map(|token| TokenWish {
+        .map(|token| ProjectedToken {
             audience: token.audience.clone().unwrap_or_default(),
             expiration_seconds: token.expiration_seconds.unwrap_or(3600),
         })
@@ -67,8 +69,8 @@ pub fn volume_files(
     pod: &Pod,
     volume: &Volume,
     objects: &Objects,
-    tokens: &BTreeMap<TokenWish, String>,
-    facts: &Facts,
+    tokens: &BTreeMap<ProjectedToken, String>,
+    facts: &DownwardValues,
 ) -> Result<Option<Files>, Error> {
     let mut files = Files::new();
     if let Some(source) = &volume.config_map {
@@ -95,11 +97,11 @@ pub fn volume_files(
             } else if let Some(source) = &source.downward_api {
                 downward(&mut files, pod, source.items.as_deref().unwrap_or_default(), mode, facts)?;
             } else if let Some(source) = &source.service_account_token {
-                let wish = TokenWish {
+                let projection = ProjectedToken {
                     audience: source.audience.clone().unwrap_or_default(),
                     expiration_seconds: source.expiration_seconds.unwrap_or(3600),
                 };
-                let token = tokens.get(&wish).ok_or_else(|| Error::Token(wish.audience.clone()))?;
+                let token = tokens.get(&projection).ok_or_else(|| Error::Token(projection.audience.clone()))?;
                 // Others cannot read a token unless the pod shares a group for its files (upstream's projected plugin).
                 let private =
                     pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
@@ -157,7 +159,7 @@ fn downward(
     pod: &Pod,
     items: &[DownwardAPIVolumeFile],
     mode: i32,
-    facts: &Facts,
+    facts: &DownwardValues,
 ) -> Result<(), Error> {
     for item in items {
         let content = if let Some(field) = &item.field_ref {
@@ -194,8 +196,9 @@ mod tests {
         let volume: Volume = serde_json::from_value(volume).unwrap();
         let mut objects = Objects::default();
         objects.config_maps.insert("m".into(), [("k".to_owned(), b"v".to_vec())].into());
-        let tokens = token_wishes(&volume).into_iter().map(|wish| (wish, "t".to_owned())).collect();
-        let files = volume_files(&pod, &volume, &objects, &tokens, &Facts::default()).map_err(|e| e.to_string())?;
+        let tokens = projected_tokens(&volume).into_iter().map(|projection| (projection, "t".to_owned())).collect();
+        let files =
+            volume_files(&pod, &volume, &objects, &tokens, &DownwardValues::default()).map_err(|e| e.to_string())?;
         let shown = |(path, file): (String, File)| (path, String::from_utf8(file.content).unwrap(), file.mode);
         Ok(files.unwrap().into_iter().map(shown).collect())
     }

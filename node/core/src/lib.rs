@@ -4,10 +4,13 @@
 //! Nothing here reads a clock, a file or a socket: observations and the time come in as arguments, and printable
 //! values come out. `xebec-node` acts on them.
 
+#![forbid(unsafe_code)]
+
 pub mod actual;
 pub mod admit;
 pub mod backoff;
 pub mod cni;
+mod deprecated;
 pub mod dns;
 pub mod egress;
 pub mod env;

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, Pod};
 
+#[allow(deprecated)]
+pub use crate::deprecated::Knowledge;
 use crate::{
     actual::{Actual, Container, Sandbox, State},
     backoff::Backoff,
@@ -56,7 +58,7 @@ pub struct Desired<'a> {
 
 /// What the agent knows of a pod beyond the runtime's answer. It may be lost: a restarted agent begins with an empty one.
 #[derive(Debug, Clone, Default)]
-pub struct Knowledge {
+pub struct WorkerState {
     /// Restart back-off, by container name.
     pub backoff: Backoff,
     /// Why a container could not be started, by name: `(reason, message)`, such as `ErrImagePull`.
@@ -69,7 +71,7 @@ pub struct Knowledge {
     pub resize_refused: Option<resize::Refusal>,
 }
 
-impl Knowledge {
+impl WorkerState {
     /// Whether the container counts as started: its startup probe held, or it has none.
     pub fn started(&self, spec: &Spec, id: &str) -> bool {
         spec.startup_probe.is_none() || self.verdict(id, Kind::Startup) == Some(true)
@@ -84,7 +86,7 @@ impl Knowledge {
         self.verdicts.get(&(id.to_owned(), kind)).copied()
     }
 
-    fn accused(&self, id: &str) -> Option<Kind> {
+    fn failed_probe(&self, id: &str) -> Option<Kind> {
         [Kind::Liveness, Kind::Startup].into_iter().find(|kind| self.verdict(id, *kind) == Some(false))
     }
 }
@@ -211,7 +213,7 @@ fn is_finished(pod: &Pod, actual: &Actual) -> bool {
 }
 
 /// What to do next; empty when the pod is as desired.
-pub fn plan(desired: &Desired<'_>, actual: &Actual, knowledge: &Knowledge) -> Vec<Action> {
+pub fn plan(desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
     match desired.intent {
         Intent::Terminate { grace_seconds, cause } => terminate(desired.pod, actual, grace_seconds, cause),
         Intent::Run => {
@@ -281,7 +283,7 @@ enum Gate {
 struct Run<'a> {
     desired: &'a Desired<'a>,
     actual: &'a Actual,
-    knowledge: &'a Knowledge,
+    knowledge: &'a WorkerState,
     sandbox: &'a Sandbox,
     actions: Vec<Action>,
 }
@@ -383,7 +385,7 @@ impl Run<'_> {
 
     fn check_running(&mut self, spec: &Spec, found: &Container) {
         let pod = self.desired.pod;
-        if let Some(kind) = self.knowledge.accused(&found.id) {
+        if let Some(kind) = self.knowledge.failed_probe(&found.id) {
             let own = kind.of(spec).and_then(|probe| probe.termination_grace_period_seconds);
             self.actions.push(kill(found, own.unwrap_or_else(|| pod::grace_seconds(pod)), KillReason::Probe(kind)));
         } else if !found.hash.is_empty() && found.hash != container_hash(spec) {

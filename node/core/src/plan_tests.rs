@@ -63,7 +63,13 @@ fn short(action: &Action) -> String {
 }
 
 #[track_caller]
-fn check_knowing(pod: &Pod, sandboxes: &[Sandbox], containers: &[Container], knowledge: &Knowledge, expected: &[&str]) {
+fn check_knowing(
+    pod: &Pod,
+    sandboxes: &[Sandbox],
+    containers: &[Container],
+    knowledge: &WorkerState,
+    expected: &[&str],
+) {
     let actual = Actual::new(sandboxes.to_vec(), containers.to_vec());
     let now = at(NOW);
     let desired = Desired { pod, intent: intent(pod, &actual, now), now };
@@ -73,7 +79,7 @@ fn check_knowing(pod: &Pod, sandboxes: &[Sandbox], containers: &[Container], kno
 
 #[track_caller]
 fn check(pod: &Pod, sandboxes: &[Sandbox], containers: &[Container], expected: &[&str]) {
-    check_knowing(pod, sandboxes, containers, &Knowledge::default(), expected);
+    check_knowing(pod, sandboxes, containers, &WorkerState::default(), expected);
 }
 
 #[test]
@@ -113,7 +119,7 @@ fn restart_policies_decide_about_ended_containers() {
 #[test]
 fn a_crashing_container_waits_for_its_back_off() {
     let pod = two_containers("Always");
-    let mut knowledge = Knowledge::default();
+    let mut knowledge = WorkerState::default();
     knowledge.backoff.next("a", at(NOW - 5));
     let found = [container("a", 0, 1, State::Exited, 1), container("b", 0, 0, State::Running, 0)];
     check_knowing(&pod, &[sandbox(0, true)], &found, &knowledge, &["wake 1009"]);
@@ -138,7 +144,7 @@ fn init_containers_run_one_after_the_other_and_sidecars_gate_by_their_startup() 
     check(&pod, &boxes, &found, &["start s0"]);
     found.push(container("s", 0, 0, State::Running, 0));
     check(&pod, &boxes, &found, &[]);
-    let mut knowledge = Knowledge::default();
+    let mut knowledge = WorkerState::default();
     knowledge.verdicts.insert(("s0".into(), Kind::Startup), true);
     check_knowing(&pod, &boxes, &found, &knowledge, &["start j0"]);
     found.push(container("j", 0, 0, State::Exited, 0));
@@ -159,7 +165,7 @@ fn a_failed_init_container_ends_a_pod_that_never_restarts() {
 
 #[test]
 fn probes_and_changed_images_kill() {
-    let mut knowledge = Knowledge::default();
+    let mut knowledge = WorkerState::default();
     knowledge.verdicts.insert(("a0".into(), Kind::Liveness), false);
     let found = [container("a", 0, 0, State::Running, 0), container("b", 0, 0, State::Running, 0)];
     let pod = two_containers("Always");

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
 
+#[allow(deprecated)]
+pub use crate::deprecated::debugged;
+
 /// What happens when a container ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
@@ -78,7 +81,7 @@ pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
 }
 
 /// The container whose processes an ephemeral container sees.
-pub fn debugged<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+pub fn target_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let found = spec(pod).ephemeral_containers.iter().flatten().find(|container| container.name == name)?;
     found.target_container_name.as_deref().filter(|target| !target.is_empty())
 }

@@ -10,7 +10,7 @@ use k8s_openapi::{
 
 use crate::{
     actual::{Actual, Container, State},
-    plan::Knowledge,
+    plan::WorkerState,
     pod, resources,
 };
 
@@ -21,7 +21,7 @@ pub fn text(spec: &Spec) -> String {
 }
 
 /// The resources that a container runs with. `None`: whoever made it left no note.
-pub fn current(found: &Container, knowledge: &Knowledge) -> Option<ResourceRequirements> {
+pub fn current(found: &Container, knowledge: &WorkerState) -> Option<ResourceRequirements> {
     let text = knowledge.resized.get(&found.id).unwrap_or(&found.resources);
     serde_json::from_str(text).ok()
 }
@@ -38,7 +38,7 @@ pub enum Step {
 }
 
 /// The step for one container.
-pub fn step(spec: &Spec, found: &Container, knowledge: &Knowledge) -> Step {
+pub fn step(spec: &Spec, found: &Container, knowledge: &WorkerState) -> Step {
     let (Some(has), wanted) = (current(found, knowledge), spec.resources.clone().unwrap_or_default()) else {
         return Step::Keep;
     };
@@ -59,7 +59,7 @@ pub fn step(spec: &Spec, found: &Container, knowledge: &Knowledge) -> Step {
 }
 
 /// Whether any running container of a pod is to get other resources.
-pub fn is_due(pod: &Pod, actual: &Actual, knowledge: &Knowledge) -> bool {
+pub fn is_due(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> bool {
     let specs = pod::spec(pod).containers.iter().chain(pod::init_containers(pod));
     let mut running = specs.filter_map(|spec| Some((spec, actual.newest(&spec.name)?)));
     running.any(|(spec, found)| found.state == State::Running && step(spec, found, knowledge) != Step::Keep)
@@ -138,7 +138,7 @@ mod tests {
             image_id: String::new(),
         };
         let careful = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
-        let mut knowledge = Knowledge::default();
+        let mut knowledge = WorkerState::default();
         let check = |cpu: &str, memory: &str, expected: Step| {
             assert_eq!(step(&spec(cpu, memory, careful.clone()), &made, &knowledge), expected, "{cpu} {memory}");
         };

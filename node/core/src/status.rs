@@ -12,7 +12,7 @@ use k8s_openapi::{
 
 use crate::{
     actual::{Actual, Container, State},
-    plan::{Cause, Intent, Knowledge},
+    plan::{Cause, Intent, WorkerState},
     pod, resize,
 };
 
@@ -38,7 +38,7 @@ pub struct Inputs<'a> {
     /// The runtime's answer.
     pub actual: &'a Actual,
     /// What the agent knows.
-    pub knowledge: &'a Knowledge,
+    pub knowledge: &'a WorkerState,
     /// The host.
     pub host: &'a Host,
     /// The time.

@@ -37,7 +37,7 @@ fn found(id: &str, count: u32, state: State, exit_code: i32, reason: &str) -> Co
     }
 }
 
-fn compute(pod: &Pod, ready: bool, containers: Vec<Container>, knowledge: &Knowledge) -> PodStatus {
+fn compute(pod: &Pod, ready: bool, containers: Vec<Container>, knowledge: &WorkerState) -> PodStatus {
     let sandbox = Sandbox { id: "s".into(), attempt: 0, ready, created_at: at(0), ips: vec!["10.0.0.9".into()] };
     let actual = Actual::new(vec![sandbox], containers);
     let host = Host { ip: "10.77.0.21".into(), runtime_name: "containerd".into() };
@@ -61,12 +61,12 @@ fn summary(status: &PodStatus) -> String {
 
 #[test]
 fn statuses_follow_the_container() {
-    let none = Knowledge::default();
-    let mut ready = Knowledge::default();
+    let none = WorkerState::default();
+    let mut ready = WorkerState::default();
     ready.verdicts.insert(("c".into(), Kind::Readiness), true);
-    let mut pull = Knowledge::default();
+    let mut pull = WorkerState::default();
     pull.waiting.insert("a".into(), ("ImagePullBackOff".into(), "m".into()));
-    let mut crash = Knowledge::default();
+    let mut crash = WorkerState::default();
     crash.backoff.next("a", at(95));
     let running = || vec![found("c", 1, State::Running, 0, "")];
     let ended = |code, reason: &str| vec![found("c", 2, State::Exited, code, reason)];
@@ -87,7 +87,7 @@ fn statuses_follow_the_container() {
 
 #[test]
 fn an_unchanged_pod_has_an_unchanged_status() {
-    let none = Knowledge::default();
+    let none = WorkerState::default();
     let mut pod = test_pod("Always", json!({"startTime": "1970-01-01T00:00:07Z"}));
     let first = compute(&pod, true, vec![found("c", 0, State::Running, 0, "")], &none);
     pod.status = Some(first.clone());
@@ -102,7 +102,7 @@ fn an_unchanged_pod_has_an_unchanged_status() {
 #[test]
 fn a_restarted_container_shows_its_last_end() {
     let containers = vec![found("d", 1, State::Running, 0, ""), found("c", 0, State::Exited, 3, "Error")];
-    let status = compute(&test_pod("Always", json!({})), true, containers, &Knowledge::default());
+    let status = compute(&test_pod("Always", json!({})), true, containers, &WorkerState::default());
     let container = &status.container_statuses.unwrap()[0];
     assert_eq!(container.last_state.as_ref().unwrap().terminated.as_ref().unwrap().exit_code, 3);
     assert_eq!(container.container_id.as_deref(), Some("containerd://d"));

@@ -23,13 +23,13 @@ use xebec_node_core::{cni, image_gc::Policy, pod, resources};
 
 use crate::{
     Error, Flags,
-    bootstrap::{self, Identities, Wish},
+    bootstrap::{self, CsrSpec, Identities},
     cri::CriRuntime,
     egress,
     hollow::HollowRuntime,
     kubelet::{CtrImporter, ImageImporter, Kubelet, Parts, Settings, SystemClock, collect_images, rotate_logs},
     machine::{self, Machine},
-    node_object::{self, NodeFacts, parse_taint},
+    node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     runtime::Runtime,
     server,
@@ -57,12 +57,12 @@ pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result
     let wrong = |reason: String| Error::flag("kubeconfig", reason);
     let config = Kubeconfig::read_from(path).map_err(|error| wrong(error.to_string()))?;
     let cluster = config.clusters.into_iter().find_map(|named| named.cluster);
-    let cluster = cluster.ok_or_else(|| wrong("names no cluster".into()))?;
+    let cluster = cluster.ok_or_else(|| wrong("the file defines no cluster".into()))?;
     let pem = match (cluster.certificate_authority_data, cluster.certificate_authority) {
         (Some(data), _) => base64::Engine::decode(&base64::engine::general_purpose::STANDARD, data)
             .map_err(|error| wrong(error.to_string()))?,
         (None, Some(file)) => std::fs::read(&file).map_err(|error| Error::io(file, error))?,
-        (None, None) => return Err(wrong("holds no certificate authority".into())),
+        (None, None) => return Err(wrong("the cluster has no certificate-authority".into())),
     };
     let target = identities.ca();
     crate::kubelet::write_atomically(&target, &pem).map_err(|error| Error::io(target.display().to_string(), error))
@@ -78,7 +78,7 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     let settings = settings(&flags, &name, &machine)?;
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
-    let facts = node_facts(&flags, &name, &settings, machine, port)?;
+    let facts = node_config(&flags, &name, &settings, machine, port)?;
 
     // Real nodes need routes to all others; a hollow one only its own podCIDR.
     let nodes = Cache::builder(Api::<Node>::all(client.clone()));
@@ -114,8 +114,8 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     );
     let mut tasks = JoinSet::new();
     tasks.spawn(node_object::run(facts, heartbeat_client, nodes.clone(), runtime, stop.clone()));
-    let addresses = Wish::serving(&name, node_ip(&flags)?);
-    tasks.spawn(certificates(identity, client.clone(), Wish::client(&name), addresses.clone(), stop.clone()));
+    let addresses = CsrSpec::serving(&name, node_ip(&flags)?);
+    tasks.spawn(certificates(identity, client.clone(), CsrSpec::client(&name), addresses.clone(), stop.clone()));
     tasks.spawn(server::run(
         listener,
         kubelet.clone(),
@@ -180,14 +180,14 @@ fn network_services(
         let stop = stop.clone();
         tasks.spawn(async move {
             if let Err(error) = crate::dns::run(options, services, slices, stop).await {
-                tracing::error!(%error, "cluster DNS does not answer on this node");
+                tracing::error!(%error, "failed to serve cluster DNS");
             }
         });
     }
     let (name, stop) = (name.to_owned(), stop.clone());
     tasks.spawn(async move {
         if let Err(error) = crate::routes::run(name, nodes, stop).await {
-            tracing::error!(%error, "routes to other nodes' pods are not kept");
+            tracing::error!(%error, "failed to maintain routes to other nodes' pods");
         }
     });
 }
@@ -197,9 +197,9 @@ fn upstreams() -> Vec<SocketAddr> {
     servers.iter().filter_map(|server| Some(SocketAddr::new(server.parse().ok()?, DNS_PORT))).collect()
 }
 
-fn server_identity(flags: &Flags, name: &str, wish: &Wish) -> Result<server::ServerIdentity, Error> {
+fn server_identity(flags: &Flags, name: &str, csr: &CsrSpec) -> Result<server::ServerIdentity, Error> {
     let identities = Identities::new(&flags.data_dir)?;
-    Ok(server::ServerIdentity { identities, stem: wish.stem, common_name: wish.common_name(), node: name.to_owned() })
+    Ok(server::ServerIdentity { identities, stem: csr.stem, common_name: csr.common_name(), node: name.to_owned() })
 }
 
 /// Starts with pods once the API server has told all of them, so that none counts as gone by mistake, and the node's addresses for
@@ -228,11 +228,17 @@ async fn follow_pods(
     kubelet.watch_runtime(known).await;
 }
 
-async fn certificates(identity: Identity, client: kube::Client, own: Wish, serving: Wish, stop: CancellationToken) {
+async fn certificates(
+    identity: Identity,
+    client: kube::Client,
+    own: CsrSpec,
+    serving: CsrSpec,
+    stop: CancellationToken,
+) {
     let identities = identity.identities;
-    let serve = bootstrap::keep_fresh(identities.clone(), client.clone(), serving, stop.clone());
+    let serve = bootstrap::rotate(identities.clone(), client.clone(), serving, stop.clone());
     if identity.own_certificate {
-        tokio::join!(serve, bootstrap::keep_fresh(identities, client, own, stop));
+        tokio::join!(serve, bootstrap::rotate(identities, client, own, stop));
     } else {
         serve.await;
     }
@@ -241,7 +247,7 @@ async fn certificates(identity: Identity, client: kube::Client, own: Wish, servi
 async fn import_images(importer: Arc<dyn ImageImporter>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         if let Err(error) = importer.import_new().await {
-            tracing::warn!(%error, "image archives not imported");
+            tracing::warn!(%error, "failed to import image archives");
         }
         tokio::select! {
             () = stop.cancelled() => {}
@@ -254,7 +260,9 @@ fn node_ip(flags: &Flags) -> Result<std::net::IpAddr, Error> {
     match (flags.node_ip, flags.hollow) {
         (Some(ip), _) => Ok(ip),
         (None, Some(_)) => Ok(std::net::Ipv4Addr::LOCALHOST.into()),
-        (None, None) => Err(Error::flag("node-ip", "give the address under which others reach this node")),
+        (None, None) => {
+            Err(Error::flag("node-ip", "required: the IP at which masters and other nodes reach this node"))
+        }
     }
 }
 
@@ -272,13 +280,19 @@ fn settings(flags: &Flags, name: &str, machine: &Machine) -> Result<Settings, Er
     })
 }
 
-fn node_facts(flags: &Flags, name: &str, settings: &Settings, machine: Machine, port: u16) -> Result<NodeFacts, Error> {
+fn node_config(
+    flags: &Flags,
+    name: &str,
+    settings: &Settings,
+    machine: Machine,
+    port: u16,
+) -> Result<NodeConfig, Error> {
     let pair = |text: &String| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         (key.to_owned(), value.to_owned())
     };
     let taints = flags.register_with_taints.iter().map(|text| parse_taint(text)).collect::<Result<Vec<_>, _>>();
-    Ok(NodeFacts {
+    Ok(NodeConfig {
         name: name.to_owned(),
         ip: settings.node_ip,
         labels: flags.node_labels.iter().map(pair).collect(),
@@ -298,7 +312,7 @@ fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealPart
     let runtime = CriRuntime::connect(endpoint).map_err(|reason| Error::flag("container-runtime-endpoint", reason))?;
     let pods_dir = settings.data_dir.join("pods");
     let memory_dir = flags.memory_dir.clone().or_else(|| machine::memory_dir(name)).unwrap_or_else(|| {
-        tracing::warn!("neither /run nor /dev/shm is in memory: secrets are kept on disk");
+        tracing::warn!("neither /run nor /dev/shm is a tmpfs; Secrets are stored on disk");
         settings.data_dir.join("memory")
     });
     for dir in [&pods_dir, &memory_dir, &settings.logs_dir()] {
@@ -320,7 +334,7 @@ fn prepare_host(flags: &Flags, settings: &Settings, nodes: &Cache<Node>) -> Resu
     std::fs::create_dir_all(&dir).map_err(|error| Error::io(dir.display().to_string(), error))?;
     for key in ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"] {
         if let Err(error) = std::fs::write(key, "1") {
-            tracing::warn!(key, %error, "forwarding not enabled");
+            tracing::warn!(key, %error, "failed to enable IP forwarding");
         }
     }
     let leases = settings.data_dir.join("cni-leases").display().to_string();
@@ -341,7 +355,7 @@ fn prepare_host(flags: &Flags, settings: &Settings, nodes: &Cache<Node>) -> Resu
         }
         match crate::kubelet::write_atomically(&path, text.as_bytes()) {
             Ok(()) => tracing::info!(path = %path.display(), "pod network configured"),
-            Err(error) => tracing::error!(path = %path.display(), %error, "pod network not configured"),
+            Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
         }
     });
     Ok(())

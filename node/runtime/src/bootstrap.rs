@@ -51,7 +51,7 @@ pub enum BootstrapError {
     #[error(transparent)]
     Pki(#[from] xebec_pki::Error),
     /// A master was reached, but it is not of the cluster we were told of.
-    #[error("{server} shows no certificate authority with the expected hash")]
+    #[error("{server} presented no CA that matches --ca-cert-hash")]
     WrongAuthority {
         /// Its URL.
         server: String,
@@ -69,14 +69,14 @@ pub enum BootstrapError {
     Api(#[from] kube::Error),
     /// The API server does not know our token, or no longer.
     #[error(
-        "the API servers refuse this node's token; make a new one with `xebec token create` and start {node} with it"
+        "the API servers reject the bootstrap token; create a new one with `xebec token create` and restart {node} with it"
     )]
     Unauthorized {
         /// The node.
         node: String,
     },
     /// The request was denied or failed.
-    #[error("certificate signing request {name} was not granted: {reason}")]
+    #[error("certificate signing request {name} was not issued: {reason}")]
     Denied {
         /// Its name.
         name: String,
@@ -125,7 +125,7 @@ impl Identities {
 
 /// What a certificate is asked for.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct CsrSpec {
     /// Where it is kept.
     pub stem: &'static str,
     /// Who signs it.
@@ -138,7 +138,7 @@ pub struct Wish {
     pub addresses: Vec<IpAddr>,
 }
 
-impl Wish {
+impl CsrSpec {
     /// The node's certificate as a client.
     pub fn client(node: &str) -> Self {
         Self {
@@ -187,7 +187,7 @@ pub async fn discover_ca(
                 }
                 Err(error @ BootstrapError::WrongAuthority { .. }) => return Err(error),
                 Err(error) if attempts.is_multiple_of(ATTEMPTS_PER_LINE) => {
-                    tracing::warn!(%error, "no master reached yet");
+                    tracing::warn!(%error, "failed to reach a master; retrying");
                 }
                 Err(_) => {}
             }
@@ -220,7 +220,7 @@ async fn authority_of(server: &str, hash: &str) -> Result<String, BootstrapError
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Err(unreachable(error.to_string())),
-        Err(_) => return Err(unreachable(format!("no answer within {HANDSHAKE_MAX:?}"))),
+        Err(_) => return Err(unreachable(format!("no response within {HANDSHAKE_MAX:?}"))),
     };
     let expected = hash.strip_prefix("sha256:").unwrap_or(hash).to_ascii_lowercase();
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -241,19 +241,19 @@ async fn authority_of(server: &str, hash: &str) -> Result<String, BootstrapError
 pub async fn obtain(
     identities: &Identities,
     client: &kube::Client,
-    wish: &Wish,
+    csr: &CsrSpec,
     stop: &CancellationToken,
 ) -> Result<(), BootstrapError> {
     let (mut attempts, mut refusals) = (0_u32, 0_u32);
     while !stop.is_cancelled() {
-        match request(identities, client, wish, stop).await {
+        match request(identities, client, csr, stop).await {
             Ok(()) => return Ok(()),
             Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 401 && refusals >= REFUSALS_MAX => {
-                return Err(BootstrapError::Unauthorized { node: wish.node.clone() });
+                return Err(BootstrapError::Unauthorized { node: csr.node.clone() });
             }
             Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 401 => refusals += 1,
             Err(error) if attempts.is_multiple_of(ATTEMPTS_PER_LINE) => {
-                tracing::warn!(node = wish.node, signer = wish.signer, %error, "no certificate yet");
+                tracing::warn!(node = csr.node, signer = csr.signer, %error, "failed to obtain a certificate; retrying");
             }
             Err(_) => {}
         }
@@ -266,19 +266,19 @@ pub async fn obtain(
 async fn request(
     identities: &Identities,
     client: &kube::Client,
-    wish: &Wish,
+    csr: &CsrSpec,
     stop: &CancellationToken,
 ) -> Result<(), BootstrapError> {
-    let dns_names = if wish.addresses.is_empty() { Vec::new() } else { vec![wish.node.clone()] };
-    let key = KeyAndRequest::generate(&wish.common_name(), Some("system:nodes"), &dns_names, &wish.addresses)?;
+    let dns_names = if csr.addresses.is_empty() { Vec::new() } else { vec![csr.node.clone()] };
+    let key = KeyAndRequest::generate(&csr.common_name(), Some("system:nodes"), &dns_names, &csr.addresses)?;
     let name = format!("node-csr-{}", uuid::Uuid::new_v4().simple());
     let api = Api::<CertificateSigningRequest>::all(client.clone());
     let object = CertificateSigningRequest {
         metadata: ObjectMeta { name: Some(name.clone()), ..Default::default() },
         spec: CertificateSigningRequestSpec {
             request: ByteString(key.request_pem.clone().into_bytes()),
-            signer_name: wish.signer.to_owned(),
-            usages: Some(vec!["digital signature".into(), wish.usage.into()]),
+            signer_name: csr.signer.to_owned(),
+            usages: Some(vec!["digital signature".into(), csr.usage.into()]),
             ..Default::default()
         },
         status: None,
@@ -296,8 +296,8 @@ async fn request(
         if let Some(certificate) = status.certificate.filter(|bytes| !bytes.0.is_empty()) {
             let certificate_pem = String::from_utf8_lossy(&certificate.0).into_owned();
             let issued = Issued { certificate_pem, key_pem: key.key_pem };
-            issued.write(&identities.dir, wish.stem)?;
-            tracing::info!(node = wish.node, signer = wish.signer, "certificate obtained");
+            issued.write(&identities.dir, csr.stem)?;
+            tracing::info!(node = csr.node, signer = csr.signer, "certificate obtained");
             return Ok(());
         }
         pause(RETRY, stop).await;
@@ -306,15 +306,15 @@ async fn request(
 }
 
 /// Keeps a certificate fresh until `stop`; whoever uses it reads its files again.
-pub async fn keep_fresh(identities: Identities, client: kube::Client, wish: Wish, stop: CancellationToken) {
-    let mut lifetime = identities.seconds_left(wish.stem, &wish.common_name()).unwrap_or(0);
+pub async fn rotate(identities: Identities, client: kube::Client, csr: CsrSpec, stop: CancellationToken) {
+    let mut lifetime = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
     while !stop.is_cancelled() {
-        let left = identities.seconds_left(wish.stem, &wish.common_name()).unwrap_or(0);
+        let left = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
         if left * 100 <= lifetime * RENEW_AT_REMAINING_PERCENT {
-            if let Err(error) = obtain(&identities, &client, &wish, &stop).await {
-                tracing::warn!(%error, "certificate not renewed yet");
+            if let Err(error) = obtain(&identities, &client, &csr, &stop).await {
+                tracing::warn!(%error, "failed to renew a certificate; retrying");
             }
-            lifetime = identities.seconds_left(wish.stem, &wish.common_name()).unwrap_or(0);
+            lifetime = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
         }
         pause(RENEWAL_CHECK, &stop).await;
     }

@@ -39,7 +39,7 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The interface cannot be made.
-    #[error("cannot prepare interface {interface}: {source}")]
+    #[error("failed to set up interface {interface}: {source}")]
     Interface {
         /// Its name.
         interface: String,
@@ -48,7 +48,7 @@ pub enum Error {
         source: routes::Error,
     },
     /// The address cannot be listened on.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("failed to listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -104,16 +104,16 @@ impl Server {
     /// again instead of believing that a name does not exist.
     pub async fn serve(self, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
         follow(&self.records, &services, &slices);
-        let answering = serve::Answering {
+        let responder = serve::Responder {
             records: self.records,
             forwarder: forward::Forwarder::new(self.options.upstreams),
             ready: Box::new(move || services.is_synced() && slices.is_synced()),
         };
-        let answering = Arc::new(answering);
+        let responder = Arc::new(responder);
         tokio::select! {
             () = stop.cancelled() => {}
-            () = serve::udp(Arc::new(self.udp), answering.clone()) => {}
-            () = serve::tcp(self.tcp, answering) => {}
+            () = serve::udp(Arc::new(self.udp), responder.clone()) => {}
+            () = serve::tcp(self.tcp, responder) => {}
         }
     }
 }
@@ -156,7 +156,7 @@ async fn prepare(interface: &str, address: Ipv4Addr) -> Result<(), routes::Error
         Err(_) => match handle.link().add(rtnetlink::LinkDummy::new(interface).build()).execute().await {
             Ok(()) => find(&handle, interface).await?,
             Err(error) => {
-                tracing::info!(interface, %error, "no dummy interface, the DNS address goes to the loopback");
+                tracing::info!(interface, %error, "failed to create a dummy interface; assigning the DNS address to the loopback interface");
                 find(&handle, LOOPBACK).await?
             }
         },

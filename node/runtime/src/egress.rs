@@ -14,10 +14,10 @@ pub(crate) async fn apply(ruleset: String) {
         match transact(&ruleset).await {
             Ok(()) => return,
             Err(error) if attempt == ATTEMPTS_MAX => {
-                tracing::error!(%error, "pods cannot reach addresses outside of the pod network");
+                tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
             }
             Err(error) => {
-                tracing::warn!(%error, "masquerading not set up, will try again");
+                tracing::warn!(%error, "failed to set up masquerading; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }

@@ -10,10 +10,10 @@ pub struct Flags {
     /// URL of a master, repeated or comma-separated; the agent balances over all of them.
     #[arg(long = "server", value_name = "URL", value_delimiter = ',')]
     pub servers: Vec<String>,
-    /// Bootstrap token (`id.secret`) with which a new node asks for its certificates.
+    /// Bootstrap token (`id.secret`) with which a new node requests its client certificate.
     #[arg(long, value_name = "TOKEN", env = "XEBEC_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
-    /// `sha256:<hex>` of the cluster CA's public key, by which a new node knows its masters.
+    /// `sha256:<hex>` of the cluster CA's public key, with which a new node verifies the masters.
     #[arg(long, value_name = "HASH")]
     pub ca_cert_hash: Option<String>,
     /// Kubeconfig to use as it is, in place of `--server`, `--token` and `--ca-cert-hash`.
@@ -22,17 +22,17 @@ pub struct Flags {
     /// Name of the Node; the host name by default.
     #[arg(long, visible_alias = "hostname-override", value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Address under which others reach this node.
+    /// IP at which masters and other nodes reach this node.
     #[arg(long, value_name = "IP")]
     pub node_ip: Option<IpAddr>,
-    /// Where certificates, volumes and pod logs live.
+    /// Directory for certificates, volumes and pod logs.
     #[arg(long, visible_alias = "root-dir", value_name = "DIR", default_value = "/var/lib/xebec/node")]
     pub data_dir: PathBuf,
     /// Directory in memory for secrets and memory-backed volumes; `/run/xebec/<node-name>`, or `/dev/shm/...` where
     /// `/run` is on disk, by default.
     #[arg(long, value_name = "DIR")]
     pub memory_dir: Option<PathBuf>,
-    /// When the node counts as short of memory or disk; what is not named keeps the default.
+    /// Thresholds for the MemoryPressure and DiskPressure conditions; a signal that is not listed keeps its default.
     #[arg(long, value_name = "SIGNALS", default_value = "memory.available<100Mi,nodefs.available<10%")]
     pub eviction_hard: Thresholds,
     /// The container runtime's CRI v1 socket.
@@ -41,13 +41,13 @@ pub struct Flags {
     /// Directory of OCI archives to import into the runtime.
     #[arg(long, value_name = "DIR")]
     pub image_dir: Option<PathBuf>,
-    /// Where the pod network's configuration is written.
+    /// Directory to which the CNI configuration is written.
     #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
     pub cni_conf_dir: PathBuf,
-    /// Where the CNI plugins are installed.
+    /// Directory of the CNI plugins.
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/cni")]
     pub cni_bin_dir: PathBuf,
-    /// Path MTU of the pod network, in bytes; 0 takes the kernel's.
+    /// Path MTU of the pod network, in bytes; 0 uses the kernel's default.
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub network_plugin_mtu: u32,
     /// Addresses of the cluster's DNS service.
@@ -56,7 +56,7 @@ pub struct Flags {
     /// The cluster's DNS domain.
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Addresses of all pods of the cluster.
+    /// CIDR of all pod IPs in the cluster.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: ipnet::IpNet,
     /// Labels to register the Node with, `key=value`, comma-separated.
@@ -65,19 +65,19 @@ pub struct Flags {
     /// Taints to register the Node with, `key=value:effect`, comma-separated.
     #[arg(long, value_name = "TAINTS", value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
-    /// Most pods this node runs.
+    /// Maximum number of pods on this node.
     #[arg(long, value_name = "N", default_value_t = 110)]
     pub max_pods: u32,
-    /// Capacity to report in place of what the machine has, such as `cpu=2,memory=4Gi`.
+    /// Capacity to report instead of the detected one, such as `cpu=2,memory=4Gi`.
     #[arg(long, value_name = "RESOURCES", value_delimiter = ',')]
     pub capacity: Vec<String>,
-    /// Resources kept from pods, such as `cpu=200m,memory=256Mi`.
+    /// Resources reserved for the system and not allocatable to pods, such as `cpu=200m,memory=256Mi`.
     #[arg(long, value_name = "RESOURCES", value_delimiter = ',')]
     pub system_reserved: Vec<String>,
-    /// Seconds a heartbeat of this node stays good; it is renewed at a quarter of that.
+    /// Duration of the node's Lease, in seconds; it is renewed every quarter of that.
     #[arg(long, value_name = "SECONDS", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     pub node_lease_duration_seconds: u32,
-    /// Run this many hollow nodes named `<node-name>-<i>`, whose pods only pretend to run.
+    /// Run this many hollow nodes named `<node-name>-<i>`, whose pods are simulated.
     #[arg(long, value_name = "N")]
     pub hollow: Option<u32>,
     /// Image of the sandbox container; it must be the one of the runtime's own configuration, and is never collected.
@@ -92,26 +92,26 @@ pub struct Flags {
     /// Port the kubelet listens on.
     #[arg(long, value_name = "PORT", default_value_t = 10250)]
     pub port: u16,
-    /// Where the balancer over the masters listens.
+    /// Listen address of the node-local load balancer for the API servers.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6443")]
     pub balancer_listen: std::net::SocketAddr,
-    /// Bytes after which a container's log is rotated.
+    /// Size at which a container's log is rotated, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 10 << 20)]
     pub container_log_max_bytes: u64,
-    /// Rotated logs kept for a container, the current one among them.
+    /// Maximum number of log files per container, including the current one.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..))]
     pub container_log_max_files: u32,
-    /// Percent of the images' file system in use above which unused images are removed, those unused for longest first.
-    /// With `--image-dir`, images stay: no registry may have them.
+    /// Usage of the image file system, in percent, above which unused images are removed, least recently used first.
+    /// Ignored with `--image-dir`, because imported images cannot be pulled again.
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_high_threshold: u8,
-    /// Percent in use down to which they are removed.
+    /// Usage of the image file system, in percent, at which image garbage collection stops.
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_low_threshold: u8,
     /// Do not run the service proxy.
     #[arg(long)]
     pub disable_proxy: bool,
-    /// Do not answer cluster DNS.
+    /// Do not serve cluster DNS.
     #[arg(long)]
     pub disable_dns: bool,
 }

@@ -22,22 +22,22 @@ use xebec_proto::runtime::v1 as cri;
 
 use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, PodRef, Runtime, RuntimeError, StreamRequest, Usage};
 
-struct Pretended<T> {
+struct Simulated<T> {
     pod: PodRef,
     what: T,
 }
 
 #[derive(Default)]
-struct World {
-    sandboxes: BTreeMap<String, Pretended<Sandbox>>,
-    containers: BTreeMap<String, Pretended<Container>>,
+struct HollowState {
+    sandboxes: BTreeMap<String, Simulated<Sandbox>>,
+    containers: BTreeMap<String, Simulated<Container>>,
     next_id: u64,
 }
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct HollowRuntime {
-    world: Mutex<World>,
+    state: Mutex<HollowState>,
     pod_cidr: ArcSwapOption<IpNet>,
 }
 
@@ -57,7 +57,7 @@ fn pod_of(found: &std::collections::HashMap<String, String>) -> PodRef {
     PodRef { uid: of(labels::POD_UID), namespace: of(labels::POD_NAMESPACE), name: of(labels::POD_NAME) }
 }
 
-impl World {
+impl HollowState {
     fn id(&mut self) -> String {
         self.next_id += 1;
         format!("hollow{:016x}", self.next_id)
@@ -100,10 +100,10 @@ impl Runtime for HollowRuntime {
     }
 
     async fn relist(&self) -> Result<Vec<Fingerprint>, RuntimeError> {
-        let world = self.world.lock();
+        let state = self.state.lock();
         let mut pods: BTreeMap<&str, Fingerprint> = BTreeMap::new();
-        let sandboxes = world.sandboxes.values().map(|s| (&s.pod, s.what.id.clone(), i32::from(s.what.ready)));
-        let containers = world.containers.values().map(|c| (&c.pod, c.what.id.clone(), c.what.state as i32));
+        let sandboxes = state.sandboxes.values().map(|s| (&s.pod, s.what.id.clone(), i32::from(s.what.ready)));
+        let containers = state.containers.values().map(|c| (&c.pod, c.what.id.clone(), c.what.state as i32));
         for (pod, id, state) in sandboxes.chain(containers) {
             let entry =
                 pods.entry(&pod.uid).or_insert_with(|| Fingerprint { pod: pod.clone(), states: Default::default() });
@@ -113,18 +113,18 @@ impl Runtime for HollowRuntime {
     }
 
     async fn observe(&self, pod_uid: &str) -> Result<Actual, RuntimeError> {
-        let world = self.world.lock();
-        let sandboxes = world.sandboxes.values().filter(|s| s.pod.uid == pod_uid).map(|s| s.what.clone()).collect();
-        let containers = world.containers.values().filter(|c| c.pod.uid == pod_uid).map(|c| c.what.clone()).collect();
+        let state = self.state.lock();
+        let sandboxes = state.sandboxes.values().filter(|s| s.pod.uid == pod_uid).map(|s| s.what.clone()).collect();
+        let containers = state.containers.values().filter(|c| c.pod.uid == pod_uid).map(|c| c.what.clone()).collect();
         Ok(Actual::new(sandboxes, containers))
     }
 
     async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError> {
         let cidr = self.pod_cidr.load_full();
-        let mut world = self.world.lock();
+        let mut state = self.state.lock();
         let cidr = cidr.ok_or_else(|| RuntimeError::Failed("the node has no podCIDR yet".into()))?;
-        let ip = world.free_address(&cidr).ok_or_else(|| RuntimeError::Failed(format!("no free address in {cidr}")))?;
-        let id = world.id();
+        let ip = state.free_address(&cidr).ok_or_else(|| RuntimeError::Failed(format!("no free address in {cidr}")))?;
+        let id = state.id();
         let what = Sandbox {
             id: id.clone(),
             attempt: config.metadata.unwrap_or_default().attempt,
@@ -132,14 +132,14 @@ impl Runtime for HollowRuntime {
             created_at: now(),
             ips: vec![ip.to_string()],
         };
-        world.sandboxes.insert(id.clone(), Pretended { pod: pod_of(&config.labels), what });
+        state.sandboxes.insert(id.clone(), Simulated { pod: pod_of(&config.labels), what });
         Ok(id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
-        let mut world = self.world.lock();
-        world.end(|container| container.sandbox_id != id);
-        if let Some(sandbox) = world.sandboxes.get_mut(id) {
+        let mut state = self.state.lock();
+        state.end(|container| container.sandbox_id != id);
+        if let Some(sandbox) = state.sandboxes.get_mut(id) {
             sandbox.what.ready = false;
             sandbox.what.ips.clear();
         }
@@ -147,9 +147,9 @@ impl Runtime for HollowRuntime {
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
-        let mut world = self.world.lock();
-        world.sandboxes.remove(id);
-        world.containers.retain(|_, container| container.what.sandbox_id != id);
+        let mut state = self.state.lock();
+        state.sandboxes.remove(id);
+        state.containers.retain(|_, container| container.what.sandbox_id != id);
         Ok(())
     }
 
@@ -159,8 +159,8 @@ impl Runtime for HollowRuntime {
         config: cri::ContainerConfig,
         _sandbox: cri::PodSandboxConfig,
     ) -> Result<String, RuntimeError> {
-        let mut world = self.world.lock();
-        let id = world.id();
+        let mut state = self.state.lock();
+        let id = state.id();
         let metadata = config.metadata.unwrap_or_default();
         let image = config.image.unwrap_or_default().image;
         let what = Container {
@@ -180,20 +180,20 @@ impl Runtime for HollowRuntime {
             image_id: image.clone(),
             image,
         };
-        world.containers.insert(id.clone(), Pretended { pod: pod_of(&config.labels), what });
+        state.containers.insert(id.clone(), Simulated { pod: pod_of(&config.labels), what });
         Ok(id)
     }
 
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
-        let mut world = self.world.lock();
-        let found = world.container(id)?;
+        let mut state = self.state.lock();
+        let found = state.container(id)?;
         found.state = State::Running;
         found.started_at = Some(now());
         Ok(())
     }
 
     async fn stop_container(&self, id: &str, _grace: Duration) -> Result<(), RuntimeError> {
-        self.world.lock().end(|container| container.id != id);
+        self.state.lock().end(|container| container.id != id);
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl Runtime for HollowRuntime {
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
-        self.world.lock().containers.remove(id);
+        self.state.lock().containers.remove(id);
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl Runtime for HollowRuntime {
     }
 
     async fn stream_url(&self, _request: StreamRequest) -> Result<String, RuntimeError> {
-        Err(RuntimeError::Failed("a hollow node has no processes to talk to".into()))
+        Err(RuntimeError::Failed("a hollow node does not support exec, attach or port-forward".into()))
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>, RuntimeError> {

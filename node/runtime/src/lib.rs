@@ -4,6 +4,8 @@
 //! [`run`] is the component's entry, [`Flags`] its command line. The agent is fail-static: neither its own end nor the
 //! loss of every master touches a running container.
 
+#![forbid(unsafe_code)]
+
 mod agent;
 mod bootstrap;
 pub mod cri;

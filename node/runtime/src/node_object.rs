@@ -40,7 +40,7 @@ const LEASES: &str = "kube-node-lease";
 
 /// What a Node is registered with.
 #[derive(Clone)]
-pub struct NodeFacts {
+pub struct NodeConfig {
     /// Its name.
     pub name: String,
     /// Its address.
@@ -65,7 +65,7 @@ pub struct NodeFacts {
 pub fn parse_taint(text: &str) -> Result<Taint, String> {
     let (rest, effect) = text.rsplit_once(':').ok_or_else(|| format!("{text:?} is not key=value:effect"))?;
     if !["NoSchedule", "PreferNoSchedule", "NoExecute"].contains(&effect) {
-        return Err(format!("{effect:?} is no effect of a taint"));
+        return Err(format!("invalid taint effect {effect:?}; use NoSchedule, PreferNoSchedule or NoExecute"));
     }
     let (key, value) = rest.split_once('=').map_or((rest, None), |(key, value)| (key, Some(value.to_owned())));
     Ok(Taint { key: key.to_owned(), value, effect: effect.to_owned(), time_added: None })
@@ -73,16 +73,16 @@ pub fn parse_taint(text: &str) -> Result<Taint, String> {
 
 /// Keeps the Node object and its heartbeat until `stop`.
 pub async fn run(
-    facts: NodeFacts,
+    config: NodeConfig,
     client: kube::Client,
     nodes: Cache<Node>,
     runtime: Arc<dyn Runtime>,
     stop: CancellationToken,
 ) {
-    let keeper = Keeper { api: Api::all(client.clone()), facts, nodes, runtime: Reporter::new(runtime) };
+    let updater = NodeUpdater { api: Api::all(client.clone()), config, nodes, runtime: Reporter::new(runtime) };
     let work = async {
-        keeper.register().await;
-        tokio::join!(keeper.keep_status(), keeper.keep_lease(client));
+        updater.register().await;
+        tokio::join!(updater.keep_status(), updater.keep_lease(client));
     };
     tokio::select! {
         () = stop.cancelled() => {}
@@ -90,18 +90,18 @@ pub async fn run(
     }
 }
 
-struct Keeper {
+struct NodeUpdater {
     api: Api<Node>,
-    facts: NodeFacts,
+    config: NodeConfig,
     /// This node, at least.
     nodes: Cache<Node>,
     runtime: Reporter,
 }
 
-impl Keeper {
+impl NodeUpdater {
     async fn register(&self) {
         let labels = [
-            ("kubernetes.io/hostname", self.facts.name.as_str()),
+            ("kubernetes.io/hostname", self.config.name.as_str()),
             ("kubernetes.io/os", "linux"),
             ("kubernetes.io/arch", machine::architecture()),
             ("beta.kubernetes.io/os", "linux"),
@@ -110,12 +110,12 @@ impl Keeper {
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mut node = Node {
             metadata: ObjectMeta {
-                name: Some(self.facts.name.clone()),
-                labels: Some(labels.into_iter().chain(self.facts.labels.iter().cloned()).collect()),
+                name: Some(self.config.name.clone()),
+                labels: Some(labels.into_iter().chain(self.config.labels.iter().cloned()).collect()),
                 ..Default::default()
             },
             spec: Some(NodeSpec {
-                taints: Some(self.facts.taints.clone()).filter(|taints| !taints.is_empty()),
+                taints: Some(self.config.taints.clone()).filter(|taints| !taints.is_empty()),
                 ..Default::default()
             }),
             status: None,
@@ -124,33 +124,33 @@ impl Keeper {
             node.status = Some(self.status(&NodeStatus::default()).await);
             match self.api.create(&PostParams::default(), &node).await {
                 Ok(_) => {
-                    tracing::info!(node = self.facts.name, "node registered");
+                    tracing::info!(node = self.config.name, "node registered");
                     return;
                 }
                 Err(error) if failure::is_already_exists(&error) => {
                     let patch = json!({"metadata": {"labels": node.metadata.labels}});
-                    match self.api.patch(&self.facts.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+                    match self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
                         Ok(_) => return,
-                        Err(error) => tracing::warn!(%error, "node labels not written, will try again"),
+                        Err(error) => tracing::warn!(%error, "failed to update node labels; retrying"),
                     }
                 }
-                Err(error) => tracing::warn!(%error, "node not registered, will try again"),
+                Err(error) => tracing::warn!(%error, "failed to register the node; retrying"),
             }
             tokio::time::sleep(RETRY).await;
         }
     }
 
     async fn keep_status(&self) {
-        let mut written = match self.api.get(&self.facts.name).await {
+        let mut written = match self.api.get(&self.config.name).await {
             Ok(node) => node.status.unwrap_or_default(),
             Err(_) => NodeStatus::default(),
         };
         let mut reported = None;
-        let called_silent = self.called_silent();
+        let marked_unknown = self.marked_unknown();
         loop {
             // Controllers call a silent node's conditions unknown, and only the node takes that back. It asks the API server, as
             // upstream's kubelet does, and again soon if that does not answer: then it may be called silent right now.
-            let answer = self.api.get(&self.facts.name).await;
+            let answer = self.api.get(&self.config.name).await;
             let is_answered = answer.is_ok();
             if let Some(told) = answer.ok().and_then(|node| node.status).filter(|told| contradicts(told, &written)) {
                 written = told;
@@ -164,27 +164,28 @@ impl Keeper {
                 for name in self.withdrawn() {
                     patch["status"]["allocatable"][name] = Value::Null;
                 }
-                match self.api.patch_status(&self.facts.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
+                match self.api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Strategic(patch)).await
+                {
                     Ok(_) => {
                         written = status;
                         reported = Some(tokio::time::Instant::now());
                     }
                     // Somebody deleted the Node: this agent still lives, so it comes back.
                     Err(error) if failure::is_not_found(&error) => self.register().await,
-                    Err(error) => tracing::warn!(%error, "node status not written, will try again"),
+                    Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
                 }
             }
             let pause = if ready && is_answered { CHECK_PERIOD } else { CHECK_PERIOD_UNREADY };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = called_silent.notified() => {}
+                () = marked_unknown.notified() => {}
             }
         }
     }
 
     /// Notified when controllers call this node silent.
-    fn called_silent(&self) -> Arc<Notify> {
-        let (called, name) = (Arc::new(Notify::new()), self.facts.name.clone());
+    fn marked_unknown(&self) -> Arc<Notify> {
+        let (called, name) = (Arc::new(Notify::new()), self.config.name.clone());
         let caller = Arc::clone(&called);
         self.nodes.on_change(move |change| {
             let status = change.new.as_ref().filter(|_| change.key.name == name).and_then(|node| node.status.as_ref());
@@ -197,7 +198,7 @@ impl Keeper {
 
     /// What the Node says that it has, and pods may use.
     fn told(&self) -> (Resources, Resources) {
-        let node = self.nodes.get(&ObjectKey::cluster(self.facts.name.clone()));
+        let node = self.nodes.get(&ObjectKey::cluster(self.config.name.clone()));
         let status = node.and_then(|node| node.status.clone()).unwrap_or_default();
         (status.capacity.unwrap_or_default(), status.allocatable.unwrap_or_default())
     }
@@ -205,21 +206,21 @@ impl Keeper {
     /// Resources that people or device plugins write into the Node's capacity: pods may use all of them.
     fn extended(&self) -> Resources {
         let (mut capacity, _) = self.told();
-        capacity.retain(|name, _| !self.facts.machine.capacity.contains_key(name));
+        capacity.retain(|name, _| !self.config.machine.capacity.contains_key(name));
         capacity
     }
 
     /// Resources that were taken out of the Node's capacity again.
     fn withdrawn(&self) -> Vec<String> {
         let (capacity, allocatable) = self.told();
-        let own = &self.facts.machine.allocatable;
+        let own = &self.config.machine.allocatable;
         allocatable.into_keys().filter(|name| !capacity.contains_key(name) && !own.contains_key(name)).collect()
     }
 
     async fn status(&self, old: &NodeStatus) -> NodeStatus {
-        let facts = &self.facts;
+        let config = &self.config;
         let runtime = self.runtime.report().await;
-        let (memory, disk) = machine::pressure(&facts.data_dir, &facts.eviction);
+        let (memory, disk) = machine::pressure(&config.data_dir, &config.eviction);
         let ready = match &runtime.not_ready {
             None => (true, "KubeletReady", "kubelet is posting ready status".to_owned()),
             Some(reason) => (false, "KubeletNotReady", reason.clone()),
@@ -255,30 +256,32 @@ impl Keeper {
             .collect();
         NodeStatus {
             addresses: Some(vec![
-                NodeAddress { type_: "InternalIP".into(), address: facts.ip.to_string() },
-                NodeAddress { type_: "Hostname".into(), address: facts.name.clone() },
+                NodeAddress { type_: "InternalIP".into(), address: config.ip.to_string() },
+                NodeAddress { type_: "Hostname".into(), address: config.name.clone() },
             ]),
-            capacity: Some(facts.machine.capacity.clone()),
-            allocatable: Some(facts.machine.allocatable.clone().into_iter().chain(self.extended()).collect()),
+            capacity: Some(config.machine.capacity.clone()),
+            allocatable: Some(config.machine.allocatable.clone().into_iter().chain(self.extended()).collect()),
             conditions: Some(conditions),
             daemon_endpoints: Some(NodeDaemonEndpoints {
-                kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(facts.port) }),
+                kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(config.port) }),
             }),
             images: Some(images),
-            node_info: Some(machine::system_info(&facts.name, runtime.version)),
+            node_info: Some(machine::system_info(&config.name, runtime.version)),
             ..Default::default()
         }
     }
 
     async fn keep_lease(&self, client: kube::Client) {
         let api = Api::<Lease>::namespaced(client, LEASES);
-        let period = Duration::from_millis(u64::from(self.facts.lease_seconds) * 1000 / 4);
+        let period = Duration::from_millis(u64::from(self.config.lease_seconds) * 1000 / 4);
         let mut failing = false;
         loop {
             let outcome = self.renew(&api).await;
             match &outcome {
-                Ok(()) if failing => tracing::info!(node = self.facts.name, "heartbeats reach the API server again"),
-                Err(error) if !failing => tracing::warn!(node = self.facts.name, %error, "heartbeat not written"),
+                Ok(()) if failing => tracing::info!(node = self.config.name, "node lease renewed again"),
+                Err(error) if !failing => {
+                    tracing::warn!(node = self.config.name, %error, "failed to renew the node lease")
+                }
                 _ => {}
             }
             failing = outcome.is_err();
@@ -288,29 +291,29 @@ impl Keeper {
 
     async fn renew(&self, api: &Api<Lease>) -> Result<(), kube::Error> {
         let now = MicroTime(Timestamp::now());
-        let patch = json!({"spec": {"renewTime": now, "holderIdentity": self.facts.name,
-            "leaseDurationSeconds": self.facts.lease_seconds}});
-        match api.patch(&self.facts.name, &PatchParams::default(), &Patch::Merge(patch)).await {
+        let patch = json!({"spec": {"renewTime": now, "holderIdentity": self.config.name,
+            "leaseDurationSeconds": self.config.lease_seconds}});
+        match api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Err(error) if failure::is_not_found(&error) => {}
             outcome => return outcome.map(drop),
         }
-        let node = self.api.get(&self.facts.name).await?;
+        let node = self.api.get(&self.config.name).await?;
         let lease = Lease {
             metadata: ObjectMeta {
-                name: Some(self.facts.name.clone()),
+                name: Some(self.config.name.clone()),
                 namespace: Some(LEASES.into()),
                 owner_references: Some(vec![OwnerReference {
                     api_version: "v1".into(),
                     kind: "Node".into(),
-                    name: self.facts.name.clone(),
+                    name: self.config.name.clone(),
                     uid: node.metadata.uid.unwrap_or_default(),
                     ..Default::default()
                 }]),
                 ..Default::default()
             },
             spec: Some(LeaseSpec {
-                holder_identity: Some(self.facts.name.clone()),
-                lease_duration_seconds: i32::try_from(self.facts.lease_seconds).ok(),
+                holder_identity: Some(self.config.name.clone()),
+                lease_duration_seconds: i32::try_from(self.config.lease_seconds).ok(),
                 renew_time: Some(now),
                 ..Default::default()
             }),

@@ -16,16 +16,16 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_node_core::{
     env::Objects,
-    files::{TokenWish, token_wishes},
+    files::{ProjectedToken, projected_tokens},
     pod,
 };
 
 use crate::volumes::Tokens;
 
 /// How long an answer is good: pods that start together share it, and an update shows at the next refresh.
-const FRESH_FOR: Duration = Duration::from_secs(20);
+const CACHE_TTL: Duration = Duration::from_secs(20);
 /// Most objects remembered; beyond that, the oldest half goes.
-const REMEMBERED_MAX: usize = 1_000;
+const CACHE_ENTRIES_MAX: usize = 1_000;
 /// A token is renewed after this part of its life (upstream's 80 %).
 const RENEW_AFTER_PERCENT: i64 = 80;
 
@@ -33,7 +33,7 @@ const RENEW_AFTER_PERCENT: i64 = 80;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ObjectError {
     /// The API server refused, or did not answer.
-    #[error("cannot get {what}: {reason}")]
+    #[error("failed to get {what}: {reason}")]
     Api {
         /// What was asked for.
         what: String,
@@ -63,13 +63,13 @@ impl ObjectSource for NoObjects {
 
     async fn tokens(&self, pod: &Pod) -> Result<Tokens, ObjectError> {
         let volumes = pod::spec(pod).volumes.iter().flatten();
-        Ok(volumes.flat_map(token_wishes).map(|wish| (wish, String::new())).collect())
+        Ok(volumes.flat_map(projected_tokens).map(|projection| (projection, String::new())).collect())
     }
 }
 
 type Data = BTreeMap<String, Vec<u8>>;
 
-struct Remembered {
+struct CachedObject {
     data: Option<Data>,
     at: Instant,
 }
@@ -82,8 +82,8 @@ struct Token {
 /// Objects from the API server.
 pub struct ApiObjects {
     client: kube::Client,
-    objects: Mutex<HashMap<(bool, String, String), Remembered>>,
-    tokens: Mutex<HashMap<(String, TokenWish), Token>>,
+    objects: Mutex<HashMap<(bool, String, String), CachedObject>>,
+    tokens: Mutex<HashMap<(String, ProjectedToken), Token>>,
     /// By the pod's UID and the claim's name: a claim keeps its volume as long as a pod uses it.
     volumes: Mutex<HashMap<(String, String), PersistentVolumeSpec>>,
 }
@@ -96,7 +96,7 @@ impl ApiObjects {
 
     async fn data(&self, namespace: &str, secret: bool, name: &str) -> Result<Option<Data>, ObjectError> {
         let key = (secret, namespace.to_owned(), name.to_owned());
-        if let Some(found) = self.objects.lock().get(&key).filter(|found| found.at.elapsed() < FRESH_FOR) {
+        if let Some(found) = self.objects.lock().get(&key).filter(|found| found.at.elapsed() < CACHE_TTL) {
             return Ok(found.data.clone());
         }
         let data = if secret {
@@ -111,20 +111,20 @@ impl ApiObjects {
             what: format!("{kind} {namespace}/{name}"),
             reason: error.to_string(),
         });
-        let mut remembered = self.objects.lock();
+        let mut cache = self.objects.lock();
         match data {
             Ok(data) => {
-                if remembered.len() >= REMEMBERED_MAX {
-                    remembered.retain(|_, found| found.at.elapsed() < FRESH_FOR);
+                if cache.len() >= CACHE_ENTRIES_MAX {
+                    cache.retain(|_, found| found.at.elapsed() < CACHE_TTL);
                 }
                 // What is missing is asked for again at once: the pod waits for it.
                 if data.is_some() {
-                    remembered.insert(key, Remembered { data: data.clone(), at: Instant::now() });
+                    cache.insert(key, CachedObject { data: data.clone(), at: Instant::now() });
                 }
                 Ok(data)
             }
             // A pod that has its objects keeps them while no master answers.
-            Err(error) => remembered.get(&key).map(|found| Ok(found.data.clone())).unwrap_or(Err(error)),
+            Err(error) => cache.get(&key).map(|found| Ok(found.data.clone())).unwrap_or(Err(error)),
         }
     }
 
@@ -145,25 +145,25 @@ impl ApiObjects {
         let volume = Api::<PersistentVolume>::all(self.client.clone()).get(&name).await;
         let spec = volume.map_err(|error| failed(error.to_string()))?.spec.unwrap_or_default();
         let mut volumes = self.volumes.lock();
-        if volumes.len() >= REMEMBERED_MAX {
+        if volumes.len() >= CACHE_ENTRIES_MAX {
             volumes.clear();
         }
         volumes.insert(key, spec.clone());
         Ok(spec)
     }
 
-    async fn token(&self, pod: &Pod, wish: &TokenWish) -> Result<String, ObjectError> {
-        let key = (pod::uid(pod).to_owned(), wish.clone());
+    async fn token(&self, pod: &Pod, projection: &ProjectedToken) -> Result<String, ObjectError> {
+        let key = (pod::uid(pod).to_owned(), projection.clone());
         let now = Timestamp::now();
         if let Some(token) = self.tokens.lock().get(&key).filter(|token| now < token.renew_at) {
             return Ok(token.text.clone());
         }
         let account = pod::spec(pod).service_account_name.clone().unwrap_or_else(|| "default".to_owned());
-        let audiences = Some(wish.audience.clone()).filter(|audience| !audience.is_empty()).into_iter().collect();
+        let audiences = Some(projection.audience.clone()).filter(|audience| !audience.is_empty()).into_iter().collect();
         let request = TokenRequest {
             spec: TokenRequestSpec {
                 audiences,
-                expiration_seconds: Some(wish.expiration_seconds),
+                expiration_seconds: Some(projection.expiration_seconds),
                 bound_object_ref: Some(BoundObjectReference {
                     api_version: Some("v1".into()),
                     kind: Some("Pod".into()),
@@ -180,7 +180,7 @@ impl ApiObjects {
             reason,
         };
         let status = match answer {
-            Ok(answer) => answer.status.ok_or_else(|| failed("the answer holds none".into())),
+            Ok(answer) => answer.status.ok_or_else(|| failed("the response has no token".into())),
             Err(error) => Err(failed(error.to_string())),
         };
         let mut tokens = self.tokens.lock();
@@ -216,9 +216,9 @@ impl ObjectSource for ApiObjects {
 
     async fn tokens(&self, pod: &Pod) -> Result<Tokens, ObjectError> {
         let mut tokens = Tokens::new();
-        for wish in pod::spec(pod).volumes.iter().flatten().flat_map(token_wishes) {
-            let text = self.token(pod, &wish).await?;
-            tokens.insert(wish, text);
+        for projection in pod::spec(pod).volumes.iter().flatten().flat_map(projected_tokens) {
+            let text = self.token(pod, &projection).await?;
+            tokens.insert(projection, text);
         }
         Ok(tokens)
     }

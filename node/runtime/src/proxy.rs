@@ -32,7 +32,7 @@ const FORGET_MAX: usize = 256;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// `nft` cannot be run.
-    #[error("cannot run {command}: {source}")]
+    #[error("failed to run {command}: {source}")]
     Run {
         /// The command.
         command: &'static str,
@@ -49,7 +49,7 @@ pub enum Error {
         message: String,
     },
     /// It did not end in time.
-    #[error("{command} did not end in time")]
+    #[error("{command} timed out")]
     Timeout {
         /// The command.
         command: &'static str,
@@ -82,7 +82,7 @@ pub async fn run(options: Options, services: Cache<Service>, slices: Cache<Endpo
                 None
             }
             Err(error) => {
-                tracing::error!(%error, ?pause, "service rules not applied, retrying");
+                tracing::error!(%error, ?pause, "failed to apply service rules; retrying");
                 let retry = pause;
                 pause = (pause * 2).min(RETRY_MAX);
                 Some(retry)
@@ -145,7 +145,7 @@ async fn forget_flows(targets: BTreeSet<UdpTarget>) {
             Err(Error::Run { .. }) => return,
             // It also fails when there was nothing to delete.
             Ok(()) | Err(Error::Failed { .. }) => {}
-            Err(error) => return tracing::debug!(%error, "flows not forgotten"),
+            Err(error) => return tracing::debug!(%error, "failed to delete stale conntrack entries"),
         }
     }
 }

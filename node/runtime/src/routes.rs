@@ -54,7 +54,7 @@ pub async fn run(node_name: String, nodes: Cache<Node>, stop: CancellationToken)
         let failed = match reconcile(&handle, &wanted(&node_name, all.iter().map(AsRef::as_ref))).await {
             Ok(failed) => failed,
             Err(error) => {
-                tracing::warn!(%error, "routes not read");
+                tracing::warn!(%error, "failed to list routes");
                 true
             }
         };
@@ -80,7 +80,7 @@ async fn reconcile(handle: &Handle, wanted: &Routes) -> Result<bool, Error> {
             Ok(()) => tracing::info!(?step, "route changed"),
             Err(error) => {
                 failed = true;
-                tracing::warn!(?step, %error, "route not changed");
+                tracing::warn!(?step, %error, "failed to change a route");
             }
         }
     }

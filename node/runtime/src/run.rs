@@ -10,7 +10,7 @@ use xebec_client::{ConnectError, ConnectOptions, Connection, balancer::BalancerE
 use crate::{
     Flags,
     agent::{self, Identity},
-    bootstrap::{self, BootstrapError, Identities, Wish},
+    bootstrap::{self, BootstrapError, CsrSpec, Identities},
 };
 
 /// Hollow nodes that ask for their certificates at the same time.
@@ -71,7 +71,7 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
 
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     if flags.servers.is_empty() && flags.kubeconfig.is_none() {
-        return Err(Error::flag("server", "give --server or --kubeconfig"));
+        return Err(Error::flag("server", "either --server or --kubeconfig is required"));
     }
     let name = match &flags.node_name {
         Some(name) => name.clone(),
@@ -170,7 +170,8 @@ async fn identity(
     }
     if !identities.ca().exists() {
         let hash = flags.ca_cert_hash.as_deref();
-        let hash = hash.ok_or_else(|| Error::flag("ca-cert-hash", "a new node needs it to know its masters"))?;
+        let hash = hash
+            .ok_or_else(|| Error::flag("ca-cert-hash", "required on a node's first start, to verify the cluster CA"))?;
         bootstrap::discover_ca(&identities, servers, hash, stop).await?;
     }
     let base = ConnectOptions {
@@ -179,19 +180,18 @@ async fn identity(
         component: "node".into(),
         ..Default::default()
     };
-    let wish = Wish::client(name);
-    if !stop.is_cancelled() && !identities.is_good(wish.stem, &wish.common_name()) {
-        let token = flags
-            .token
-            .clone()
-            .ok_or_else(|| Error::flag("token", "a new node needs one to ask for its certificates"))?;
+    let csr = CsrSpec::client(name);
+    if !stop.is_cancelled() && !identities.is_good(csr.stem, &csr.common_name()) {
+        let token = flags.token.clone().ok_or_else(|| {
+            Error::flag("token", "required on a node's first start, to request its client certificate")
+        })?;
         let client = Connection::open(ConnectOptions { token: Some(token), ..base.clone() }).await?.client()?;
-        bootstrap::obtain(&identities, &client, &wish, stop).await?;
+        bootstrap::obtain(&identities, &client, &csr, stop).await?;
     }
     if stop.is_cancelled() {
         return Ok(None);
     }
-    let (cert, key) = identities.pair(wish.stem);
+    let (cert, key) = identities.pair(csr.stem);
     let options = ConnectOptions { cert_file: Some(cert), key_file: Some(key), ..base };
     Ok(Some(Identity { connection: Connection::open(options).await?, identities, own_certificate: true }))
 }

@@ -9,7 +9,7 @@ use crate::runtime::{ImageInfo, Runtime, RuntimeError};
 
 /// A runtime may be silent for so long before its node counts as not ready. It is being restarted, say: its containers run on, and a
 /// node that is not ready takes them out of all Services (upstream `pkg/kubelet/kubelet.go`, `maxWaitForContainerRuntime`).
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 
 /// What the runtime says.
 #[derive(Clone, Debug, Default)]
@@ -25,18 +25,18 @@ pub(crate) struct RuntimeReport {
 /// Asks the runtime, and remembers its last word.
 pub(crate) struct Reporter {
     runtime: Arc<dyn Runtime>,
-    last_word: Mutex<LastWord>,
+    last_report: Mutex<LastReport>,
 }
 
 impl Reporter {
     pub fn new(runtime: Arc<dyn Runtime>) -> Self {
-        Self { runtime, last_word: Mutex::default() }
+        Self { runtime, last_report: Mutex::default() }
     }
 
     /// What it says, or said lately if it is silent.
     pub async fn report(&self) -> RuntimeReport {
         let answer = self.ask().await.map_err(|error| error.to_string());
-        self.last_word.lock().hear(answer, Instant::now())
+        self.last_report.lock().hear(answer, Instant::now())
     }
 
     async fn ask(&self) -> Result<RuntimeReport, RuntimeError> {
@@ -49,16 +49,16 @@ impl Reporter {
 }
 
 #[derive(Default)]
-struct LastWord(Option<(Instant, RuntimeReport)>);
+struct LastReport(Option<(Instant, RuntimeReport)>);
 
-impl LastWord {
+impl LastReport {
     fn hear(&mut self, answer: Result<RuntimeReport, String>, now: Instant) -> RuntimeReport {
         match (answer, &self.0) {
             (Ok(report), _) => {
                 self.0 = Some((now, report.clone()));
                 report
             }
-            (Err(_), Some((at, report))) if now - *at < SILENCE_MAX => report.clone(),
+            (Err(_), Some((at, report))) if now - *at < UNRESPONSIVE_MAX => report.clone(),
             (Err(reason), _) => RuntimeReport { not_ready: Some(reason), ..RuntimeReport::default() },
         }
     }
@@ -71,13 +71,16 @@ mod tests {
     /// Found by a chaos run: Services did not answer for seconds after a runtime was killed, though all containers ran on.
     #[test]
     fn a_runtime_that_is_restarted_does_not_make_its_node_unready() {
-        let (mut last_word, now) = (LastWord::default(), Instant::now());
+        let (mut last_report, now) = (LastReport::default(), Instant::now());
         let silence = || Err("connection refused".to_owned());
-        assert!(last_word.hear(silence(), now).not_ready.is_some(), "it was never there");
+        assert!(last_report.hear(silence(), now).not_ready.is_some(), "it was never there");
         let report = RuntimeReport { version: "containerd://1.6".to_owned(), ..RuntimeReport::default() };
-        assert_eq!(last_word.hear(Ok(report), now).not_ready, None);
-        let soon = last_word.hear(silence(), now + SILENCE_MAX / 2);
+        assert_eq!(last_report.hear(Ok(report), now).not_ready, None);
+        let soon = last_report.hear(silence(), now + UNRESPONSIVE_MAX / 2);
         assert_eq!((soon.not_ready, soon.version.as_str()), (None, "containerd://1.6"));
-        assert_eq!(last_word.hear(silence(), now + SILENCE_MAX).not_ready.as_deref(), Some("connection refused"));
+        assert_eq!(
+            last_report.hear(silence(), now + UNRESPONSIVE_MAX).not_ready.as_deref(),
+            Some("connection refused")
+        );
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 /// How long each upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Questions under way at a time; more are refused at once.
-const UNDER_WAY_MAX: usize = 256;
+const IN_FLIGHT_MAX: usize = 256;
 /// Largest message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
@@ -22,7 +22,7 @@ pub(super) struct Forwarder {
 
 impl Forwarder {
     pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
-        Self { upstreams, slots: Semaphore::new(UNDER_WAY_MAX) }
+        Self { upstreams, slots: Semaphore::new(IN_FLIGHT_MAX) }
     }
 
     /// Whether there is anyone to ask.
@@ -45,8 +45,8 @@ impl Forwarder {
                     answer.get_mut(..2)?.copy_from_slice(id);
                     return Some(answer);
                 }
-                Ok(Err(error)) => tracing::debug!(%upstream, %error, "upstream did not answer"),
-                Err(_) => tracing::debug!(%upstream, "upstream did not answer in time"),
+                Ok(Err(error)) => tracing::debug!(%upstream, %error, "failed to query an upstream DNS server"),
+                Err(_) => tracing::debug!(%upstream, "upstream DNS server timed out"),
             }
         }
         None

@@ -23,13 +23,13 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// What answers are made from.
-pub(super) struct Answering {
+pub(super) struct Responder {
     pub(super) records: Arc<RwLock<Records>>,
     pub(super) forwarder: Forwarder,
     pub(super) ready: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-impl Answering {
+impl Responder {
     fn reply(&self, packet: &[u8]) -> Reply {
         reply(&self.records.read(), (self.ready)(), packet)
     }
@@ -56,7 +56,7 @@ fn encode(message: &Message, limit: usize) -> Option<Vec<u8>> {
 }
 
 /// Answers over UDP. Cluster names are answered at once; only forwarded ones need a task each, bounded by the forwarder.
-pub(super) async fn udp(socket: Arc<UdpSocket>, answering: Arc<Answering>) {
+pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
     let mut forwards = JoinSet::new();
     let mut buffer = vec![0; QUESTION_BYTES_MAX];
     loop {
@@ -65,13 +65,13 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, answering: Arc<Answering>) {
             Ok(received) => received,
             Err(error) => {
                 // For example an ICMP error of an earlier answer.
-                tracing::debug!(%error, "receiving failed");
+                tracing::debug!(%error, "failed to receive a DNS query");
                 tokio::time::sleep(ERROR_PAUSE).await;
                 continue;
             }
         };
         let packet = &buffer[..read];
-        match answering.reply(packet) {
+        match responder.reply(packet) {
             Reply::None => {}
             Reply::Now(message) => {
                 if let Some(answer) = encode(&message, udp_limit(packet)) {
@@ -79,9 +79,9 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, answering: Arc<Answering>) {
                 }
             }
             Reply::Forward(refusal) => {
-                let (socket, answering, packet) = (socket.clone(), answering.clone(), packet.to_vec());
+                let (socket, responder, packet) = (socket.clone(), responder.clone(), packet.to_vec());
                 forwards.spawn(async move {
-                    if let Some(answer) = answering.forward(refusal, &packet, false).await {
+                    if let Some(answer) = responder.forward(refusal, &packet, false).await {
                         send(&socket, &answer, client).await;
                     }
                 });
@@ -92,12 +92,12 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, answering: Arc<Answering>) {
 
 async fn send(socket: &UdpSocket, answer: &[u8], client: std::net::SocketAddr) {
     if let Err(error) = socket.send_to(answer, client).await {
-        tracing::debug!(%error, %client, "answer not sent");
+        tracing::debug!(%error, %client, "failed to send a DNS response");
     }
 }
 
 /// Answers over TCP.
-pub(super) async fn tcp(listener: TcpListener, answering: Arc<Answering>) {
+pub(super) async fn tcp(listener: TcpListener, responder: Arc<Responder>) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
@@ -105,16 +105,16 @@ pub(super) async fn tcp(listener: TcpListener, answering: Arc<Answering>) {
         let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answering = answering.clone();
+                let responder = responder.clone();
                 connections.spawn(async move {
-                    if let Err(error) = converse(stream, &answering).await {
+                    if let Err(error) = serve_connection(stream, &responder).await {
                         tracing::debug!(%error, "DNS connection ended");
                     }
                     drop(slot);
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept");
+                tracing::warn!(%error, "failed to accept a DNS connection");
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
@@ -122,7 +122,7 @@ pub(super) async fn tcp(listener: TcpListener, answering: Arc<Answering>) {
 }
 
 /// Each message is preceded by its length (RFC 1035, 4.2.2).
-async fn converse(mut stream: TcpStream, answering: &Answering) -> std::io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::io::Result<()> {
     loop {
         let question = async {
             let length = stream.read_u16().await?;
@@ -135,10 +135,10 @@ async fn converse(mut stream: TcpStream, answering: &Answering) -> std::io::Resu
             Ok(Err(error)) => return Err(error),
             Err(_) => return Ok(()),
         };
-        let answer = match answering.reply(&packet) {
+        let answer = match responder.reply(&packet) {
             Reply::None => return Ok(()),
             Reply::Now(message) => encode(&message, usize::from(u16::MAX)),
-            Reply::Forward(refusal) => answering.forward(refusal, &packet, true).await,
+            Reply::Forward(refusal) => responder.forward(refusal, &packet, true).await,
         };
         let Some(answer) = answer else { return Ok(()) };
         let length = u16::try_from(answer.len()).map_err(|_| std::io::ErrorKind::InvalidData)?;

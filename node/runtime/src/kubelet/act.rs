@@ -106,7 +106,7 @@ impl Worker {
             Action::RemoveSandbox { id } => runtime.remove_sandbox(&id).await?,
             Action::RemoveContainer { id } => {
                 runtime.remove_container(&id).await?;
-                self.remove_container_traces(pod, actual, &id);
+                self.remove_container_files(pod, actual, &id);
             }
             Action::StartContainer { name, restart_count, after_failure } => {
                 return self.start(pod, actual, &name, restart_count, after_failure, now).await;
@@ -125,7 +125,7 @@ impl Worker {
         Ok(None)
     }
 
-    fn remove_container_traces(&self, pod: &Pod, actual: &Actual, id: &str) {
+    fn remove_container_files(&self, pod: &Pod, actual: &Actual, id: &str) {
         let Some(found) = actual.containers.iter().find(|container| container.id == id) else { return };
         let kubelet = &self.kubelet;
         let paths = super::logs::LogPaths::new(&kubelet.parts.settings, pod, &found.name, found.restart_count);
@@ -134,7 +134,7 @@ impl Worker {
             if let Err(error) = std::fs::remove_file(&path)
                 && error.kind() != std::io::ErrorKind::NotFound
             {
-                tracing::warn!(path = %path.display(), %error, "a dead container's file is still there");
+                tracing::warn!(path = %path.display(), %error, "failed to remove a file of a dead container");
             }
         }
     }

@@ -169,7 +169,7 @@ pub(super) struct ContainerInputs<'a> {
     /// Whether to make the files that are mounted (a hollow container mounts nothing).
     pub(super) real: bool,
     /// The container whose processes this one sees.
-    pub(super) debugged: Option<String>,
+    pub(super) target_container: Option<String>,
 }
 
 /// A container's configuration; the error is what `CreateContainerConfigError` tells.
@@ -248,7 +248,7 @@ fn linux(inputs: &ContainerInputs<'_>) -> Result<cri::LinuxContainerConfig, Stri
     let security_context = cri::LinuxContainerSecurityContext {
         capabilities: own.capabilities.as_ref().map(capabilities),
         privileged,
-        namespace_options: Some(match &inputs.debugged {
+        namespace_options: Some(match &inputs.target_container {
             Some(id) => {
                 let pid = cri::NamespaceMode::Target as i32;
                 cri::NamespaceOption { pid, target_id: id.clone(), ..namespaces(pod) }

@@ -57,7 +57,7 @@ pub(super) async fn http_get(
             exchange(get, &host, port, stream).await
         }
     };
-    tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")))
+    tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
 }
 
 async fn exchange<S>(get: &HTTPGetAction, host: &str, port: u16, stream: S) -> Result<(), String>
@@ -88,6 +88,6 @@ where
     if (200..400).contains(&status.as_u16()) {
         return Ok(());
     }
-    tracing::debug!(body_bytes = body.len(), %status, "probe refused");
+    tracing::debug!(body_bytes = body.len(), %status, "HTTP probe failed");
     Err(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
 }

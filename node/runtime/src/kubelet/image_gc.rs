@@ -26,7 +26,7 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
     let mut seen = Seen::new();
     loop {
         if let Err(error) = collect(&kubelet, policy, &sandbox_image, &mut seen).await {
-            tracing::warn!(%error, "images not collected");
+            tracing::warn!(%error, "failed to garbage-collect images");
         }
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
@@ -61,7 +61,7 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
     let Some(path) = runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
     for id in image_gc::collect(policy, size, free, unused, now) {
-        tracing::info!(image = id, "removing an unused image, the disk fills up");
+        tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
         runtime.remove_image(&id).await?;
     }
     Ok(())

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use parking_lot::Mutex;
 use tokio::process::Command;
-use xebec_node_core::{plan::Knowledge, pod};
+use xebec_node_core::{plan::WorkerState, pod};
 use xebec_proto::runtime::v1 as cri;
 
 use super::Kubelet;
@@ -115,7 +115,7 @@ impl Kubelet {
         &self,
         pod: &Pod,
         spec: &Container,
-        knowledge: &Mutex<Knowledge>,
+        knowledge: &Mutex<WorkerState>,
         now: Timestamp,
     ) -> Result<ImageInfo, ImageFailure> {
         let image = spec.image.as_deref().unwrap_or_default();
@@ -157,7 +157,9 @@ impl Kubelet {
                     self.event(pod, container, false, "Pulled", format!("Successfully pulled image \"{image}\""));
                     Ok(found)
                 }
-                Ok(None) => Err(failure("ErrImagePull", format!("image \"{image}\" vanished after it was pulled"))),
+                Ok(None) => {
+                    Err(failure("ErrImagePull", format!("image \"{image}\" was not found after it was pulled")))
+                }
                 Err(error) => Err(failure("ImageInspectError", error.to_string())),
             },
         }
@@ -168,7 +170,7 @@ impl Kubelet {
         if let Some(importer) = &self.parts.importer
             && let Err(error) = importer.import_new().await
         {
-            tracing::warn!(%error, "image archives not imported");
+            tracing::warn!(%error, "failed to import image archives");
         }
     }
 
@@ -183,8 +185,10 @@ impl Kubelet {
             return Ok(Some(found));
         }
         let Some(importer) = &self.parts.importer else { return Ok(None) };
-        let count =
-            importer.import_new().await.inspect_err(|error| tracing::warn!(%error, "image archives not imported"))?;
+        let count = importer
+            .import_new()
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "failed to import image archives"))?;
         if count == 0 && !self.is_ours(image) {
             return Ok(None);
         }

@@ -66,7 +66,7 @@ pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize
         }
         for pod in kubelet.pods() {
             if let Err(error) = rotate_pod(&kubelet, &pod, bytes_max, files_max).await {
-                tracing::warn!(pod = pod::name(&pod), error, "logs not rotated");
+                tracing::warn!(pod = pod::name(&pod), error, "failed to rotate container logs");
             }
         }
     }

@@ -27,7 +27,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
-use xebec_node_core::{env::Facts, pod, resolv::Resolv, status::Host};
+use xebec_node_core::{env::DownwardValues, pod, resolv::Resolv, status::Host};
 
 pub use image_gc::collect_images;
 pub use images::{CtrImporter, ImageImporter};
@@ -92,8 +92,8 @@ impl Settings {
     }
 
     /// What the downward API tells.
-    pub fn facts(&self, pod_ips: Vec<String>) -> Facts {
-        Facts {
+    pub fn facts(&self, pod_ips: Vec<String>) -> DownwardValues {
+        DownwardValues {
             node_name: self.node_name.clone(),
             host_ip: self.node_ip.to_string(),
             pod_ips,
@@ -158,14 +158,14 @@ impl Kubelet {
         if let Some(handle) = workers.get(&uid) {
             return handle.send(update);
         }
-        if update.gone && !self.has_traces(&uid) {
+        if update.gone && !self.has_pod_files(&uid) {
             return;
         }
         let handle = worker::spawn(self.clone(), uid.clone(), update, self.stop.child_token());
         workers.insert(uid, handle);
     }
 
-    fn has_traces(&self, uid: &str) -> bool {
+    fn has_pod_files(&self, uid: &str) -> bool {
         self.parts.settings.pod_dir(uid).exists() || !self.parts.runtime.is_real()
     }
 

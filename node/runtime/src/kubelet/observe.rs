@@ -52,13 +52,13 @@ impl Kubelet {
     }
 
     /// Takes away what the kubelet wrote for a pod that is deleted.
-    pub(super) fn remove_traces(&self, pod: &Pod) {
+    pub(super) fn remove_pod_files(&self, pod: &Pod) {
         let settings = &self.parts.settings;
         let logs = settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
         for dir in [settings.pod_dir(pod::uid(pod)), logs] {
             match std::fs::remove_dir_all(&dir) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    tracing::warn!(dir = %dir.display(), %error, "a deleted pod's directory is still there");
+                    tracing::warn!(dir = %dir.display(), %error, "failed to remove a directory of a deleted pod");
                 }
                 _ => {}
             }

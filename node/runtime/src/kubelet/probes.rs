@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_node_core::{
     actual::{Actual, State},
-    plan::Knowledge,
+    plan::WorkerState,
     pod,
     probe::{KINDS, Kind, Machine},
 };
@@ -26,13 +26,13 @@ impl Drop for Task {
 /// The probes of one pod. Its size is bounded by the pod's containers.
 pub(super) struct Probes {
     kubelet: Arc<Kubelet>,
-    knowledge: Arc<Mutex<Knowledge>>,
+    knowledge: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
     tasks: HashMap<(String, Kind), Task>,
 }
 
 impl Probes {
-    pub(super) fn new(kubelet: Arc<Kubelet>, knowledge: Arc<Mutex<Knowledge>>, wake: Arc<Notify>) -> Self {
+    pub(super) fn new(kubelet: Arc<Kubelet>, knowledge: Arc<Mutex<WorkerState>>, wake: Arc<Notify>) -> Self {
         Self { kubelet, knowledge, wake, tasks: HashMap::new() }
     }
 
@@ -94,7 +94,7 @@ impl Probes {
 
 struct ProbeTask {
     kubelet: Arc<Kubelet>,
-    knowledge: Arc<Mutex<Knowledge>>,
+    knowledge: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
     pod: Pod,
     spec: Container,
@@ -146,7 +146,7 @@ impl ProbeTask {
             return match tokio::time::timeout(limit, dial).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(format!("dial tcp {host}:{port}: {error}")),
-                Err(_) => Err(format!("dial tcp {host}:{port}: no answer within {limit:?}")),
+                Err(_) => Err(format!("dial tcp {host}:{port}: no response within {limit:?}")),
             };
         }
         if let Some(grpc) = &self.probe.grpc {
@@ -154,7 +154,7 @@ impl ProbeTask {
             let call = ask_grpc(&self.pod_ip, grpc.port, service);
             return tokio::time::timeout(limit, call)
                 .await
-                .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
+                .unwrap_or_else(|_| Err(format!("no response within {limit:?}")));
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         let found = match kubelet.parts.runtime.relist().await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "the container runtime cannot be listed");
+                tracing::warn!(%error, "failed to list pods in the container runtime");
                 continue;
             }
         };
@@ -49,7 +49,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
 impl Kubelet {
     /// Ends a pod that only the runtime knows: its object went while the agent was away.
     fn adopt(self: &Arc<Self>, found: &PodRef) {
-        tracing::info!(pod = found.name, namespace = found.namespace, "ending a pod that the API server no longer has");
+        tracing::info!(pod = found.name, namespace = found.namespace, "terminating an orphaned pod");
         let metadata = ObjectMeta {
             name: Some(found.name.clone()),
             namespace: Some(found.namespace.clone()),

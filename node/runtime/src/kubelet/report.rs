@@ -116,7 +116,7 @@ impl Writer {
                     }
                 }
                 Outcome::Failed(error) => {
-                    tracing::warn!(pod = self.name, %error, "pod status not written, will try again");
+                    tracing::warn!(pod = self.name, %error, "failed to update pod status; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                 }
@@ -137,21 +137,21 @@ impl Writer {
             let patch = json!({"metadata": {"uid": self.uid}, "status": own});
             match self.api.patch_status(&self.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 Ok(pod) => (self.written, self.version) = (status.clone(), version(&pod)),
-                Err(error) => return judge(error),
+                Err(error) => return classify(error),
             }
         }
         if wanted.delete {
             let preconditions = Some(Preconditions { uid: Some(self.uid.clone()), resource_version: None });
             let params = DeleteParams { grace_period_seconds: Some(0), preconditions, ..Default::default() };
             if let Err(error) = self.api.delete(&self.name, &params).await {
-                return judge(error);
+                return classify(error);
             }
         }
         Outcome::Written
     }
 }
 
-fn judge(error: kube::Error) -> Outcome {
+fn classify(error: kube::Error) -> Outcome {
     match &error {
         // 404: it is gone. 409 on a UID: another pod has the name.
         kube::Error::Api(status) if status.code == 404 || status.code == 409 => Outcome::Gone,

@@ -104,7 +104,7 @@ impl Worker {
                 NotStarted { reason, message, event: "Failed", retry_at: Some(until) }
             }
         })?;
-        let sandbox = actual.sandbox().ok_or_else(|| NotStarted::config("the sandbox went away".into()))?;
+        let sandbox = actual.sandbox().ok_or_else(|| NotStarted::config("the pod sandbox no longer exists".into()))?;
         let objects = parts.objects.objects(pod).await.map_err(|error| NotStarted::config(error.to_string()))?;
         let services: Vec<_> = parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
         let services: Vec<&Service> = services.iter().map(std::convert::AsRef::as_ref).collect();
@@ -112,7 +112,8 @@ impl Worker {
         let facts = parts.settings.facts(ips);
         let environment = env::environment(pod, spec, &objects, &services, &facts)
             .map_err(|error| NotStarted::config(error.to_string()))?;
-        let mounts = self.mounts.as_ref().ok_or_else(|| NotStarted::config("the volumes went away".into()))?;
+        let mounts =
+            self.mounts.as_ref().ok_or_else(|| NotStarted::config("the pod's volumes are not mounted".into()))?;
         let inputs = ContainerInputs {
             settings: &parts.settings,
             pod,
@@ -124,7 +125,8 @@ impl Worker {
             pod_ips: &facts.pod_ips,
             termination_file: kubelet.termination_file(pod::uid(pod), &spec.name, restart_count),
             real: parts.runtime.is_real(),
-            debugged: pod::debugged(pod, &spec.name).and_then(|name| Some(actual.newest(name)?.id.clone())),
+            target_container: pod::target_container(pod, &spec.name)
+                .and_then(|name| Some(actual.newest(name)?.id.clone())),
         };
         let config = config::container(&inputs).map_err(NotStarted::config)?;
         let failed = |reason: &'static str| {
@@ -158,7 +160,7 @@ impl Worker {
             self.kubelet.event(pod, Some(&spec.name), true, "FailedPostStartHook", message);
             let grace = Duration::from_secs(u64::try_from(pod::grace_seconds(pod)).unwrap_or(0));
             if let Err(error) = self.kubelet.parts.runtime.stop_container(id, grace).await {
-                tracing::warn!(container = spec.name, %error, "a container whose postStart failed still runs");
+                tracing::warn!(container = spec.name, %error, "failed to stop a container after its postStart hook failed");
             }
         }
     }

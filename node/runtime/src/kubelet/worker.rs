@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xebec_node_core::{
     actual::Actual,
-    plan::{self, Action, Cause, Desired, Intent, Knowledge},
+    plan::{self, Action, Cause, Desired, Intent, WorkerState},
     pod, resize,
     status::{self, Inputs},
 };
@@ -71,7 +71,7 @@ pub(super) struct Worker {
     pub(super) uid: String,
     pub(super) updates: watch::Receiver<PodUpdate>,
     pub(super) wake: Arc<Notify>,
-    pub(super) knowledge: Arc<Mutex<Knowledge>>,
+    pub(super) knowledge: Arc<Mutex<WorkerState>>,
     pub(super) mounts: Option<Mounts>,
     reporter: Reporter,
     probes: Probes,
@@ -80,7 +80,7 @@ pub(super) struct Worker {
     refreshed_at: Instant,
     failures: u32,
     /// Whether it was decided that the pod may run here, or not.
-    judged: bool,
+    admission_done: bool,
     finished: bool,
     /// Back-offs already told in an event: container and restart count.
     told: BTreeSet<(String, i32)>,
@@ -94,7 +94,7 @@ enum Next {
 
 pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop: CancellationToken) -> Handle {
     let wake = Arc::new(Notify::new());
-    let knowledge = Arc::new(Mutex::new(Knowledge::default()));
+    let knowledge = Arc::new(Mutex::new(WorkerState::default()));
     let reporter = Reporter::spawn(kubelet.parts.client.clone(), &update.pod, stop.clone());
     let (sender, updates) = watch::channel(update);
     let published = Arc::new(ArcSwapOption::empty());
@@ -111,7 +111,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         published: published.clone(),
         refreshed_at: Instant::now(),
         failures: 0,
-        judged: false,
+        admission_done: false,
         finished: false,
         told: BTreeSet::new(),
     };
@@ -134,7 +134,7 @@ impl Worker {
                     next
                 }
                 Err(error) => {
-                    self.complain(&error);
+                    self.report_failure(&error);
                     Next::Wait(Some(self.retry_at()))
                 }
             };
@@ -147,10 +147,10 @@ impl Worker {
         self.kubelet.forget(&self.uid);
     }
 
-    fn complain(&self, error: &StepError) {
+    fn report_failure(&self, error: &StepError) {
         let pod = self.updates.borrow().pod.clone();
         let (name, namespace) = (pod::name(&pod), pod::namespace(&pod));
-        tracing::warn!(pod = name, namespace, %error, "pod not in sync, will try again");
+        tracing::warn!(pod = name, namespace, %error, "failed to sync pod; retrying");
         let reason = match error {
             StepError::Runtime(_) => "FailedCreatePodSandBox",
             StepError::Volume(_) => "FailedMount",
@@ -206,7 +206,7 @@ impl Worker {
         let update = self.updates.borrow_and_update().clone();
         let pod = self.pod_with_status(&update);
         let actual = self.kubelet.observe(&pod).await?;
-        if !std::mem::replace(&mut self.judged, true)
+        if !std::mem::replace(&mut self.admission_done, true)
             && let Some(refusal) = self.kubelet.admit(&pod, &actual)
         {
             self.kubelet.event(&pod, None, true, refusal.reason, refusal.message.to_owned());
@@ -237,7 +237,7 @@ impl Worker {
             if !update.gone {
                 self.reporter.send(computed.clone(), &update.pod);
             }
-            self.tell_back_offs(&pod, &computed);
+            self.record_back_offs(&pod, &computed);
             self.published.store(Some(Arc::new(computed.clone())));
             self.last_status = Some(computed);
         }
@@ -253,7 +253,7 @@ impl Worker {
     }
 
     /// Tells once per back-off that a container waits.
-    fn tell_back_offs(&mut self, pod: &Pod, status: &PodStatus) {
+    fn record_back_offs(&mut self, pod: &Pod, status: &PodStatus) {
         let lists = [&status.container_statuses, &status.init_container_statuses];
         for container in lists.into_iter().flatten().flatten() {
             let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
@@ -340,7 +340,7 @@ impl Worker {
                 _ => {}
             }
         }
-        self.kubelet.remove_traces(pod);
+        self.kubelet.remove_pod_files(pod);
         if !update.gone {
             self.reporter.delete().await;
         }

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use xebec_pki::Identity;
 
 /// How long an answer is good.
-const FRESH_FOR: Duration = Duration::from_secs(30);
+const CACHE_TTL: Duration = Duration::from_secs(30);
 /// Most answers remembered.
-const REMEMBERED_MAX: usize = 1_000;
+const CACHE_ENTRIES_MAX: usize = 1_000;
 
 /// User, verb and subresource of the node.
 type Question = (String, &'static str, &'static str);
@@ -20,12 +20,12 @@ type Question = (String, &'static str, &'static str);
 pub(crate) struct Access {
     client: kube::Client,
     node: String,
-    remembered: Mutex<HashMap<Question, (bool, Instant)>>,
+    cache: Mutex<HashMap<Question, (bool, Instant)>>,
 }
 
 impl Access {
     pub(crate) fn new(client: kube::Client, node: String) -> Self {
-        Self { client, node, remembered: Mutex::default() }
+        Self { client, node, cache: Mutex::default() }
     }
 
     pub(crate) async fn check(&self, peer: &Identity, method: &Method, path: &[&str]) -> Result<bool, kube::Error> {
@@ -47,16 +47,16 @@ impl Access {
             _ => "proxy",
         };
         let key = (peer.common_name.clone(), verb, subresource);
-        let found = self.remembered.lock().get(&key).filter(|(_, at)| at.elapsed() < FRESH_FOR).copied();
+        let found = self.cache.lock().get(&key).filter(|(_, at)| at.elapsed() < CACHE_TTL).copied();
         if let Some((allowed, _)) = found {
             return Ok(allowed);
         }
         let allowed = self.review(peer, verb, subresource).await?;
-        let mut remembered = self.remembered.lock();
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.clear();
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHE_ENTRIES_MAX {
+            cache.clear();
         }
-        remembered.insert(key, (allowed, Instant::now()));
+        cache.insert(key, (allowed, Instant::now()));
         Ok(allowed)
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Context {
 pub(crate) async fn listen(flags: &Flags) -> Result<TcpListener, Error> {
     let port = if flags.hollow.is_some() { 0 } else { flags.port };
     let address = std::net::SocketAddr::new(flags.address, port);
-    TcpListener::bind(address).await.map_err(|error| Error::io(format!("cannot listen on {address}"), error))
+    TcpListener::bind(address).await.map_err(|error| Error::io(format!("failed to listen on {address}"), error))
 }
 
 /// Serves until `stop`, from when there is a certificate to show.
@@ -78,7 +78,7 @@ pub(crate) async fn run(
     let config = match server_config(&tls) {
         Ok(config) => config,
         Err(error) => {
-            tracing::error!(%error, "the kubelet serves nobody");
+            tracing::error!(%error, "failed to load the kubelet's serving certificate");
             return;
         }
     };
@@ -106,7 +106,7 @@ pub(crate) async fn run(
 async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: Arc<Context>) {
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::debug!(%error, "kubelet: handshake failed"),
+        Ok(Err(error)) => return tracing::debug!(%error, "kubelet TLS handshake failed"),
         Err(_) => return,
     };
     let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
@@ -117,7 +117,7 @@ async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAccepto
     });
     let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
-        tracing::debug!(error, "kubelet: connection ended");
+        tracing::debug!(error, "kubelet connection failed");
     }
 }
 

@@ -116,7 +116,7 @@ async fn connect(opened: Opened, kind: &str, mut request: Request<Incoming>) -> 
     spdy.insert("X-Stream-Protocol-Version", HeaderValue::from_static(runtime_protocol));
     let (head, backend) = upgrade(&opened.url, Method::POST, spdy).await?;
     let Some(backend) = backend else {
-        return Ok(plain(head.status(), "the container runtime refused the stream"));
+        return Ok(plain(head.status(), "the container runtime rejected the stream"));
     };
     let client = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
@@ -129,7 +129,7 @@ async fn connect(opened: Opened, kind: &str, mut request: Request<Incoming>) -> 
             }
         };
         if let Err(error) = ended.await {
-            tracing::warn!(%error, "stream to a container broke");
+            tracing::warn!(%error, "stream to a container failed");
         }
     });
     Ok(websocket::accept(&key, protocol))
@@ -162,7 +162,7 @@ type Backend = TokioIo<Upgraded>;
 
 /// Upgrades a connection to the runtime's streaming server; no backend if it refuses.
 async fn upgrade(url: &Uri, method: Method, headers: HeaderMap) -> Result<(Response<()>, Option<Backend>), Failure> {
-    let authority = url.authority().ok_or("the runtime's address names no host")?;
+    let authority = url.authority().ok_or("the runtime's streaming URL has no host")?;
     let stream = TcpStream::connect((authority.host(), authority.port_u16().unwrap_or(80))).await?;
     stream.set_nodelay(true)?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -16,8 +16,8 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec, Pod, Volume};
 use xebec_node_core::{
-    env::{Facts, Objects},
-    files::{self, Files, TokenWish},
+    env::{DownwardValues, Objects},
+    files::{self, Files, ProjectedToken},
     pod,
 };
 
@@ -36,7 +36,7 @@ pub struct Mounted {
 pub type Mounts = BTreeMap<String, Mounted>;
 
 /// Tokens by what was wished for.
-pub type Tokens = BTreeMap<TokenWish, String>;
+pub type Tokens = BTreeMap<ProjectedToken, String>;
 
 /// Why a volume is not in place.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,13 @@ pub enum VolumeError {
 #[async_trait]
 pub trait Volumes: Send + Sync + 'static {
     /// Brings all of a pod's volumes in place and up to date.
-    async fn mount(&self, pod: &Pod, objects: &Objects, tokens: &Tokens, facts: &Facts) -> Result<Mounts, VolumeError>;
+    async fn mount(
+        &self,
+        pod: &Pod,
+        objects: &Objects,
+        tokens: &Tokens,
+        facts: &DownwardValues,
+    ) -> Result<Mounts, VolumeError>;
     /// Takes a pod's volumes away, and what they held.
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError>;
 }
@@ -90,7 +96,7 @@ pub struct HollowVolumes;
 
 #[async_trait]
 impl Volumes for HollowVolumes {
-    async fn mount(&self, _: &Pod, _: &Objects, _: &Tokens, _: &Facts) -> Result<Mounts, VolumeError> {
+    async fn mount(&self, _: &Pod, _: &Objects, _: &Tokens, _: &DownwardValues) -> Result<Mounts, VolumeError> {
         Ok(Mounts::new())
     }
 
@@ -166,7 +172,7 @@ impl HostVolumes {
             if dir.exists()
                 && let Err(error) = fs::remove_dir(&dir)
             {
-                tracing::debug!(dir = %dir.display(), %error, "a pod's cgroup is still in use");
+                tracing::debug!(dir = %dir.display(), %error, "failed to remove a pod's cgroup");
             }
         }
     }
@@ -174,7 +180,13 @@ impl HostVolumes {
 
 #[async_trait]
 impl Volumes for HostVolumes {
-    async fn mount(&self, pod: &Pod, objects: &Objects, tokens: &Tokens, facts: &Facts) -> Result<Mounts, VolumeError> {
+    async fn mount(
+        &self,
+        pod: &Pod,
+        objects: &Objects,
+        tokens: &Tokens,
+        facts: &DownwardValues,
+    ) -> Result<Mounts, VolumeError> {
         let dir = self.pods_dir.join(pod::uid(pod));
         fs::create_dir_all(&dir).map_err(|source| VolumeError::File { volume: String::new(), source })?;
         let mut mounts = Mounts::new();
@@ -299,7 +311,7 @@ mod tests {
         objects.config_maps.insert("m".into(), [("k".to_owned(), b"1".to_vec())].into());
         let mount = |objects: Objects| {
             let (volumes, pod) = (volumes.clone(), pod.clone());
-            async move { volumes.mount(&pod, &objects, &Tokens::new(), &Facts::default()).await.unwrap() }
+            async move { volumes.mount(&pod, &objects, &Tokens::new(), &DownwardValues::default()).await.unwrap() }
         };
         let mounts = mount(objects.clone()).await;
         let file = mounts["c"].path.join("k");
