@@ -25,6 +25,7 @@ pub mod schema;
 pub mod selector;
 pub mod status;
 pub mod time;
+pub mod typed;
 
 #[allow(deprecated)]
 pub use deprecated::facts;

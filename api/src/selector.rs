@@ -107,20 +107,36 @@ impl Requirement {
 
     /// Whether the condition holds for a label's value.
     fn holds(&self, value: Option<&str>) -> bool {
-        let among = |value: &str| self.values.iter().any(|wanted| wanted == value);
+        self.operator.holds(&self.values, value)
+    }
+}
+
+impl Operator {
+    /// The operator that a `matchExpressions` entry names. `Gt` and `Lt` are valid in node selectors only.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Some(match name {
+            "In" => Self::In,
+            "NotIn" => Self::NotIn,
+            "Exists" => Self::Exists,
+            "DoesNotExist" => Self::DoesNotExist,
+            "Gt" => Self::GreaterThan,
+            "Lt" => Self::LessThan,
+            _ => return None,
+        })
+    }
+
+    /// Whether a label's `value` (`None`: no such label) satisfies this operator with `values`.
+    pub fn holds(self, values: &[String], value: Option<&str>) -> bool {
+        let among = |value: &str| values.iter().any(|wanted| wanted == value);
         let number = |text: &str| text.parse::<i64>().ok();
-        let bound = || self.values.first().and_then(|value| number(value));
-        match (self.operator, value) {
-            (Operator::In, value) => value.is_some_and(among),
-            (Operator::NotIn, value) => !value.is_some_and(among),
-            (Operator::Exists, value) => value.is_some(),
-            (Operator::DoesNotExist, value) => value.is_none(),
-            (Operator::GreaterThan, value) => {
-                value.and_then(number).zip(bound()).is_some_and(|(value, bound)| value > bound)
-            }
-            (Operator::LessThan, value) => {
-                value.and_then(number).zip(bound()).is_some_and(|(value, bound)| value < bound)
-            }
+        let operands = || value.and_then(number).zip(values.first().and_then(|bound| number(bound)));
+        match self {
+            Self::In => value.is_some_and(among),
+            Self::NotIn => !value.is_some_and(among),
+            Self::Exists => value.is_some(),
+            Self::DoesNotExist => value.is_none(),
+            Self::GreaterThan => operands().is_some_and(|(value, bound)| value > bound),
+            Self::LessThan => operands().is_some_and(|(value, bound)| value < bound),
         }
     }
 }

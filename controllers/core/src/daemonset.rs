@@ -5,9 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, RollingUpdateDaemonSet},
-    core::v1::{
-        Affinity, Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration,
-    },
+    core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration},
 };
 
 use crate::{
@@ -115,10 +113,8 @@ fn node_of(pod: &Pod) -> &str {
 /// Whether the node should run a pod of the set, and whether a running one may stay.
 fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     let Some(pod) = &spec.template.spec else { return (false, false) };
-    let labels = node.metadata.labels.as_ref();
-    let selected = pod.node_selector.as_ref().is_none_or(|want| selector::contains(want, labels))
-        && pod.node_name.as_ref().is_none_or(|name| name.is_empty() || name == meta::name(node))
-        && node_affinity_fits(pod.affinity.as_ref(), node);
+    let selected = selector::node_matches(pod, meta::name(node), node.metadata.labels.as_ref())
+        && pod.node_name.as_ref().is_none_or(|name| name.is_empty() || name == meta::name(node));
     let mut tolerations = pod.tolerations.clone().unwrap_or_default();
     tolerations.extend(daemon_tolerations(pod.host_network == Some(true)));
     let tolerated = |taint: &&Taint| tolerations.iter().any(|t| node::tolerates(t, taint));
@@ -126,40 +122,6 @@ fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     let run = taints().filter(|t| t.effect != "PreferNoSchedule").all(|t| tolerated(&t));
     let stay = taints().filter(|t| t.effect == "NoExecute").all(|t| tolerated(&t));
     (selected && run, selected && stay)
-}
-
-fn node_affinity_fits(affinity: Option<&Affinity>, node: &Node) -> bool {
-    let required = affinity
-        .and_then(|affinity| affinity.node_affinity.as_ref())
-        .and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
-    required.is_none_or(|required| {
-        required.node_selector_terms.iter().any(|term| {
-            let labels = term.match_expressions.iter().flatten().all(|requirement| {
-                let have = node.metadata.labels.as_ref().and_then(|l| l.get(&requirement.key));
-                meets(requirement, have.map(String::as_str))
-            });
-            let mut fields = term.match_fields.iter().flatten();
-            labels && fields.all(|field| meets(field, Some(meta::name(node))))
-        })
-    })
-}
-
-fn meets(requirement: &NodeSelectorRequirement, have: Option<&str>) -> bool {
-    let values = || requirement.values.iter().flatten();
-    let number = |text: &str| text.parse::<i64>().ok();
-    let compare = |test: fn(&i64, &i64) -> bool| {
-        let (have, want) = (have.and_then(number), values().next().and_then(|v| number(v)));
-        matches!((have, want), (Some(have), Some(want)) if test(&have, &want))
-    };
-    match requirement.operator.as_str() {
-        "In" => have.is_some_and(|have| values().any(|value| value == have)),
-        "NotIn" => !have.is_some_and(|have| values().any(|value| value == have)),
-        "Exists" => have.is_some(),
-        "DoesNotExist" => have.is_none(),
-        "Gt" => compare(i64::gt),
-        "Lt" => compare(i64::lt),
-        _ => false,
-    }
 }
 
 fn daemon_tolerations(host_network: bool) -> Vec<Toleration> {

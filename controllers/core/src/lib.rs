@@ -31,7 +31,6 @@ pub mod protection;
 pub mod quota;
 pub mod replicaset;
 pub mod resource;
-pub mod selector;
 pub mod service_account;
 pub mod set_revision;
 pub mod statefulset;
@@ -40,6 +39,7 @@ pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
 pub use resource::Resource;
+pub use xebec_api::typed::selector;
 
 /// Why the last attempt at a key failed, for the status to tell.
 #[derive(Clone, Debug, PartialEq, Eq)]

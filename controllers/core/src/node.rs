@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, Toleration};
 use serde_json::json;
+pub use xebec_api::typed::taint::tolerates;
 
 use crate::{action::Action, meta, pods};
 
@@ -230,21 +231,6 @@ pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
         disrupt(pod, observed.now, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint", None),
         Action::delete(pod),
     ]
-}
-
-/// Whether a toleration covers a taint (`pkg/apis/core/v1/helper`, `ToleratesTaint`).
-#[must_use]
-pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |field: &Option<String>| field.clone().unwrap_or_default();
-    let (effect, key) = (text(&toleration.effect), text(&toleration.key));
-    if !effect.is_empty() && effect != taint.effect || !key.is_empty() && key != taint.key {
-        return false;
-    }
-    match text(&toleration.operator).as_str() {
-        "Exists" => true,
-        "" | "Equal" => !key.is_empty() && text(&toleration.value) == taint.value.clone().unwrap_or_default(),
-        _ => false,
-    }
 }
 
 /// Sets condition `DisruptionTarget`, and the phase when the kubelet no longer can.

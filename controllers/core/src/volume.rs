@@ -4,29 +4,23 @@
 //! The volume's side is written first, at the version that was seen: two claims never get the same volume. Everything after
 //! that only completes what the volume says.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use k8s_openapi::{
-    api::{
-        core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec},
-        storage::v1::StorageClass,
-    },
-    apimachinery::pkg::api::resource::Quantity as WireQuantity,
+use k8s_openapi::api::{
+    core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec},
+    storage::v1::StorageClass,
 };
-use serde_json::{Value, json};
-use xebec_api::Quantity;
+use serde_json::json;
+use xebec_api::typed::volume::BOUND_BY_CONTROLLER;
+pub use xebec_api::typed::volume::{
+    SELECTED_NODE, class_of, fits, is_for, provisioner, reserve, smallest, waits_for_consumer,
+};
 
-use crate::{action::Action, meta, selector};
+use crate::{action::Action, meta};
 
-/// The node that a claim's first pod goes to, written by the scheduler.
-pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
-const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
-/// Provisioner of classes whose volumes people make.
-const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// What is seen of one claim.
 #[derive(Debug)]
@@ -37,88 +31,6 @@ pub struct ClaimObserved {
     pub class: Option<Arc<StorageClass>>,
     /// All volumes.
     pub volumes: Vec<Arc<PersistentVolume>>,
-}
-
-/// The class a claim asks for, empty for none.
-#[must_use]
-pub fn class_of(claim: &PersistentVolumeClaim) -> &str {
-    let beta = meta::annotation(claim, CLASS_BETA);
-    beta.or(claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref())).unwrap_or_default()
-}
-
-/// Whether volumes of a class are bound only when a pod needs them.
-#[must_use]
-pub fn waits_for_consumer(class: Option<&StorageClass>) -> bool {
-    class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"))
-}
-
-/// Who makes volumes of a class, if anybody does.
-#[must_use]
-pub fn provisioner(class: Option<&StorageClass>) -> Option<&str> {
-    class.map(|class| class.provisioner.as_str()).filter(|name| *name != NO_PROVISIONER)
-}
-
-/// Whether a volume is reserved for a claim, or already its own.
-#[must_use]
-pub fn is_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
-    let Some(reference) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { return false };
-    let same = |field: &Option<String>, value: &str| field.as_deref().unwrap_or_default() == value;
-    same(&reference.namespace, meta::namespace(claim))
-        && same(&reference.name, meta::name(claim))
-        && reference.uid.as_deref().is_none_or(|uid| uid.is_empty() || uid == meta::uid(claim))
-}
-
-fn storage(list: Option<&BTreeMap<String, WireQuantity>>) -> Quantity {
-    list.and_then(|list| list.get("storage")?.0.parse().ok()).unwrap_or_default()
-}
-
-/// Whether a free volume is what a claim asks for.
-#[must_use]
-pub fn fits(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
-    let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return false };
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
-    let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
-    let modes: &[String] = has.access_modes.as_deref().unwrap_or_default();
-    has.claim_ref.is_none()
-        && matches!(phase, "" | "Pending" | "Available")
-        && !meta::is_deleting(volume)
-        && has.storage_class_name.as_deref().unwrap_or_default() == class_of(claim)
-        && mode(&has.volume_mode) == mode(&wants.volume_mode)
-        && wants.access_modes.iter().flatten().all(|wanted| modes.contains(wanted))
-        && wants.selector.as_ref().is_none_or(|wanted| selector::matches(wanted, volume.metadata.labels.as_ref()))
-        && storage(has.capacity.as_ref()) >= storage(wants.resources.as_ref().and_then(|r| r.requests.as_ref()))
-}
-
-/// The smallest of the volumes that fit, then the first by name.
-pub fn smallest<'a>(
-    volumes: impl IntoIterator<Item = &'a Arc<PersistentVolume>>,
-    claim: &PersistentVolumeClaim,
-) -> Option<&'a Arc<PersistentVolume>> {
-    let size = |volume: &PersistentVolume| storage(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()));
-    let fitting = volumes.into_iter().filter(|volume| fits(volume, claim));
-    fitting.min_by_key(|volume| (size(volume), meta::name(&***volume).to_owned()))
-}
-
-/// Writes into a volume whose it is, at the version that was seen.
-#[must_use]
-pub fn reserve(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Value {
-    let reference = ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("PersistentVolumeClaim".to_owned()),
-        namespace: claim.metadata.namespace.clone(),
-        name: claim.metadata.name.clone(),
-        uid: claim.metadata.uid.clone(),
-        resource_version: claim.metadata.resource_version.clone(),
-        field_path: None,
-    };
-    let mut patch = json!({
-        "metadata": { "resourceVersion": volume.metadata.resource_version },
-        "spec": { "claimRef": reference },
-    });
-    if volume.spec.as_ref().is_none_or(|spec| spec.claim_ref.is_none()) {
-        patch["metadata"]["annotations"] = json!({ BOUND_BY_CONTROLLER: "yes" });
-    }
-    patch
 }
 
 /// Brings a claim one step nearer to its volume.
@@ -292,6 +204,8 @@ fn cannot_reclaim(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Opt
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     fn claim(extra: Value) -> PersistentVolumeClaim {
@@ -325,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_claim_gets_the_smallest_volume_that_fits() {
-        let now = || class("Immediate", NO_PROVISIONER);
+        let now = || class("Immediate", "kubernetes.io/no-provisioner");
         let volumes = [volume("big", "9Gi"), volume("fit", "2Gi"), volume("small", "500Mi")];
         assert_eq!(shown(&claim(json!({})), now(), &volumes), ["patch persistentvolumes fit"]);
         assert!(
@@ -342,7 +256,7 @@ mod tests {
         let patch = reserve(&has, &wanted);
         assert_eq!(patch["metadata"]["resourceVersion"], "5");
         has.spec.as_mut().unwrap().claim_ref = serde_json::from_value(patch["spec"]["claimRef"].clone()).unwrap();
-        let steps = shown(&wanted, class("WaitForFirstConsumer", NO_PROVISIONER), &[has.clone()]);
+        let steps = shown(&wanted, class("WaitForFirstConsumer", "kubernetes.io/no-provisioner"), &[has.clone()]);
         assert_eq!(steps, ["patch persistentvolumeclaims a/c", "patch persistentvolumeclaims a/c status"]);
         let bound = Arc::new(claim(json!({ "volumeName": "v" })));
         let phase = |claim: Option<&Arc<PersistentVolumeClaim>>| {

@@ -220,14 +220,15 @@ pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector,
     let resources = container.resources.as_ref();
     let limits = resources.and_then(|resources| resources.limits.as_ref());
     let list = if list == "limits" { limits } else { resources.and_then(|resources| resources.requests.as_ref()) };
-    let set = list.and_then(|list| list.get(name)).and_then(resources::value).filter(|value| *value > 0.0);
-    let value = set.unwrap_or(match (field.resource.as_str(), name) {
-        ("limits.cpu", _) => facts.node_cpu_milli as f64 / 1000.0,
-        ("limits.memory", _) => facts.node_memory_bytes as f64,
-        _ => 0.0,
+    let amount = if name == "cpu" { resources::milli_value } else { resources::whole_value };
+    let positive = |quantity| Some(amount(quantity)).filter(|amount| *amount > 0);
+    let value = list.and_then(|list| list.get(name)).and_then(positive).unwrap_or(match field.resource.as_str() {
+        "limits.cpu" => facts.node_cpu_milli,
+        "limits.memory" => facts.node_memory_bytes,
+        _ => 0,
     });
-    let divisor = field.divisor.as_ref().and_then(resources::value).filter(|value| *value > 0.0).unwrap_or(1.0);
-    format!("{}", (value / divisor - 1e-9).ceil() as i64)
+    let divisor = field.divisor.as_ref().and_then(positive).unwrap_or(if name == "cpu" { 1000 } else { 1 });
+    value.unsigned_abs().div_ceil(divisor.unsigned_abs()).to_string()
 }
 
 /// Docker-style variables for services (`pkg/kubelet/envvars`).

@@ -29,42 +29,23 @@ pub struct Cgroup {
     pub oom_score_adj: i64,
 }
 
-/// The number a quantity stands for; `None` if it is not one.
+fn parse(quantity: &Quantity) -> Option<xebec_api::Quantity> {
+    quantity.0.trim().parse().ok()
+}
+
+/// A quantity as a float, for ratios; `None` if it is invalid.
 pub fn value(quantity: &Quantity) -> Option<f64> {
-    let text = quantity.0.trim();
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.".contains(c)).len();
-    let (number, suffix) = text.split_at(digits);
-    let number: f64 = number.parse().ok()?;
-    let factor = match suffix {
-        "" => 1.0,
-        "n" => 1e-9,
-        "u" => 1e-6,
-        "m" => 1e-3,
-        "k" => 1e3,
-        "M" => 1e6,
-        "G" => 1e9,
-        "T" => 1e12,
-        "P" => 1e15,
-        "E" => 1e18,
-        "Ki" => 1024.0,
-        "Mi" => 1024.0 * 1024.0,
-        "Gi" => 1024_f64.powi(3),
-        "Ti" => 1024_f64.powi(4),
-        "Pi" => 1024_f64.powi(5),
-        "Ei" => 1024_f64.powi(6),
-        exponent => 10_f64.powi(exponent.strip_prefix(['e', 'E'])?.parse().ok()?),
-    };
-    Some(number * factor)
+    parse(quantity).map(xebec_api::Quantity::as_f64)
 }
 
-/// A quantity in thousandths, rounded up.
+/// A quantity in thousandths, rounded up; 0 if it is invalid.
 pub fn milli_value(quantity: &Quantity) -> i64 {
-    value(quantity).map_or(0, |value| (value * 1000.0 - 1e-6).ceil() as i64)
+    parse(quantity).map_or(0, xebec_api::Quantity::milli_value)
 }
 
-/// A quantity in whole units, rounded up.
+/// A quantity in whole units, rounded up; 0 if it is invalid.
 pub fn whole_value(quantity: &Quantity) -> i64 {
-    value(quantity).map_or(0, |value| (value - 1e-9).ceil() as i64)
+    parse(quantity).map_or(0, xebec_api::Quantity::value)
 }
 
 fn pick<'a>(list: Option<&'a BTreeMap<String, Quantity>>, name: &str) -> Option<&'a Quantity> {
@@ -81,7 +62,7 @@ pub fn cgroup(pod: &Pod, container: &Container, machine_memory_bytes: i64) -> Cg
     let memory_request = pick(requests, "memory").or(pick(limits, "memory")).map_or(0, whole_value);
     let cpu_quota_micros = match cpu_limit {
         0 => 0,
-        milli => (milli * CPU_PERIOD_MICROS / 1000).max(CPU_QUOTA_MICROS_MIN),
+        milli => (milli.saturating_mul(CPU_PERIOD_MICROS) / 1000).max(CPU_QUOTA_MICROS_MIN),
     };
     Cgroup {
         cpu_shares: cpu_shares(cpu_request),
@@ -92,14 +73,14 @@ pub fn cgroup(pod: &Pod, container: &Container, machine_memory_bytes: i64) -> Cg
 }
 
 fn cpu_shares(milli: i64) -> i64 {
-    if milli == 0 { CPU_SHARES_MIN } else { (milli * 1024 / 1000).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX) }
+    if milli == 0 { CPU_SHARES_MIN } else { (milli.saturating_mul(1024) / 1000).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX) }
 }
 
 fn oom_score_adj(pod: &Pod, memory_request: i64, machine_memory_bytes: i64) -> i64 {
     match pod::qos_class(pod) {
         "Guaranteed" => -997,
         "BestEffort" => 1000,
-        _ => (1000 - 1000 * memory_request / machine_memory_bytes.max(1)).clamp(3, 999),
+        _ => (1000 - memory_request.saturating_mul(1000) / machine_memory_bytes.max(1)).clamp(3, 999),
     }
 }
 

@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{PodSpec, Taint, Toleration};
 use std::fmt;
+use xebec_api::typed::{selector, taint::is_tolerated};
 
 use crate::pod::PodInfo;
-use crate::selector::term_accepts;
 use crate::snapshot::NodeInfo;
 
 /// The taint that goes with `spec.unschedulable`.
@@ -119,7 +119,7 @@ pub(crate) fn refusals(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
         return vec![Reason::OtherNodeRequested];
     }
     let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
-    if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !tolerated(taint, tolerations)) {
+    if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations)) {
         return vec![Reason::Tainted { key: taint.key.clone(), value: taint.value.clone().unwrap_or_default() }];
     }
     if !node_affinity_accepts(&pod.spec, node) {
@@ -135,44 +135,16 @@ pub(crate) fn refusals(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
 
 /// `spec.nodeSelector` and required node affinity together (`nodeaffinity.GetRequiredNodeAffinity`).
 pub(crate) fn node_affinity_accepts(spec: &PodSpec, node: &NodeInfo) -> bool {
-    let selected =
-        spec.node_selector.iter().flatten().all(|(key, value)| node.labels.get(key).is_some_and(|has| has == value));
-    let required = spec
-        .affinity
-        .as_ref()
-        .and_then(|affinity| affinity.node_affinity.as_ref())
-        .and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
-    selected
-        && required.is_none_or(|required| {
-            required.node_selector_terms.iter().any(|term| term_accepts(term, &node.name, &node.labels))
-        })
+    selector::node_matches(spec, &node.name, Some(&node.labels))
 }
 
 /// Whether no `NoSchedule` or `NoExecute` taint of the node repels the pod.
 pub(crate) fn taints_tolerated(spec: &PodSpec, node: &NodeInfo) -> bool {
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
-    node.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule").all(|taint| tolerated(taint, tolerations))
+    node.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule").all(|taint| is_tolerated(taint, tolerations))
 }
 
 fn tolerates_unschedulable(tolerations: &[Toleration]) -> bool {
     let taint = Taint { key: UNSCHEDULABLE_TAINT.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
-    tolerated(&taint, tolerations)
-}
-
-/// `v1.Toleration.ToleratesTaint`, for any of the tolerations.
-pub(crate) fn tolerated(taint: &Taint, tolerations: &[Toleration]) -> bool {
-    tolerations.iter().any(|toleration| {
-        let key = toleration.key.as_deref().unwrap_or_default();
-        let effect = toleration.effect.as_deref().unwrap_or_default();
-        let value = toleration.value.as_deref().unwrap_or_default();
-        let operator = toleration.operator.as_deref().filter(|operator| !operator.is_empty()).unwrap_or("Equal");
-        let taint_value = taint.value.as_deref().unwrap_or_default();
-        (effect.is_empty() || effect == taint.effect)
-            && (key == taint.key || (key.is_empty() && operator == "Exists"))
-            && match operator {
-                "Exists" => true,
-                "Equal" => value == taint_value,
-                _ => false,
-            }
-    })
+    is_tolerated(&taint, tolerations)
 }

@@ -145,73 +145,14 @@ fn container_requests(container: &Container) -> Resources {
     requests.map(Resources::from_list).unwrap_or_default()
 }
 
-/// A quantity in thousandths, rounded up; 0 for what is none.
+/// A quantity in thousandths, rounded up; 0 if `text` is not a quantity.
 pub fn quantity_milli(text: &str) -> i64 {
-    scaled(text, 3)
+    text.trim().parse().map_or(0, xebec_api::Quantity::milli_value)
 }
 
-/// A quantity in whole units, rounded up; 0 for what is none.
+/// A quantity in whole units, rounded up; 0 if `text` is not a quantity.
 pub fn quantity_units(text: &str) -> i64 {
-    scaled(text, 0)
-}
-
-/// `text` times ten to the `power`, rounded away from zero, saturating (apimachinery `resource.Quantity.ScaledValue`).
-fn scaled(text: &str, power: i32) -> i64 {
-    parse(text, power).unwrap_or(0)
-}
-
-fn parse(text: &str, power: i32) -> Option<i64> {
-    let text = text.trim();
-    let (negative, text) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, suffix) = text.split_at(end);
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && fraction.is_empty() {
-        return None;
-    }
-    // Beyond 20 digits of either part nothing distinguishes valid quantities.
-    let digits: i128 = format!("0{whole}{}", fraction.get(..20.min(fraction.len()))?).parse().ok()?;
-    let mut exponent = power - i32::try_from(fraction.len().min(20)).ok()?;
-    let mut factor: i128 = 1;
-    match suffix {
-        "Ki" => factor = 1 << 10,
-        "Mi" => factor = 1 << 20,
-        "Gi" => factor = 1 << 30,
-        "Ti" => factor = 1 << 40,
-        "Pi" => factor = 1 << 50,
-        "Ei" => factor = 1 << 60,
-        decimal => exponent += decimal_exponent(decimal)?,
-    }
-    let product = digits.checked_mul(factor).unwrap_or(i128::MAX);
-    let magnitude = if exponent >= 0 {
-        10_i128.checked_pow(exponent.unsigned_abs()).and_then(|scale| product.checked_mul(scale)).unwrap_or(i128::MAX)
-    } else {
-        10_i128
-            .checked_pow(exponent.unsigned_abs())
-            .map_or(i128::from(product > 0), |scale| product / scale + i128::from(product % scale != 0))
-    };
-    let magnitude = i64::try_from(magnitude).unwrap_or(i64::MAX);
-    Some(if negative { -magnitude } else { magnitude })
-}
-
-fn decimal_exponent(suffix: &str) -> Option<i32> {
-    Some(match suffix {
-        "" => 0,
-        "n" => -9,
-        "u" => -6,
-        "m" => -3,
-        "k" => 3,
-        "M" => 6,
-        "G" => 9,
-        "T" => 12,
-        "P" => 15,
-        "E" => 18,
-        other => other.strip_prefix(['e', 'E'])?.parse().ok()?,
-    })
+    text.trim().parse().map_or(0, xebec_api::Quantity::value)
 }
 
 #[cfg(test)]

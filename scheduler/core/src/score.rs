@@ -1,9 +1,9 @@
 //! Which of the nodes that fit suits best: upstream's default plugins with their default weights.
 
 use std::sync::Arc;
+use xebec_api::typed::taint::is_tolerated;
 
 use crate::affinity::preferences;
-use crate::filter::tolerated;
 use crate::pod::PodInfo;
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
@@ -87,7 +87,7 @@ fn image_locality(pod: &PodInfo, node: &NodeInfo) -> i64 {
 fn untolerated(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
     let soft = node.taints.iter().filter(|taint| taint.effect == "PreferNoSchedule");
-    i64::try_from(soft.filter(|taint| !tolerated(taint, tolerations)).count()).unwrap_or(i64::MAX)
+    i64::try_from(soft.filter(|taint| !is_tolerated(taint, tolerations)).count()).unwrap_or(i64::MAX)
 }
 
 /// The weights of the preferred node affinity terms the node meets.

@@ -4,7 +4,7 @@ use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use std::sync::Arc;
-use xebec_controllers_core::volume;
+use xebec_api::typed::volume;
 
 use crate::filter::Reason;
 use crate::pod::PodInfo;

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, P
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 use serde_json::json;
+use xebec_api::typed::volume;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::volume;
 use xebec_scheduler_core::VolumeStep;
 
 /// Binds a pod to a node through `pods/binding`, on condition that it is still the same pod.

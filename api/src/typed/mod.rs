@@ -1,0 +1,6 @@
+//! Rules on `k8s-openapi` types that the scheduler, the controllers and the node agent must agree on (upstream's
+//! `k8s.io/component-helpers`).
+
+pub mod selector;
+pub mod taint;
+pub mod volume;
