@@ -27,3 +27,4 @@ pub mod resolv;
 pub mod resources;
 pub mod routes;
 pub mod status;
+pub mod tunnel;

@@ -141,14 +141,23 @@ pub struct Kubelet {
     workers: Mutex<HashMap<String, Handle>>,
     /// UIDs of the pods that may run here.
     admitted: Mutex<HashSet<String>>,
-    stop: CancellationToken,
+    /// Where each pod can be dialed, by UID, as of its last observation.
+    addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
+    pub(crate) stop: CancellationToken,
 }
 
 impl Kubelet {
     /// A kubelet without pods yet.
     pub fn new(parts: Parts, stop: CancellationToken) -> Arc<Self> {
         let host = Host { ip: parts.settings.node_ip.to_string(), runtime_name: parts.runtime.name().to_owned() };
-        Arc::new(Self { parts, host, workers: Mutex::default(), admitted: Mutex::default(), stop })
+        Arc::new(Self {
+            parts,
+            host,
+            workers: Mutex::default(),
+            admitted: Mutex::default(),
+            addresses: Mutex::default(),
+            stop,
+        })
     }
 
     /// Takes the newest object of a pod.
@@ -199,6 +208,11 @@ impl Kubelet {
         self.pods().into_iter().find(|found| pod::namespace(found) == namespace && pod::name(found) == name)
     }
 
+    /// Whether `address` belongs to a pod that runs here.
+    pub(crate) fn has_pod_at(&self, address: IpAddr) -> bool {
+        self.addresses.lock().values().any(|addresses| addresses.contains(&address))
+    }
+
     pub(crate) fn wake(&self, uid: &str) -> bool {
         self.workers.lock().get(uid).map(Handle::wake).is_some()
     }
@@ -206,6 +220,7 @@ impl Kubelet {
     fn forget(&self, uid: &str) {
         self.workers.lock().remove(uid);
         self.admitted.lock().remove(uid);
+        self.addresses.lock().remove(uid);
     }
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {

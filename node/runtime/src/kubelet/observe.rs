@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     actual::{Actual, Container, State},
-    pod,
+    pod, tunnel,
 };
 
 use super::{Kubelet, logs::LogPaths};
@@ -19,6 +19,8 @@ const MESSAGE_LOG_LINES_MAX: usize = 80;
 impl Kubelet {
     pub(super) async fn observe(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
         let mut actual = self.parts.runtime.observe(pod::uid(pod)).await?;
+        let addresses = tunnel::addresses(pod, &actual, self.parts.settings.node_ip);
+        self.addresses.lock().insert(pod::uid(pod).to_owned(), addresses);
         if self.parts.runtime.is_real() {
             for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
                 if let Some(message) = self.termination_message(pod, container) {

@@ -1,13 +1,14 @@
-//! The kubelet's HTTPS server: logs, streams into containers, health and metrics.
+//! The kubelet's HTTPS server: logs, streams into containers, tunnels to pods, health and metrics.
 //!
-//! Every client shows a certificate of the cluster's CA. `system:masters` may do everything (the API server is one of
-//! them); anyone else is what a SubjectAccessReview says (`pkg/kubelet/server/auth.go`).
+//! Every client presents a certificate of the cluster CA. `system:masters` may do everything; for any other client a
+//! SubjectAccessReview decides (`pkg/kubelet/server/auth.go`).
 
 mod access;
 mod logs;
 mod metrics;
 mod spdy;
 mod stream;
+mod tunnel;
 mod websocket;
 
 use std::{sync::Arc, time::Duration};
@@ -15,8 +16,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
-use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 use xebec_pki::{ServerTls, server_config};
@@ -27,6 +29,11 @@ use crate::{Error, Flags, bootstrap::Identities, kubelet::Kubelet};
 const CONNECTIONS_MAX: usize = 1_000;
 /// Bound on a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Time for a client to send a request's headers, which also bounds an idle connection (upstream's `IdleTimeout`).
+const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
+/// TCP keepalive: idle time before the first probe and time between probes, in seconds, and the number of probes.
+const KEEPALIVE_SECONDS: u32 = 15;
+const KEEPALIVE_PROBES: u32 = 4;
 /// How often a missing serving certificate is looked for.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
 
@@ -44,6 +51,7 @@ pub(crate) struct ServerIdentity {
 pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
     pub(crate) access: access::Access,
+    tunnels: Arc<Semaphore>,
 }
 
 /// Listens where the flags say; hollow nodes take any port.
@@ -83,7 +91,11 @@ pub(crate) async fn run(
         }
     };
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
-    let context = Arc::new(Context { kubelet, access: access::Access::new(client, identity.node) });
+    let context = Arc::new(Context {
+        kubelet,
+        access: access::Access::new(client, identity.node),
+        tunnels: Arc::new(Semaphore::new(tunnel::TUNNELS_MAX)),
+    });
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let Ok(place) = room.clone().acquire_owned().await else { return };
@@ -103,7 +115,25 @@ pub(crate) async fn run(
     }
 }
 
+/// Enables TCP keepalive: a tunnel or a followed log would otherwise outlive a peer whose host is gone.
+fn detect_dead_peer(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
+    setsockopt(stream, sockopt::KeepAlive, &true)?;
+    setsockopt(stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepCount, &KEEPALIVE_PROBES)?;
+    stream.set_nodelay(true)
+}
+
+fn http_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    builder
+}
+
 async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: Arc<Context>) {
+    if let Err(error) = detect_dead_peer(&stream) {
+        tracing::debug!(%error, "failed to enable TCP keepalive");
+    }
     let stream = match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "kubelet TLS handshake failed"),
@@ -115,25 +145,28 @@ async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAccepto
         let (context, peer) = (context.clone(), peer.clone());
         async move { Ok::<_, std::convert::Infallible>(answer(request, &context, &peer).await) }
     });
-    let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-    if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
-        tracing::debug!(error, "kubelet connection failed");
+    if let Err(error) = http_builder().serve_connection(TokioIo::new(stream), service).with_upgrades().await {
+        tracing::debug!(%error, "kubelet connection failed");
     }
 }
 
 async fn answer(request: Request<Incoming>, context: &Context, peer: &xebec_pki::Identity) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-    match context.access.check(peer, request.method(), &parts).await {
+    let Some(permission) = access::Permission::of(request.method(), &parts) else {
+        return plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
+    };
+    match context.access.check(peer, permission).await {
         Ok(true) => {}
         Ok(false) => {
-            let user = &peer.common_name;
-            let message = format!("Forbidden (user={user}, verb={}, path={path})", request.method());
+            let (user, access::Permission { verb, subresource }) = (&peer.common_name, permission);
+            let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource={subresource})");
             return plain(StatusCode::FORBIDDEN, message);
         }
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}")),
     }
     match (request.method(), parts.as_slice()) {
+        (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
         (&Method::GET, ["metrics"]) => metrics::metrics(&context.kubelet).await,
         (&Method::GET, ["stats", "summary"]) => metrics::summary(&context.kubelet).await,

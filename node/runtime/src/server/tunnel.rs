@@ -1,0 +1,152 @@
+//! `CONNECT ip:port`: a TCP tunnel to a pod of this node. Masters have no route to the pod network, so the API server
+//! reaches webhooks, aggregated servers and proxied pods this way.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
+    sync::Semaphore,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Body, full, plain};
+use crate::kubelet::Kubelet;
+
+/// Open tunnels per node; further requests get a 503.
+pub(super) const TUNNELS_MAX: usize = 1_000;
+/// Time to connect to the pod; after it the request gets a 502.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one direction may stay open after the other has closed. A pod that never closes its side would otherwise
+/// hold a tunnel for ever.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(60);
+
+pub(super) async fn serve(kubelet: &Kubelet, slots: &Arc<Semaphore>, request: Request<Incoming>) -> Response<Body> {
+    let authority = request.uri().authority().map_or("", http::uri::Authority::as_str);
+    let target = authority.parse::<SocketAddr>().ok().filter(|target| kubelet.has_pod_at(target.ip()));
+    let Some(target) = target else {
+        let node = &kubelet.parts.settings.node_name;
+        return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod on node {node}"));
+    };
+    if !kubelet.parts.runtime.is_real() {
+        return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: the pods of a hollow node have no network"));
+    }
+    open(target, slots, request, kubelet.stop.clone()).await
+}
+
+/// Dials an allowed `target`, and relays bytes once the 200 has been sent.
+async fn open(
+    target: SocketAddr,
+    slots: &Arc<Semaphore>,
+    mut request: Request<Incoming>,
+    stop: CancellationToken,
+) -> Response<Body> {
+    let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
+        return plain(StatusCode::SERVICE_UNAVAILABLE, format!("too many open tunnels (limit {TUNNELS_MAX})"));
+    };
+    let pod = match dial(target).await {
+        Ok(pod) => pod,
+        Err(error) => return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: {error}")),
+    };
+    let client = hyper::upgrade::on(&mut request);
+    tokio::spawn(async move {
+        let _slot = slot;
+        let relayed = async { relay(TokioIo::new(client.await.map_err(io::Error::other)?), pod).await };
+        if let Some(Err(error)) = stop.run_until_cancelled(relayed).await {
+            tracing::debug!(%target, %error, "tunnel to a pod failed");
+        }
+    });
+    Response::new(full(Bytes::new()))
+}
+
+async fn dial(target: SocketAddr) -> io::Result<TcpStream> {
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {DIAL_TIMEOUT:?}"));
+    let stream = tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(target)).await.map_err(timed_out)??;
+    super::detect_dead_peer(&stream)?;
+    Ok(stream)
+}
+
+async fn relay(client: impl AsyncRead + AsyncWrite, pod: TcpStream) -> io::Result<()> {
+    let ((from_client, to_client), (from_pod, to_pod)) = (tokio::io::split(client), pod.into_split());
+    let mut inbound = std::pin::pin!(copy(from_client, to_pod));
+    let mut outbound = std::pin::pin!(copy(from_pod, to_client));
+    tokio::select! {
+        closed = &mut inbound => {
+            closed?;
+            tokio::time::timeout(HALF_CLOSED_MAX, outbound).await?
+        }
+        closed = &mut outbound => {
+            closed?;
+            tokio::time::timeout(HALF_CLOSED_MAX, inbound).await?
+        }
+    }
+}
+
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    tokio::io::copy(&mut from, &mut to).await?;
+    to.shutdown().await
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::service::service_fn;
+    use tokio::{
+        io::{AsyncReadExt, DuplexStream},
+        net::{TcpListener, TcpSocket},
+    };
+
+    use super::*;
+
+    /// Sends a `CONNECT` to a server that allows `target`; returns the response head and the connection.
+    async fn connect(target: SocketAddr, slots: &Arc<Semaphore>) -> (String, DuplexStream) {
+        let (mut client, server) = tokio::io::duplex(1024);
+        let slots = Arc::clone(slots);
+        let service = service_fn(move |request| {
+            let slots = Arc::clone(&slots);
+            async move { Ok::<_, io::Error>(open(target, &slots, request, CancellationToken::new()).await) }
+        });
+        tokio::spawn(super::super::http_builder().serve_connection(TokioIo::new(server), service).with_upgrades());
+        client.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n").as_bytes()).await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(char::from(client.read_u8().await.unwrap()));
+        }
+        (head, client)
+    }
+
+    #[tokio::test]
+    async fn bytes_flow_both_ways_and_a_closed_tunnel_frees_its_slot() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (target, slots) = (listener.local_addr().unwrap(), Arc::new(Semaphore::new(1)));
+        let (head, mut client) = connect(target, &slots).await;
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        assert!(connect(target, &slots).await.0.starts_with("HTTP/1.1 503"));
+
+        let (mut pod, _) = listener.accept().await.unwrap();
+        client.write_all(b"ping").await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut received = String::new();
+        pod.read_to_string(&mut received).await.unwrap();
+        pod.write_all(b" pong").await.unwrap();
+        drop(pod);
+        client.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "ping pong");
+        drop(slots.acquire().await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_failed_dial_is_a_bad_gateway_with_the_reason() {
+        // Bound but not listening: the port is ours, and refuses connections.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let (head, mut client) = connect(socket.local_addr().unwrap(), &Arc::new(Semaphore::new(1))).await;
+        assert!(head.starts_with("HTTP/1.1 502"), "{head}");
+        let mut body = [0; 8];
+        client.read_exact(&mut body).await.unwrap();
+        assert_eq!(&body, b"dial tcp");
+    }
+}
