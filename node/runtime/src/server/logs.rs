@@ -9,18 +9,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{Response, StatusCode, header};
+use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
+use hyper::body::{Frame, Incoming};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
 use tokio::{
     fs::File,
     io::{AsyncBufReadExt, AsyncSeekExt, BufReader},
     sync::mpsc,
 };
-use xebec_node_core::{actual::State, pod};
+use xebec_node_core::{
+    actual::{Actual, Container, State},
+    pod,
+};
 
-use super::{Body, plain, query_pairs};
+use super::{Body, log_socket, plain, query_pairs, websocket};
 use crate::kubelet::{Kubelet, LogPaths};
 
 /// Pieces of a log waiting for a slow reader.
@@ -94,9 +98,9 @@ pub(super) async fn serve(
     namespace: &str,
     name: &str,
     container: &str,
-    query: &str,
+    request: Request<Incoming>,
 ) -> Response<Body> {
-    let wanted = match Wanted::parse(query, Timestamp::now()) {
+    let wanted = match Wanted::parse(request.uri().query().unwrap_or_default(), Timestamp::now()) {
         Ok(wanted) => wanted,
         Err(reason) => return plain(StatusCode::BAD_REQUEST, reason),
     };
@@ -107,7 +111,7 @@ pub(super) async fn serve(
         Ok(actual) => actual,
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let instance = if wanted.previous { actual.previous(container) } else { actual.newest(container) };
+    let instance = if wanted.previous { previous(&found, &actual, container) } else { actual.newest(container) };
     let Some(instance) = instance else {
         let what = if wanted.previous { "previous terminated container" } else { "container" };
         let ephemeral = || pod::ephemeral_containers(&found).iter().any(|known| known.name == container);
@@ -137,10 +141,21 @@ pub(super) async fn serve(
             sender.send(Err(error)).await.ok();
         }
     });
+    if let Some(key) = websocket::key(request.headers()) {
+        return log_socket::serve(&key, request, receiver);
+    }
     let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
     let mut answer = Response::new(BodyExt::boxed(StreamBody::new(stream)));
     answer.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("text/plain"));
     answer
+}
+
+/// The run that `lastState` describes. While a container waits for its restart, that is the newest one.
+fn previous<'a>(pod: &Pod, actual: &'a Actual, name: &str) -> Option<&'a Container> {
+    let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+    let status = lists.flatten().flatten().find(|status| status.name == name);
+    let is_waiting = status.and_then(|status| status.state.as_ref()).is_some_and(|state| state.waiting.is_some());
+    actual.newest(name).filter(|newest| is_waiting && newest.state == State::Exited).or_else(|| actual.previous(name))
 }
 
 struct Reader {

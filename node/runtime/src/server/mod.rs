@@ -4,6 +4,7 @@
 //! SubjectAccessReview decides (`pkg/kubelet/server/auth.go`).
 
 mod access;
+mod log_socket;
 mod logs;
 mod metrics;
 mod spdy;
@@ -172,7 +173,7 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: &xebec_pki:
         (&Method::GET, ["stats", "summary"]) => metrics::summary(&context.kubelet).await,
         (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
-            logs::serve(&context.kubelet, namespace, pod, container, request.uri().query().unwrap_or_default()).await
+            logs::serve(&context.kubelet, namespace, pod, container, request).await
         }
         (&Method::GET | &Method::POST, [kind @ ("exec" | "attach"), namespace, pod, container])
         | (&Method::GET | &Method::POST, [kind @ ("exec" | "attach"), namespace, pod, _, container]) => {

@@ -97,17 +97,9 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 async fn connect(opened: Opened, kind: &str, mut request: Request<Incoming>) -> Result<Response<Body>, Failure> {
     let headers = request.headers();
-    let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let is_websocket = text(header::UPGRADE).eq_ignore_ascii_case("websocket");
-    let offered = text(header::SEC_WEBSOCKET_PROTOCOL).to_owned();
-    let offers = |protocol: &str| offered.split(',').any(|one| one.trim() == protocol);
-    let key = headers.get(header::SEC_WEBSOCKET_KEY).cloned();
-    let own = match (is_websocket, key) {
-        (true, Some(key)) if kind == "portForward" && offers(TUNNEL_PROTOCOL) => Some((key, TUNNEL_PROTOCOL)),
-        (true, Some(key)) if kind != "portForward" && offers(V5_PROTOCOL) => Some((key, V5_PROTOCOL)),
-        _ => None,
-    };
-    let Some((key, protocol)) = own else {
+    let protocol = if kind == "portForward" { TUNNEL_PROTOCOL } else { V5_PROTOCOL };
+    let own = websocket::key(headers).filter(|_| websocket::offered(headers).any(|offered| offered == protocol));
+    let Some(key) = own else {
         return pass_through(opened.url, request).await;
     };
     let runtime_protocol = if kind == "portForward" { RUNTIME_PORT_PROTOCOL } else { RUNTIME_PROTOCOL };

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::{
     WebSocketStream,
@@ -29,14 +29,28 @@ const CLOSE: u8 = 255;
 /// Piece of a tunnelled connection read at once.
 const TUNNEL_BYTES: usize = 32 << 10;
 
-/// The answer that turns the connection into a WebSocket.
+/// The `Sec-WebSocket-Key` of a WebSocket upgrade; `None` for any other request.
+pub(super) fn key(headers: &HeaderMap) -> Option<HeaderValue> {
+    let is_upgrade = headers.get(header::UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket");
+    headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| is_upgrade).cloned()
+}
+
+/// The subprotocols that the client offers, in its order of preference.
+pub(super) fn offered(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
+}
+
+/// The response that upgrades the connection to a WebSocket; `protocol` is empty if the client offered none.
 pub(super) fn accept(key: &HeaderValue, protocol: &'static str) -> Response<Body> {
     let mut answer = Response::new(full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = answer.headers_mut();
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    if !protocol.is_empty() {
+        headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    }
     if let Ok(accepted) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
     }
@@ -45,7 +59,7 @@ pub(super) fn accept(key: &HeaderValue, protocol: &'static str) -> Response<Body
 
 /// kubectl counts a stream as complete only if it was closed with this code (client-go
 /// `tools/remotecommand/websocket.go` maps 1000 to the end of file, everything else to an error).
-fn normal_closure() -> Message {
+pub(super) fn normal_closure() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
