@@ -101,8 +101,10 @@ fn container_status(inputs: &Inputs<'_>, spec: &Spec, is_init: bool) -> Containe
     };
     let Some(found) = newest else {
         let (reason, message) = never_started(inputs, spec, is_init);
-        let waiting = if matches!(inputs.intent, Intent::Terminate { .. }) && inputs.actual.is_stopped() {
-            // Nothing will ever start it; upstream says so with this exit status.
+        let is_over = matches!(inputs.intent, Intent::Terminate { .. }) && inputs.actual.is_stopped();
+        let waiting = if is_over && has_initialized(inputs) {
+            // It may have run unobserved. A container behind an unfinished init container cannot have, and stays
+            // waiting (upstream's `TerminatePod`).
             terminated_unseen()
         } else {
             waiting(&reason, message)
@@ -133,7 +135,7 @@ fn container_status(inputs: &Inputs<'_>, spec: &Spec, is_init: bool) -> Containe
                 Some(ContainerState { running: Some(ContainerStateRunning { started_at }), ..Default::default() });
         }
         State::Created | State::Unknown => {
-            status.state = Some(waiting("ContainerCreating", None));
+            status.state = Some(waiting(if is_init { "PodInitializing" } else { "ContainerCreating" }, None));
         }
         State::Exited => {
             status.ready = is_init && found.exit_code == 0 && !pod::is_sidecar(spec);
@@ -144,6 +146,16 @@ fn container_status(inputs: &Inputs<'_>, spec: &Spec, is_init: bool) -> Containe
         }
     }
     status
+}
+
+/// Whether every init container has succeeded, or a regular container has been created.
+fn has_initialized(inputs: &Inputs<'_>) -> bool {
+    let newest = |spec: &Spec| inputs.actual.newest(&spec.name);
+    let is_done = |spec: &Spec| {
+        newest(spec).is_some_and(|found| pod::is_sidecar(spec) || found.state == State::Exited && found.exit_code == 0)
+    };
+    pod::init_containers(inputs.pod).iter().all(is_done)
+        || pod::spec(inputs.pod).containers.iter().any(|spec| newest(spec).is_some())
 }
 
 fn never_started(inputs: &Inputs<'_>, spec: &Spec, is_init: bool) -> (String, Option<String>) {

@@ -107,3 +107,14 @@ fn a_restarted_container_shows_its_last_end() {
     assert_eq!(container.last_state.as_ref().unwrap().terminated.as_ref().unwrap().exit_code, 3);
     assert_eq!(container.container_id.as_deref(), Some("containerd://d"));
 }
+
+#[test]
+fn containers_behind_a_failed_init_container_stay_waiting() {
+    let mut pod = test_pod("Never", json!({}));
+    let init = json!([{"name": "first", "image": "i"}, {"name": "second", "image": "i"}]);
+    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(init).unwrap();
+    let failed = Container { name: "first".into(), ..found("c", 0, State::Exited, 1, "Error") };
+    let status = compute(&pod, false, vec![failed], &WorkerState::default());
+    assert_eq!(summary(&status), "Failed PodInitializing x0 PodScheduled");
+    assert!(status.init_container_statuses.unwrap()[1].state.as_ref().unwrap().waiting.is_some());
+}

@@ -98,17 +98,42 @@ async fn rotate_pod(kubelet: &Kubelet, pod: &Pod, bytes_max: u64, files_max: usi
     Ok(())
 }
 
-/// The last lines of a CRI log, without their prefixes.
-pub(super) fn last_lines(path: &Path, lines: usize) -> io::Result<String> {
+/// The last `bytes_max` bytes of a file.
+pub(super) fn tail(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     use std::io::{Read, Seek, SeekFrom};
     let mut file = fs::File::open(path)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES_MAX)))?;
-    let mut text = Vec::new();
-    file.take(TAIL_BYTES_MAX).read_to_end(&mut text)?;
-    let text = String::from_utf8_lossy(&text);
-    let all: Vec<&str> = text.lines().filter_map(|line| line.splitn(4, ' ').nth(3)).collect();
-    let mut tail = all[all.len().saturating_sub(lines)..].join("\n");
-    tail.push('\n');
-    Ok(tail)
+    file.seek(SeekFrom::Start(length.saturating_sub(bytes_max)))?;
+    let mut bytes = Vec::new();
+    file.take(bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The last records of a CRI log, as the container wrote them: a partial record (tag `P`) gets no newline.
+pub(super) fn last_lines(path: &Path, lines: usize) -> io::Result<String> {
+    let bytes = tail(path, TAIL_BYTES_MAX)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let records = text.split_terminator('\n').filter_map(|record| {
+        let mut fields = record.splitn(4, ' ').skip(1);
+        let (stream, tag) = (fields.next()?, fields.next()?);
+        let end = if tag.starts_with('P') { "" } else { "\n" };
+        // The first record may have lost its beginning.
+        matches!(stream, "stdout" | "stderr").then(|| format!("{}{end}", fields.next().unwrap_or_default()))
+    });
+    let records: Vec<String> = records.collect();
+    Ok(records[records.len().saturating_sub(lines)..].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_without_a_final_newline_gets_none() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "t stdout F old\nt stderr F a b\nt stdout P DONE\n").unwrap();
+        assert_eq!(last_lines(file.path(), 2).unwrap(), "a b\nDONE");
+        fs::write(file.path(), "").unwrap();
+        assert_eq!(last_lines(file.path(), 2).unwrap(), "");
+    }
 }

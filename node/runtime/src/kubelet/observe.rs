@@ -12,7 +12,7 @@ use super::{Kubelet, logs::LogPaths};
 use crate::runtime::RuntimeError;
 
 /// Upstream's limits on termination messages.
-const MESSAGE_BYTES_MAX: usize = 4096;
+const MESSAGE_BYTES_MAX: u64 = 4096;
 const MESSAGE_LOG_BYTES_MAX: usize = 2048;
 const MESSAGE_LOG_LINES_MAX: usize = 80;
 
@@ -38,9 +38,9 @@ impl Kubelet {
 
     fn termination_message(&self, pod: &Pod, container: &Container) -> Option<String> {
         let path = self.termination_file(pod::uid(pod), &container.name, container.restart_count);
-        let bytes = std::fs::read(path).unwrap_or_default();
+        let bytes = super::logs::tail(&path, MESSAGE_BYTES_MAX).unwrap_or_default();
         if !bytes.is_empty() {
-            return Some(String::from_utf8_lossy(&bytes[..bytes.len().min(MESSAGE_BYTES_MAX)]).into_owned());
+            return Some(String::from_utf8_lossy(&bytes).into_owned());
         }
         let spec = pod::container(pod, &container.name)?;
         let from_logs = spec.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
@@ -50,7 +50,8 @@ impl Kubelet {
         let paths = LogPaths::new(&self.parts.settings, pod, &container.name, container.restart_count);
         let text = super::logs::last_lines(&paths.current(), MESSAGE_LOG_LINES_MAX).ok()?;
         let cut = text.ceil_char_boundary(text.len().saturating_sub(MESSAGE_LOG_BYTES_MAX));
-        Some(text[cut..].to_owned())
+        // Without output, the runtime's own message (why the container could not start) stays.
+        Some(text[cut..].to_owned()).filter(|text| !text.is_empty())
     }
 
     /// Takes away what the kubelet wrote for a pod that is deleted.
