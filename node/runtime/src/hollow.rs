@@ -238,8 +238,16 @@ impl Runtime for HollowRuntime {
         Ok(Vec::new())
     }
 
+    /// A simulated container has no process, and so uses nothing.
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError> {
-        Ok(Vec::new())
+        let state = self.state.lock();
+        let running = state.containers.values().filter(|container| container.what.state == State::Running);
+        let usage = running.map(|found| Usage {
+            pod_uid: found.pod.uid.clone(),
+            container: found.what.name.clone(),
+            ..Usage::default()
+        });
+        Ok(usage.collect())
     }
 
     fn is_real(&self) -> bool {

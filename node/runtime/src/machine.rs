@@ -10,6 +10,9 @@ use crate::Flags;
 /// Version of the kubelet API we are compatible with.
 const KUBELET_VERSION: &str = "v1.35.0";
 
+/// The unit of `/proc/stat` (`USER_HZ` is 100).
+const TICK_NANOSECONDS: u64 = 10_000_000;
+
 /// Resources of a node by name.
 pub type Resources = BTreeMap<String, Quantity>;
 
@@ -32,6 +35,20 @@ fn meminfo(field: &str) -> u64 {
 /// The machine's memory, in bytes.
 pub fn memory_bytes() -> i64 {
     i64::try_from(meminfo("MemTotal:")).unwrap_or(i64::MAX)
+}
+
+/// Memory in use that the kernel cannot reclaim, in bytes.
+pub fn memory_used_bytes() -> u64 {
+    meminfo("MemTotal:").saturating_sub(meminfo("MemAvailable:"))
+}
+
+/// CPU time used on all cores since boot, in nanoseconds.
+pub fn cpu_nanoseconds() -> u64 {
+    let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let fields = text.lines().next().unwrap_or_default().split_whitespace().skip(1);
+    let ticks: Vec<u64> = fields.map(|field| field.parse().unwrap_or(0)).collect();
+    // user, nice, system, irq and softirq (proc_stat(5)).
+    [0, 1, 2, 5, 6].iter().filter_map(|index| ticks.get(*index)).sum::<u64>() * TICK_NANOSECONDS
 }
 
 /// Size and free space of a file system, in bytes; zeroes if it cannot be seen.

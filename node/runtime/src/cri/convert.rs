@@ -98,7 +98,8 @@ pub(super) fn usage(stats: cri::ContainerStats) -> Option<Usage> {
     Some(Usage {
         pod_uid: attributes.labels.get(labels::POD_UID)?.clone(),
         container: attributes.labels.get(labels::CONTAINER_NAME)?.clone(),
-        cpu_nanoseconds: of(stats.cpu.and_then(|cpu| cpu.usage_core_nano_seconds)),
+        // containerd lists exited containers too, without CPU stats.
+        cpu_nanoseconds: of(stats.cpu?.usage_core_nano_seconds),
         memory_bytes: of(stats.memory.and_then(|memory| memory.working_set_bytes)),
     })
 }

@@ -1,12 +1,12 @@
-//! What the kubelet tells about its pods: `/pods`, `/metrics`, `/stats/summary`.
+//! What the kubelet tells about its pods: `/pods` and `/metrics`.
 
 use std::fmt::Write as _;
 
-use http::{Response, StatusCode, header};
+use http::{Response, header};
 use serde_json::{Value, json};
 use xebec_node_core::pod;
 
-use super::{Body, full, plain};
+use super::{Body, full};
 use crate::kubelet::Kubelet;
 
 pub(super) fn pods(kubelet: &Kubelet) -> Response<Body> {
@@ -41,30 +41,4 @@ pub(super) async fn metrics(kubelet: &Kubelet) -> Response<Body> {
     let kind = header::HeaderValue::from_static("text/plain; version=0.0.4");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
     answer
-}
-
-pub(super) async fn summary(kubelet: &Kubelet) -> Response<Body> {
-    let usage = match kubelet.parts.runtime.usage().await {
-        Ok(usage) => usage,
-        Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    };
-    let now = jiff::Timestamp::now().to_string();
-    let pods: Vec<Value> = kubelet
-        .pods()
-        .iter()
-        .map(|pod| {
-            let containers: Vec<Value> = usage
-                .iter()
-                .filter(|found| found.pod_uid == pod::uid(pod))
-                .map(|found| {
-                    json!({"name": found.container,
-                        "cpu": {"time": now, "usageCoreNanoSeconds": found.cpu_nanoseconds},
-                        "memory": {"time": now, "workingSetBytes": found.memory_bytes}})
-                })
-                .collect();
-            json!({"podRef": {"name": pod::name(pod), "namespace": pod::namespace(pod), "uid": pod::uid(pod)},
-                "containers": containers})
-        })
-        .collect();
-    super::json(&json!({"node": {"nodeName": kubelet.parts.settings.node_name}, "pods": pods}))
 }

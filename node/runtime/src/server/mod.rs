@@ -8,6 +8,7 @@ mod log_socket;
 mod logs;
 mod metrics;
 mod spdy;
+mod stats;
 mod stream;
 mod tunnel;
 mod websocket;
@@ -53,6 +54,7 @@ pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
     pub(crate) access: access::Access,
     tunnels: Arc<Semaphore>,
+    stats: stats::Sampler,
 }
 
 /// Listens where the flags say; hollow nodes take any port.
@@ -95,6 +97,7 @@ pub(crate) async fn run(
     let context = Arc::new(Context {
         kubelet,
         access: access::Access::new(client, identity.node),
+        stats: stats::Sampler::default(),
         tunnels: Arc::new(Semaphore::new(tunnel::TUNNELS_MAX)),
     });
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -170,7 +173,7 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: &xebec_pki:
         (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
         (&Method::GET, ["metrics"]) => metrics::metrics(&context.kubelet).await,
-        (&Method::GET, ["stats", "summary"]) => metrics::summary(&context.kubelet).await,
+        (&Method::GET, ["stats", "summary"]) => context.stats.summary(&context.kubelet).await,
         (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
             logs::serve(&context.kubelet, namespace, pod, container, request).await
