@@ -25,6 +25,9 @@ pub(super) enum Reply {
     Now(Box<Message>),
     /// Ask others; failing that, answer this.
     Forward(Box<Message>),
+    /// The response ends in a CNAME that leaves the cluster. Stub resolvers do not follow it, so the records for this
+    /// query are fetched upstream and appended.
+    Chase(Box<Message>, Box<Query>),
 }
 
 /// Decides about one packet.
@@ -68,7 +71,18 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
         // A name the cluster accepted but the wire does not: a Service cannot have such a one.
         return with_code(answer, ResponseCode::ServFail);
     }
-    Reply::Now(Box::new(answer))
+    match external_target(records, &answer, question) {
+        Some(target) => Reply::Chase(Box::new(answer), Box::new(target)),
+        None => Reply::Now(Box::new(answer)),
+    }
+}
+
+/// The query for the target of an ExternalName Service, if that lies outside the cluster's domain.
+fn external_target(records: &Records, response: &Message, question: &Query) -> Option<Query> {
+    let RData::CNAME(target) = &response.answers.last()?.data else { return None };
+    let wants_target = !matches!(question.query_type(), RecordType::CNAME | RecordType::ANY);
+    let is_external = records.answer(&target.0.to_ascii(), Type::Cname) == Answer::NotOurs;
+    (wants_target && is_external).then(|| Query::query(target.0.clone(), question.query_type()))
 }
 
 /// How large an answer over UDP may be for this asker.

@@ -1,6 +1,6 @@
 //! The sockets.
 
-use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::op::{Message, Query, ResponseCode};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +44,19 @@ impl Responder {
         }
         encode(&refusal, usize::from(u16::MAX))
     }
+
+    /// Completes `response` with the upstream's records for `target`; without an upstream the CNAME goes out alone.
+    async fn chase(&self, mut response: Box<Message>, target: Box<Query>, tcp: bool, limit: usize) -> Option<Vec<u8>> {
+        let mut query = Message::query();
+        query.metadata.recursion_desired = true;
+        query.add_query(*target);
+        let resolved = self.forwarder.ask(&query.to_vec().ok()?, tcp).await;
+        if let Some(resolved) = resolved.and_then(|bytes| Message::from_vec(&bytes).ok()) {
+            response.metadata.truncation = resolved.metadata.truncation;
+            response.answers.extend(resolved.answers);
+        }
+        encode(&response, limit)
+    }
 }
 
 /// The message in bytes; truncated, and marked so, if it is longer than `limit`.
@@ -77,6 +90,14 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
                 if let Some(answer) = encode(&message, udp_limit(packet)) {
                     send(&socket, &answer, client).await;
                 }
+            }
+            Reply::Chase(response, target) => {
+                let (socket, responder, limit) = (socket.clone(), responder.clone(), udp_limit(packet));
+                forwards.spawn(async move {
+                    if let Some(answer) = responder.chase(response, target, false, limit).await {
+                        send(&socket, &answer, client).await;
+                    }
+                });
             }
             Reply::Forward(refusal) => {
                 let (socket, responder, packet) = (socket.clone(), responder.clone(), packet.to_vec());
@@ -138,10 +159,49 @@ async fn serve_connection(mut stream: TcpStream, responder: &Responder) -> std::
         let answer = match responder.reply(&packet) {
             Reply::None => return Ok(()),
             Reply::Now(message) => encode(&message, usize::from(u16::MAX)),
+            Reply::Chase(response, target) => responder.chase(response, target, true, usize::from(u16::MAX)).await,
             Reply::Forward(refusal) => responder.forward(refusal, &packet, true).await,
         };
         let Some(answer) = answer else { return Ok(()) };
         let length = u16::try_from(answer.len()).map_err(|_| std::io::ErrorKind::InvalidData)?;
         stream.write_all(&[&length.to_be_bytes()[..], &answer].concat()).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::rr::{Name, RData, Record, RecordType, rdata::A};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_external_name_resolves_to_the_address_of_its_target() {
+        let upstream = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let mut records = Records::new("cluster.local");
+        let service = json!({"metadata": {"name": "db", "namespace": "a"},
+            "spec": {"type": "ExternalName", "externalName": "db.example.com"}});
+        records.set(&serde_json::from_value(service).unwrap(), []);
+        let forwarder = Forwarder::new(vec![upstream.local_addr().unwrap()]);
+        let responder = Responder { records: Arc::new(RwLock::new(records)), forwarder, ready: Box::new(|| true) };
+        let ask = |kind| {
+            let mut query = Message::query();
+            query.add_query(Query::query(Name::from_ascii("db.a.svc.cluster.local.").unwrap(), kind));
+            responder.reply(&query.to_vec().unwrap())
+        };
+        assert!(matches!(ask(RecordType::CNAME), Reply::Now(_)));
+        let Reply::Chase(response, target) = ask(RecordType::A) else { panic!("the target is not resolved") };
+        let resolver = async {
+            let mut buffer = [0; 512];
+            let (length, client) = upstream.recv_from(&mut buffer).await.unwrap();
+            let mut message = Message::from_vec(&buffer[..length]).unwrap();
+            let name = message.queries[0].name().clone();
+            message.add_answer(Record::from_rdata(name, 30, RData::A(A::new(192, 0, 2, 7))));
+            upstream.send_to(&message.to_vec().unwrap(), client).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(responder.chase(response, target, false, 512), resolver);
+        let answers = Message::from_vec(&response.unwrap()).unwrap().answers;
+        let answers: Vec<String> = answers.iter().map(|record| record.data.to_string()).collect();
+        assert_eq!(answers, ["db.example.com.", "192.0.2.7"]);
     }
 }
