@@ -138,7 +138,9 @@ fn add(
 ) -> Result<(), Error> {
     let Some(data) = data else { return Ok(()) };
     let Some(items) = items.filter(|items| !items.is_empty()) else {
-        files.extend(data.iter().map(|(key, value)| (key.clone(), File { content: value.clone(), mode })));
+        for (key, value) in data {
+            files.insert(checked(key)?, File { content: value.clone(), mode });
+        }
         return Ok(());
     };
     for item in items {

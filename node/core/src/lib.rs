@@ -26,5 +26,7 @@ pub mod resize;
 pub mod resolv;
 pub mod resources;
 pub mod routes;
+pub mod security;
 pub mod status;
 pub mod tunnel;
+pub mod validate;

@@ -173,3 +173,14 @@ fn nft_accepts_every_transaction() {
     assert!(output.status.success(), "{}\n{}", String::from_utf8_lossy(&output.stderr), script);
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "0", "removed in the end");
 }
+
+#[test]
+fn invalid_source_ranges_close_the_load_balancer() {
+    let spec = json!({"type": "LoadBalancer", "clusterIP": "10.96.1.1", "loadBalancerSourceRanges": ["10.0.0/8"]});
+    let mut service = service("web", spec);
+    service.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}})).unwrap();
+    let text = text(&[service], &[slice("web", &[("10.244.1.2", "n1", json!({}))])]);
+    assert!(text.contains("192.0.2.1 . tcp . 80 : goto admission-"), "{text}");
+    let gate: Vec<&str> = text.lines().filter(|line| line.starts_with("add rule ip xebec-proxy admission-")).collect();
+    assert!(gate.len() == 2 && gate[0].contains("ip saddr 0.0.0.0/32 goto") && gate[1].ends_with(" drop"), "{gate:?}");
+}

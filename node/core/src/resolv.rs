@@ -89,7 +89,7 @@ fn append_new<'a>(list: &mut Vec<String>, more: impl Iterator<Item = &'a String>
 pub fn host_name(pod: &Pod, domain: &str) -> (String, Option<String>) {
     let spec = pod::spec(pod);
     let mut name = spec.hostname.clone().unwrap_or_else(|| pod::name(pod).to_owned());
-    name.truncate(HOST_NAME_BYTES_MAX);
+    name.truncate(name.floor_char_boundary(HOST_NAME_BYTES_MAX));
     let name = name.trim_end_matches(['-', '.']).to_owned();
     let full = spec
         .subdomain
@@ -111,11 +111,18 @@ pub fn hosts(ips: &[String], name: &str, full: Option<&str>, aliases: &[HostAlia
             None => text += &format!("{ip}\t{name}\n"),
         }
     }
-    for alias in aliases {
-        text +=
-            &format!("{}\t{}\n", alias.ip, alias.hostnames.iter().flatten().cloned().collect::<Vec<_>>().join("\t"));
-    }
-    text
+    text + &alias_lines(aliases)
+}
+
+/// The `/etc/hosts` of a host-network pod: the host's own, followed by the pod's aliases.
+pub fn hosts_on_host_network(host: &str, aliases: &[HostAlias]) -> String {
+    format!("# Kubernetes-managed hosts file (host network).\n{}\n{}", host.trim_end(), alias_lines(aliases))
+}
+
+fn alias_lines(aliases: &[HostAlias]) -> String {
+    let line =
+        |alias: &HostAlias| format!("{}\t{}\n", alias.ip, alias.hostnames.as_deref().unwrap_or_default().join("\t"));
+    aliases.iter().map(line).collect()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use kube::{Api, config::Kubeconfig};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, ObjectKey, Recorder};
-use xebec_node_core::{cni, image_gc::Policy, pod, resources};
+use xebec_node_core::{cni, image_gc::Policy, pod, resources, security::HostSecurity};
 
 use crate::{
     Error, Flags,
@@ -98,7 +98,7 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     let objects: Arc<dyn ObjectSource> =
         if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(client.clone())) };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
-    let kubelet = Kubelet::new(
+    let kubelet = Kubelet::with_security(
         Parts {
             settings,
             runtime: runtime.clone(),
@@ -110,6 +110,7 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
             recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
             clock: Arc::new(SystemClock),
         },
+        security(&flags),
         stop.clone(),
     );
     let mut tasks = JoinSet::new();
@@ -254,6 +255,10 @@ async fn import_images(importer: Arc<dyn ImageImporter>, stop: CancellationToken
             () = tokio::time::sleep(IMAGE_SCAN_PERIOD) => {}
         }
     }
+}
+
+fn security(flags: &Flags) -> HostSecurity {
+    HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() }
 }
 
 fn node_ip(flags: &Flags) -> Result<std::net::IpAddr, Error> {

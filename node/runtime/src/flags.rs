@@ -108,6 +108,10 @@ pub struct Flags {
     /// Usage of the image file system, in percent, at which image garbage collection stops.
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_low_threshold: u8,
+    /// Unsafe sysctls that pods may set, comma-separated: names, or prefixes such as `net.core.*`. Only namespaced
+    /// sysctls can be allowed.
+    #[arg(long, value_name = "SYSCTLS", value_delimiter = ',')]
+    pub allowed_unsafe_sysctls: Vec<String>,
     /// Do not run the service proxy.
     #[arg(long)]
     pub disable_proxy: bool,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use k8s_openapi::{api::core::v1::NodeSystemInfo, apimachinery::pkg::api::resource::Quantity};
-use xebec_node_core::{eviction::Thresholds, resolv, resources};
+use xebec_node_core::{eviction::Thresholds, resolv, resources, security::HostSecurity};
 
 use crate::Flags;
 
@@ -126,6 +126,15 @@ pub fn architecture() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
+    }
+}
+
+/// The security modules that the kernel has enabled.
+pub fn security() -> HostSecurity {
+    HostSecurity {
+        apparmor: fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text.starts_with(b"Y")),
+        selinux: Path::new("/sys/fs/selinux/enforce").exists(),
+        allowed_unsafe_sysctls: Vec::new(),
     }
 }
 

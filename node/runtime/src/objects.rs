@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::{
     authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec},
     core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Secret, ServiceAccount},
+    node::v1::RuntimeClass,
 };
 use kube::api::{Api, PostParams};
 use parking_lot::Mutex;
@@ -49,6 +50,10 @@ pub trait ObjectSource: Send + Sync + 'static {
     async fn objects(&self, pod: &Pod) -> Result<Objects, ObjectError>;
     /// Every token the pod's volumes ask for.
     async fn tokens(&self, pod: &Pod) -> Result<Tokens, ObjectError>;
+    /// The CRI runtime handler of a RuntimeClass.
+    async fn runtime_handler(&self, class: &str) -> Result<String, ObjectError> {
+        Err(ObjectError::Api { what: format!("runtimeclass {class}"), reason: "the kubelet has no API server".into() })
+    }
 }
 
 /// No objects at all: hollow and standalone kubelets.
@@ -199,6 +204,13 @@ impl ApiObjects {
 
 #[async_trait]
 impl ObjectSource for ApiObjects {
+    async fn runtime_handler(&self, class: &str) -> Result<String, ObjectError> {
+        let found = Api::<RuntimeClass>::all(self.client.clone()).get(class).await;
+        let failed =
+            |error: kube::Error| ObjectError::Api { what: format!("runtimeclass {class}"), reason: error.to_string() };
+        Ok(found.map_err(failed)?.handler)
+    }
+
     async fn objects(&self, pod: &Pod) -> Result<Objects, ObjectError> {
         let mut objects = Objects::default();
         for (secret, name) in pod::references(pod) {

@@ -109,6 +109,17 @@ pub trait Runtime: Send + Sync + 'static {
     async fn observe(&self, pod_uid: &str) -> Result<Actual, RuntimeError>;
     /// Makes and starts a sandbox.
     async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError>;
+    /// Creates and starts a sandbox under a RuntimeClass's handler; an empty one is the default runtime.
+    async fn run_sandbox_with_handler(
+        &self,
+        config: cri::PodSandboxConfig,
+        handler: &str,
+    ) -> Result<String, RuntimeError> {
+        if !handler.is_empty() {
+            return Err(RuntimeError::Failed(format!("spec.runtimeClassName: no runtime handler {handler:?}")));
+        }
+        self.run_sandbox(config).await
+    }
     /// Stops a sandbox.
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError>;
     /// Removes a sandbox.

@@ -163,7 +163,48 @@ async fn pods_run_restart_and_end_in_a_real_containerd() {
     assert!(log.contains("stdout F hello") && log.contains("stdout F bye"), "{log}");
     gone(&kubelet, &runtime, "uid-web").await;
     assert!(!logs.exists() && !containerd.dir.path().join("data/pods/uid-web").exists());
+    security_fields_and_termination_messages(&containerd, &kubelet, &runtime).await;
     stop.cancel();
+}
+
+/// Part of the test above, since a process can run only one [`Containerd`].
+async fn security_fields_and_termination_messages(
+    containerd: &Containerd,
+    kubelet: &Arc<Kubelet>,
+    runtime: &Arc<dyn Runtime>,
+) {
+    let host_dir = containerd.dir.path().join("host-volume");
+    std::fs::create_dir(&host_dir).unwrap();
+    let shell = |name: &str, script: &str, mut container: Value| {
+        (container["name"], container["image"]) = (json!(name), json!(IMAGE));
+        container["command"] = json!(["sh", "-c", script]);
+        container
+    };
+    let mut job = pod(
+        "job",
+        json!({
+            "restartPolicy": "Never",
+            "containers": [
+                shell("log", "echo -n DONE; false", json!({"terminationMessagePolicy": "FallbackToLogsOnError"})),
+                shell("file", "echo -n $(id -u) > /dev/custom", json!({
+                    "terminationMessagePath": "/dev/custom", "securityContext": {"runAsUser": 10000}})),
+                shell("group", "echo -n $(id -u):$(id -g) > /dev/termination-log && echo kept > /part/file", json!({
+                    "securityContext": {"runAsGroup": 2000},
+                    "volumeMounts": [{"name": "host", "mountPath": "/part", "subPath": "a/b"}]})),
+            ],
+            "volumes": [{"name": "host", "hostPath": {"path": host_dir}}],
+        }),
+    );
+    job.metadata.labels = Some([("io.kubernetes.pod.uid".to_owned(), "another".to_owned())].into());
+    kubelet.update(PodUpdate { pod: Arc::new(job.clone()), gone: false });
+    let ended = wait(kubelet, "job", "failed", |status| status.phase.as_deref() == Some("Failed")).await;
+    let statuses = ended.status.unwrap().container_statuses.unwrap();
+    let messages: Vec<_> = statuses.into_iter().filter_map(|status| status.state?.terminated?.message).collect();
+    assert_eq!(messages, ["DONE", "10000", "0:2000"]);
+    kubelet.update(PodUpdate { pod: Arc::new(job), gone: true });
+    gone(kubelet, runtime, "uid-job").await;
+    assert_eq!(std::fs::read_to_string(host_dir.join("a/b/file")).unwrap(), "kept\n");
+    assert!(!containerd.dir.path().join("data/volume-subpaths/uid-job").exists());
 }
 
 async fn follow(path: &Path, until: &str) -> String {

@@ -128,3 +128,16 @@ async fn a_running_pod_takes_new_resources_and_visitors() {
     wait("a taken port is refused", || told("r", "/reason") == "NodePorts").await;
     stop.cancel();
 }
+
+#[tokio::test]
+async fn a_pod_with_a_field_that_is_not_enforced_fails_with_its_name() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    let mut pod = pod(0);
+    pod.spec.as_mut().unwrap().host_users = Some(false);
+    kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
+    let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
+    wait("the pod fails", || status().phase.as_deref() == Some("Failed")).await;
+    assert!(status().message.unwrap().contains("spec.hostUsers"));
+    stop.cancel();
+}

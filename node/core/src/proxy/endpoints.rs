@@ -192,7 +192,6 @@ fn build(
         metadata.namespace.as_deref().unwrap_or_default(),
         metadata.name.as_deref().unwrap_or_default(),
     );
-    let ranges = spec.load_balancer_source_ranges.iter().flatten();
     Some(ServicePort {
         name: safe(&name),
         protocol,
@@ -200,7 +199,7 @@ fn build(
         cluster_ip,
         external_ips: spec.external_ips.as_deref().map(parse).unwrap_or_default(),
         load_balancer_ips: ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect(),
-        source_ranges: ranges.filter_map(|range| range.trim().parse().ok()).collect(),
+        source_ranges: source_ranges(spec.load_balancer_source_ranges.as_deref().unwrap_or_default()),
         node_port: port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0),
         affinity_seconds: affinity,
         internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
@@ -209,6 +208,14 @@ fn build(
         local: candidates.local().clone(),
         any: !candidates.cluster().is_empty(),
     })
+}
+
+/// The IPv4 ranges among `loadBalancerSourceRanges`. An empty result would admit every client, so a list without any
+/// valid one becomes `0.0.0.0/32`, which admits none.
+fn source_ranges(listed: &[String]) -> Vec<Ipv4Net> {
+    let valid: Vec<Ipv4Net> =
+        listed.iter().filter_map(|range| Some(range.trim().parse::<Ipv4Net>().ok()?.trunc())).collect();
+    if valid.is_empty() && !listed.is_empty() { vec![Ipv4Addr::UNSPECIFIED.into()] } else { valid }
 }
 
 /// Only characters that nftables takes in names; nothing else gets through validation anyway.

@@ -155,7 +155,15 @@ impl Runtime for CriRuntime {
     }
 
     async fn run_sandbox(&self, config: cri::PodSandboxConfig) -> Result<String, RuntimeError> {
-        let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler: String::new() };
+        self.run_sandbox_with_handler(config, "").await
+    }
+
+    async fn run_sandbox_with_handler(
+        &self,
+        config: cri::PodSandboxConfig,
+        handler: &str,
+    ) -> Result<String, RuntimeError> {
+        let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
         Ok(bounded(CREATE_TIMEOUT, self.runtime.clone().run_pod_sandbox(request)).await?.pod_sandbox_id)
     }
 

@@ -16,6 +16,7 @@ use super::{
     config, hooks,
     worker::{StepError, Worker},
 };
+use crate::runtime::RuntimeError;
 
 /// Pause before the resources of a container are changed again that did not take them.
 const RESIZE_RETRY: Duration = Duration::from_secs(10);
@@ -97,10 +98,12 @@ impl Worker {
                     let logs = settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
                     if let Err(error) = std::fs::create_dir_all(&logs) {
                         let failed = format!("{}: {error}", logs.display());
-                        return Err(crate::runtime::RuntimeError::Failed(failed).into());
+                        return Err(RuntimeError::Failed(failed).into());
                     }
                 }
-                runtime.run_sandbox(config::sandbox(settings, pod, attempt)).await?;
+                let handler = self.runtime_handler(pod).await?;
+                let config = config::sandbox(settings, &self.kubelet.security, pod, attempt);
+                runtime.run_sandbox_with_handler(config, &handler).await?;
             }
             Action::StopSandbox { id } => runtime.stop_sandbox(&id).await?,
             Action::RemoveSandbox { id } => runtime.remove_sandbox(&id).await?,
@@ -123,6 +126,18 @@ impl Worker {
             Action::KillContainer { .. } | Action::Finish | Action::WakeAt(_) => {}
         }
         Ok(None)
+    }
+
+    /// The CRI runtime handler of the pod's RuntimeClass; empty for the default runtime.
+    async fn runtime_handler(&self, pod: &Pod) -> Result<String, RuntimeError> {
+        let parts = &self.kubelet.parts;
+        match pod::spec(pod).runtime_class_name.as_deref() {
+            Some(class) if !class.is_empty() && parts.runtime.is_real() => {
+                let handler = parts.objects.runtime_handler(class).await;
+                handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))
+            }
+            _ => Ok(String::new()),
+        }
     }
 
     fn remove_container_files(&self, pod: &Pod, actual: &Actual, id: &str) {

@@ -1,17 +1,13 @@
 //! Refusing pods that cannot run here, once, before anything is made for them.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use xebec_node_core::{
-    actual::Actual,
-    admit::{self, Refusal},
-    pod, resize,
-};
+use xebec_node_core::{actual::Actual, admit, pod, resize, security::Rejection};
 
 use super::Kubelet;
 
 impl Kubelet {
     /// Decides about a pod that is new here. What the runtime knows already, or what has ended, was decided about before.
-    pub(super) fn admit(&self, pod: &Pod, actual: &Actual) -> Option<Refusal> {
+    pub(super) fn admit(&self, pod: &Pod, actual: &Actual) -> Option<Rejection> {
         let is_new = actual.sandboxes.is_empty()
             && actual.containers.is_empty()
             && pod.metadata.deletion_timestamp.is_none()
@@ -19,13 +15,15 @@ impl Kubelet {
         // One at a time: two pods that want the same port must not both refuse, nor both take it.
         let mut admitted = self.admitted.lock();
         if is_new {
+            if let Err(Rejection { reason, message }) = self.security.admit(pod) {
+                return Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
+            }
             let others = self.pods();
             let running = others.iter().map(AsRef::as_ref).filter(|other: &&Pod| {
                 admitted.contains(pod::uid(other)) && !matches!(pod::phase(other), "Succeeded" | "Failed")
             });
-            let refusal = admit::refusal(pod, running);
-            if refusal.is_some() {
-                return refusal;
+            if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, running) {
+                return Some(Rejection { reason, message: message.to_owned() });
             }
         }
         admitted.insert(pod::uid(pod).to_owned());
@@ -46,7 +44,7 @@ impl Kubelet {
 }
 
 /// The status of a refused pod.
-pub(super) fn refused(pod: &Pod, refusal: &Refusal) -> PodStatus {
+pub(super) fn refused(pod: &Pod, refusal: &Rejection) -> PodStatus {
     PodStatus {
         phase: Some("Failed".to_owned()),
         reason: Some(refusal.reason.to_owned()),

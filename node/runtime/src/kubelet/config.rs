@@ -1,12 +1,19 @@
-//! Pods and containers as CRI configurations. Pure: everything comes in as arguments.
+//! Pods and containers as CRI configurations. Building the mounts of a container also creates the files they need.
 
 use std::{
     collections::{BTreeMap, HashMap},
     path::PathBuf,
 };
 
-use k8s_openapi::api::core::v1::{Capabilities, Container, Pod, SeccompProfile, SecurityContext, VolumeMount};
-use xebec_node_core::{env::expand, labels, pod, resize, resolv, resources};
+use k8s_openapi::api::core::v1::{
+    AppArmorProfile, Capabilities, Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext, Volume, VolumeMount,
+};
+use xebec_node_core::{
+    env::expand,
+    labels, pod, resize, resolv, resources,
+    security::{self, HostSecurity},
+    validate::path_component,
+};
 use xebec_proto::runtime::v1 as cri;
 
 use super::Settings;
@@ -69,13 +76,32 @@ fn seccomp(profile: Option<&SeccompProfile>) -> cri::SecurityProfile {
     cri::SecurityProfile { profile_type: profile_type as i32, localhost_ref }
 }
 
+fn apparmor(profile: AppArmorProfile) -> cri::SecurityProfile {
+    use cri::security_profile::ProfileType;
+    let profile_type = match profile.type_.as_str() {
+        "Unconfined" => ProfileType::Unconfined,
+        "Localhost" => ProfileType::Localhost,
+        _ => ProfileType::RuntimeDefault,
+    };
+    cri::SecurityProfile {
+        profile_type: profile_type as i32,
+        localhost_ref: profile.localhost_profile.unwrap_or_default(),
+    }
+}
+
+fn selinux(host: &HostSecurity, options: Option<&SELinuxOptions>) -> Option<cri::SeLinuxOption> {
+    let SELinuxOptions { user, role, type_, level } = options.filter(|_| host.selinux)?.clone();
+    let [user, role, r#type, level] = [user, role, type_, level].map(Option::unwrap_or_default);
+    Some(cri::SeLinuxOption { user, role, r#type, level })
+}
+
 /// The cgroup of a pod.
 pub(crate) fn cgroup_parent(settings: &Settings, uid: &str) -> String {
-    format!("{}/pod{uid}", settings.cgroup_root.trim_end_matches('/'))
+    format!("{}/pod{}", settings.cgroup_root.trim_end_matches('/'), path_component(uid))
 }
 
 /// A sandbox's configuration. The same for each of its containers, as the runtime compares them.
-pub(super) fn sandbox(settings: &Settings, pod: &Pod, attempt: u32) -> cri::PodSandboxConfig {
+pub(super) fn sandbox(settings: &Settings, host: &HostSecurity, pod: &Pod, attempt: u32) -> cri::PodSandboxConfig {
     let spec = pod::spec(pod);
     let resolv = resolv::for_pod(pod, &settings.cluster_dns, &settings.cluster_domain, &settings.host_resolv);
     let (host_name, full_name) = resolv::host_name(pod, &settings.cluster_domain);
@@ -92,7 +118,13 @@ pub(super) fn sandbox(settings: &Settings, pod: &Pod, attempt: u32) -> cri::PodS
             .and_then(|context| context.run_as_group.filter(|_| context.run_as_user.is_some()))
             .map(|value| cri::Int64Value { value }),
         supplemental_groups: groups(pod),
-        privileged: spec.containers.iter().any(is_privileged),
+        privileged: spec
+            .containers
+            .iter()
+            .chain(pod::init_containers(pod))
+            .chain(&pod::ephemeral_containers(pod))
+            .any(is_privileged),
+        selinux_options: selinux(host, context.and_then(|context| context.se_linux_options.as_ref())),
         seccomp: Some(seccomp(context.and_then(|context| context.seccomp_profile.as_ref()))),
         ..Default::default()
     };
@@ -112,12 +144,13 @@ pub(super) fn sandbox(settings: &Settings, pod: &Pod, attempt: u32) -> cri::PodS
             options: resolv.options,
         }),
         port_mappings: port_mappings(pod),
-        labels: pod_labels(pod).into_iter().chain(pod.metadata.labels.clone().unwrap_or_default()).collect(),
+        // The agent's labels come last and win: they are how it finds the sandbox again.
+        labels: pod.metadata.labels.clone().unwrap_or_default().into_iter().chain(pod_labels(pod)).collect(),
         annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
         linux: Some(cri::LinuxPodSandboxConfig {
             cgroup_parent: cgroup_parent(settings, pod::uid(pod)),
             security_context: Some(security_context),
-            sysctls: sysctls.map(|sysctl| (sysctl.name.clone(), sysctl.value.clone())).collect(),
+            sysctls: sysctls.map(|sysctl| (security::sysctl_name(&sysctl.name), sysctl.value.clone())).collect(),
             ..Default::default()
         }),
     }
@@ -168,6 +201,7 @@ pub(super) struct ContainerInputs<'a> {
     pub(super) termination_file: PathBuf,
     /// Whether to make the files that are mounted (a hollow container mounts nothing).
     pub(super) real: bool,
+    pub(super) security: &'a HostSecurity,
     /// The container whose processes this one sees.
     pub(super) target_container: Option<String>,
 }
@@ -211,7 +245,7 @@ pub(super) fn container(inputs: &ContainerInputs<'_>) -> Result<cri::ContainerCo
         mounts: if inputs.real { mounts(inputs, &known, message_path)? } else { Vec::new() },
         labels: container_labels,
         annotations: annotations.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        log_path: format!("{}/{}.log", spec.name, inputs.restart_count),
+        log_path: format!("{}/{}.log", path_component(&spec.name), inputs.restart_count),
         stdin: spec.stdin.unwrap_or(false),
         stdin_once: spec.stdin_once.unwrap_or(false),
         tty: spec.tty.unwrap_or(false),
@@ -240,6 +274,8 @@ fn linux(inputs: &ContainerInputs<'_>) -> Result<cri::LinuxContainerConfig, Stri
             Some(_) => {}
         }
     }
+    // The runtime takes a group only together with a user, so the image's is passed on: by ID, by name, or root.
+    let user = user.or(group.and(image.uid.or(image.user.is_empty().then_some(0))));
     let privileged = is_privileged(spec);
     let masked = !privileged && own.proc_mount.as_deref() != Some("Unmasked");
     let words =
@@ -257,7 +293,9 @@ fn linux(inputs: &ContainerInputs<'_>) -> Result<cri::LinuxContainerConfig, Stri
         }),
         run_as_user: user.map(|value| cri::Int64Value { value }),
         run_as_username: if user.is_none() && image.uid.is_none() { image.user.clone() } else { String::new() },
-        run_as_group: group.filter(|_| user.is_some()).map(|value| cri::Int64Value { value }),
+        run_as_group: group.map(|value| cri::Int64Value { value }),
+        apparmor: security::apparmor_profile(pod, spec).map(apparmor),
+        selinux_options: selinux(inputs.security, security::selinux_options(pod, spec)),
         readonly_rootfs: own.read_only_root_filesystem.unwrap_or(false),
         supplemental_groups: groups(pod),
         no_new_privs: no_new_privileges(&own, privileged),
@@ -302,19 +340,25 @@ fn mounts(
 ) -> Result<Vec<cri::Mount>, String> {
     let ContainerInputs { settings, pod, spec, .. } = inputs;
     let mut mounts = Vec::new();
-    for wanted in spec.volume_mounts.iter().flatten() {
-        mounts.push(volume_mount(inputs, wanted, known)?);
+    for (index, wanted) in spec.volume_mounts.iter().flatten().enumerate() {
+        mounts.push(volume_mount(inputs, index, wanted, known)?);
     }
     let failed = |path: &std::path::Path, error: std::io::Error| format!("{}: {error}", path.display());
     let has = |path: &str, mounts: &[cri::Mount]| mounts.iter().any(|mount| mount.container_path == path);
-    if !pod::host_network(pod) && !has("/etc/hosts", &mounts) {
+    let aliases = pod::spec(pod).host_aliases.as_deref().unwrap_or_default();
+    // Without a mount, the runtime gives a host-network pod the host's own file.
+    if !(has("/etc/hosts", &mounts) || pod::host_network(pod) && aliases.is_empty()) {
         let path = settings.pod_dir(pod::uid(pod)).join("etc-hosts");
-        let (name, full) = resolv::host_name(pod, &settings.cluster_domain);
-        let aliases = pod::spec(pod).host_aliases.as_deref().unwrap_or_default();
-        let text = resolv::hosts(inputs.pod_ips, &name, full.as_deref(), aliases);
+        let text = if pod::host_network(pod) {
+            let host = std::fs::read_to_string("/etc/hosts").map_err(|error| failed("/etc/hosts".as_ref(), error))?;
+            resolv::hosts_on_host_network(&host, aliases)
+        } else {
+            let (name, full) = resolv::host_name(pod, &settings.cluster_domain);
+            resolv::hosts(inputs.pod_ips, &name, full.as_deref(), aliases)
+        };
         // Written in place: other containers of the pod have this very file mounted.
         std::fs::write(&path, text).map_err(|error| failed(&path, error))?;
-        mounts.push(bind("/etc/hosts", path, false));
+        mounts.push(cri::Mount { selinux_relabel: inputs.security.selinux, ..bind("/etc/hosts", path, false) });
     }
     if !has(message_path, &mounts) {
         let path = &inputs.termination_file;
@@ -322,16 +366,17 @@ fn mounts(
             std::fs::create_dir_all(dir).map_err(|error| failed(dir, error))?;
         }
         std::fs::write(path, b"").map_err(|error| failed(path, error))?;
-        // Any user of the container may leave its last words.
+        // The container may write its termination message as any user.
         let open = std::os::unix::fs::PermissionsExt::from_mode(0o666);
         std::fs::set_permissions(path, open).map_err(|error| failed(path, error))?;
-        mounts.push(bind(message_path, path.clone(), false));
+        mounts.push(cri::Mount { selinux_relabel: inputs.security.selinux, ..bind(message_path, path.clone(), false) });
     }
     Ok(mounts)
 }
 
 fn volume_mount(
     inputs: &ContainerInputs<'_>,
+    index: usize,
     wanted: &VolumeMount,
     known: &BTreeMap<String, String>,
 ) -> Result<cri::Mount, String> {
@@ -346,7 +391,11 @@ fn volume_mount(
     let host_path = if sub_path.is_empty() {
         volume.path.clone()
     } else {
-        crate::volumes::sub_path(&volume.path, &sub_path, volume.read_only)?
+        let name = format!("{}.{index}", path_component(&inputs.spec.name));
+        let target = inputs.settings.sub_paths_dir(pod::uid(inputs.pod)).join(name);
+        crate::volumes::sub_path::pin(&volume.path, &sub_path, volume.read_only, &target)
+            .map_err(|error| format!("failed to prepare subPath {sub_path:?} of volume {:?}: {error}", wanted.name))?;
+        target
     };
     let read_only = volume.read_only || wanted.read_only.unwrap_or(false);
     let propagation = match wanted.mount_propagation.as_deref() {
@@ -354,7 +403,16 @@ fn volume_mount(
         Some("Bidirectional") => cri::MountPropagation::PropagationBidirectional,
         _ => cri::MountPropagation::PropagationPrivate,
     };
-    Ok(cri::Mount { propagation: propagation as i32, ..bind(&wanted.mount_path, host_path, read_only) })
+    // Only the volumes that the agent created for this pod may get its SELinux label; a host path keeps its own.
+    let is_host_path = |each: &Volume| {
+        each.name == wanted.name && (each.host_path.is_some() || pod::claim_name(inputs.pod, each).is_some())
+    };
+    let selinux_relabel = inputs.security.selinux && !pod::spec(inputs.pod).volumes.iter().flatten().any(is_host_path);
+    Ok(cri::Mount {
+        propagation: propagation as i32,
+        selinux_relabel,
+        ..bind(&wanted.mount_path, host_path, read_only)
+    })
 }
 
 fn bind(container_path: &str, host_path: PathBuf, readonly: bool) -> cri::Mount {

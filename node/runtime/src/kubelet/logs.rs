@@ -8,7 +8,7 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{actual::State, pod};
+use xebec_node_core::{actual::State, pod, validate::path_component};
 
 use super::{Kubelet, Settings};
 
@@ -27,7 +27,8 @@ pub struct LogPaths {
 impl LogPaths {
     /// The log of the container that was started after `restart_count` others of its name.
     pub fn new(settings: &Settings, pod: &Pod, container: &str, restart_count: u32) -> Self {
-        let dir = settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(container);
+        let dir =
+            settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(&*path_component(container));
         Self { dir, restart_count }
     }
 

@@ -27,7 +27,9 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
-use xebec_node_core::{env::DownwardValues, pod, resolv::Resolv, status::Host};
+use xebec_node_core::{
+    env::DownwardValues, pod, resolv::Resolv, security::HostSecurity, status::Host, validate::path_component,
+};
 
 pub use image_gc::collect_images;
 pub use images::{CtrImporter, ImageImporter};
@@ -78,7 +80,7 @@ pub struct Settings {
 impl Settings {
     /// Where everything of one pod lives, but its logs.
     pub fn pod_dir(&self, uid: &str) -> PathBuf {
-        self.data_dir.join("pods").join(uid)
+        self.data_dir.join("pods").join(&*path_component(uid))
     }
 
     /// Where the pods' logs live.
@@ -88,7 +90,12 @@ impl Settings {
 
     /// The directory of one pod's logs (upstream's `BuildPodLogsDirectory`).
     pub fn pod_logs_dir(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
-        self.logs_dir().join(format!("{namespace}_{name}_{uid}"))
+        self.logs_dir().join(&*path_component(&format!("{namespace}_{name}_{uid}")))
+    }
+
+    /// Where one pod's `subPath`s are bind-mounted. It is outside [`Self::pod_dir`], which is deleted recursively.
+    pub(crate) fn sub_paths_dir(&self, uid: &str) -> PathBuf {
+        self.data_dir.join("volume-subpaths").join(&*path_component(uid))
     }
 
     /// What the downward API tells.
@@ -138,6 +145,7 @@ pub struct Parts {
 pub struct Kubelet {
     pub(crate) parts: Parts,
     host: Host,
+    security: HostSecurity,
     workers: Mutex<HashMap<String, Handle>>,
     /// UIDs of the pods that may run here.
     admitted: Mutex<HashSet<String>>,
@@ -149,10 +157,16 @@ pub struct Kubelet {
 impl Kubelet {
     /// A kubelet without pods yet.
     pub fn new(parts: Parts, stop: CancellationToken) -> Arc<Self> {
+        Self::with_security(parts, crate::machine::security(), stop)
+    }
+
+    /// As [`Self::new`], admitting pods by `security` instead of the host's defaults.
+    pub fn with_security(parts: Parts, security: HostSecurity, stop: CancellationToken) -> Arc<Self> {
         let host = Host { ip: parts.settings.node_ip.to_string(), runtime_name: parts.runtime.name().to_owned() };
         Arc::new(Self {
             parts,
             host,
+            security,
             workers: Mutex::default(),
             admitted: Mutex::default(),
             addresses: Mutex::default(),

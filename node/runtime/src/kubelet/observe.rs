@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     actual::{Actual, Container, State},
     pod, tunnel,
+    validate::path_component,
 };
 
 use super::{Kubelet, logs::LogPaths};
@@ -33,7 +34,12 @@ impl Kubelet {
 
     /// Where a container's termination message is on the host.
     pub(super) fn termination_file(&self, uid: &str, container: &str, restart_count: u32) -> PathBuf {
-        self.parts.settings.pod_dir(uid).join("containers").join(container).join(format!("{restart_count}.termination"))
+        self.parts
+            .settings
+            .pod_dir(uid)
+            .join("containers")
+            .join(&*path_component(container))
+            .join(format!("{restart_count}.termination"))
     }
 
     fn termination_message(&self, pod: &Pod, container: &Container) -> Option<String> {

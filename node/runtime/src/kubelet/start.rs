@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
-use xebec_node_core::{actual::Actual, env, pod};
+use xebec_node_core::{actual::Actual, env, pod, validate};
 
 use super::{
     config::{self, ContainerInputs},
@@ -96,6 +96,9 @@ impl Worker {
     ) -> Result<(), NotStarted> {
         let kubelet = &self.kubelet;
         let parts = &kubelet.parts;
+        // Admission saw neither ephemeral containers nor the pods that an earlier version started.
+        validate::pod_fields(pod).map_err(NotStarted::config)?;
+        kubelet.security.admit_container(pod, spec).map_err(|rejection| NotStarted::config(rejection.message))?;
         let image = kubelet.ensure_image(pod, spec, &self.knowledge, now).await.map_err(|failure| match failure {
             ImageFailure::BackOff { message, until } => {
                 NotStarted { reason: "ImagePullBackOff", message, event: "BackOff", retry_at: Some(until) }
@@ -125,6 +128,7 @@ impl Worker {
             pod_ips: &facts.pod_ips,
             termination_file: kubelet.termination_file(pod::uid(pod), &spec.name, restart_count),
             real: parts.runtime.is_real(),
+            security: &kubelet.security,
             target_container: pod::target_container(pod, &spec.name)
                 .and_then(|name| Some(actual.newest(name)?.id.clone())),
         };
@@ -137,7 +141,7 @@ impl Worker {
                 retry_at: None,
             }
         };
-        let sandbox_config = config::sandbox(&parts.settings, pod, sandbox.attempt);
+        let sandbox_config = config::sandbox(&parts.settings, &kubelet.security, pod, sandbox.attempt);
         let id = parts
             .runtime
             .create_container(&sandbox.id, config, sandbox_config)
@@ -145,6 +149,9 @@ impl Worker {
             .map_err(failed("CreateContainerError"))?;
         let container = Some(spec.name.as_str());
         kubelet.event(pod, container, false, "Created", format!("Created container: {}", spec.name));
+        if let Some(warning) = kubelet.security.warning(pod, spec) {
+            kubelet.event(pod, container, true, "SecurityContextNotEnforced", warning.to_owned());
+        }
         // A container that fails to start is an exited one to the runtime, and is planned as such.
         parts.runtime.start_container(&id).await.map_err(failed("RunContainerError"))?;
         kubelet.event(pod, container, false, "Started", format!("Started container {}", spec.name));

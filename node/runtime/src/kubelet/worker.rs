@@ -21,7 +21,7 @@ use xebec_node_core::{
 use super::{Kubelet, PodUpdate, probes::Probes, report::Reporter};
 use crate::{
     runtime::RuntimeError,
-    volumes::{Mounts, VolumeError},
+    volumes::{Mounts, VolumeError, sub_path},
 };
 
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
@@ -326,6 +326,9 @@ impl Worker {
     ) -> Result<Next, StepError> {
         let deleted = matches!(intent, Intent::Terminate { cause: Cause::Deleted, .. });
         if !self.finished {
+            let pinned = self.kubelet.parts.settings.sub_paths_dir(&self.uid);
+            sub_path::unpin_all(&pinned)
+                .map_err(|source| VolumeError::File { volume: pinned.display().to_string(), source })?;
             self.kubelet.parts.volumes.unmount(pod).await?;
             self.mounts = None;
             self.finished = true;

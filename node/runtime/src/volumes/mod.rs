@@ -1,10 +1,10 @@
 //! Volumes on the host.
 //!
-//! The agent mounts nothing: the container runtime may live in another mount namespace, where the agent's mounts would
-//! not show. Secrets and `medium: Memory` go to a directory that already is in memory (`/run`), everything else under
-//! the data directory.
+//! Volumes are plain directories: Secrets and `medium: Memory` under a directory that is already a tmpfs (`/run`),
+//! everything else under the data directory. The agent's only mounts are those of `subPath`s.
 
 mod atomic;
+pub(crate) mod sub_path;
 
 use std::{
     collections::BTreeMap,
@@ -19,6 +19,7 @@ use xebec_node_core::{
     env::{DownwardValues, Objects},
     files::{self, Files, ProjectedToken},
     pod,
+    validate::path_component,
 };
 
 use crate::objects::ObjectError;
@@ -159,7 +160,7 @@ impl HostVolumes {
 
     fn dir(&self, pod: &Pod, in_memory: bool, kind: &str, name: &str) -> PathBuf {
         let root = if in_memory { &self.memory_dir } else { &self.pods_dir };
-        root.join(pod::uid(pod)).join("volumes").join(kind).join(name)
+        root.join(&*path_component(pod::uid(pod))).join("volumes").join(kind).join(&*path_component(name))
     }
 
     fn remove_cgroups(&self, uid: &str) {
@@ -187,7 +188,7 @@ impl Volumes for HostVolumes {
         tokens: &Tokens,
         facts: &DownwardValues,
     ) -> Result<Mounts, VolumeError> {
-        let dir = self.pods_dir.join(pod::uid(pod));
+        let dir = self.pods_dir.join(&*path_component(pod::uid(pod)));
         fs::create_dir_all(&dir).map_err(|source| VolumeError::File { volume: String::new(), source })?;
         let mut mounts = Mounts::new();
         for volume in pod::spec(pod).volumes.iter().flatten() {
@@ -199,7 +200,7 @@ impl Volumes for HostVolumes {
     }
 
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError> {
-        let uid = pod::uid(pod);
+        let uid = &*path_component(pod::uid(pod));
         for dir in [self.pods_dir.join(uid).join("volumes"), self.memory_dir.join(uid)] {
             match fs::remove_dir_all(&dir) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -254,46 +255,9 @@ fn host_path(source: &HostPathVolumeSource, volume: &str) -> Result<Mounted, Vol
     }
 }
 
-/// The host path of a part of a volume. Links are followed now, and must not lead out of the volume.
-pub(crate) fn sub_path(volume: &Path, part: &str, read_only: bool) -> Result<PathBuf, String> {
-    if part.starts_with('/') || part.split('/').any(|step| step == "..") {
-        return Err(format!("subPath {part:?} must stay inside the volume"));
-    }
-    let path = volume.join(part);
-    let failed = |error: io::Error| format!("subPath {part:?}: {error}");
-    if !path.exists() && !read_only {
-        let mut existing = path.as_path();
-        while !existing.exists() {
-            existing = existing.parent().unwrap_or(volume);
-        }
-        inside(volume, existing)?;
-        fs::create_dir_all(&path).map_err(failed)?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).map_err(failed)?;
-    }
-    inside(volume, &path)
-}
-
-fn inside(volume: &Path, path: &Path) -> Result<PathBuf, String> {
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
-    let (root, real) = (volume.canonicalize().map_err(failed)?, path.canonicalize().map_err(failed)?);
-    if real.starts_with(&root) { Ok(real) } else { Err(format!("{} leads out of the volume", path.display())) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sub_paths_stay_inside() {
-        let dir = tempfile::tempdir().unwrap();
-        let volume = dir.path().join("v");
-        fs::create_dir(&volume).unwrap();
-        assert_eq!(sub_path(&volume, "a/b", false).unwrap(), volume.canonicalize().unwrap().join("a/b"));
-        assert!(sub_path(&volume, "../x", false).is_err());
-        std::os::unix::fs::symlink("/etc", volume.join("out")).unwrap();
-        assert!(sub_path(&volume, "out/passwd", false).unwrap_err().contains("leads out"));
-        assert!(sub_path(&volume, "missing", true).is_err());
-    }
 
     #[tokio::test]
     async fn volumes_come_and_go_with_their_pod() {
