@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
 
@@ -80,28 +81,24 @@ impl Graph {
         let before = self.items.get(&uid);
         let mut wake = Vec::new();
         let owners_changed = before.is_none_or(|before| before.owners != item.owners);
+        if item.awaits_dependents() && before.is_none_or(|before| !before.awaits_dependents()) {
+            // Foreground deletion has begun: each dependent is now deleted, or released if it has another owner.
+            wake.extend(self.dependents_of(&uid).map(|dependent| dependent.uid.clone()));
+        }
         if owners_changed {
             let old: Vec<String> = before.iter().flat_map(|b| &b.owners).map(|owner| owner.uid.clone()).collect();
             for owner in &old {
                 self.forget_dependent(owner, &uid);
             }
-            // An owner that waits for its dependents looks again when one turns away from it.
-            wake.extend(old.into_iter().filter(|owner| !item.owners.iter().any(|o| o.uid == *owner)));
+            // An owner that waits for this object may have been dropped or unblocked.
+            wake.extend(old.into_iter().filter(|owner| self.items.get(owner).is_some_and(|owner| owner.deleting)));
             for owner in &item.owners {
                 self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
             }
         }
-        let missing = |owner: &OwnerReference| match self.items.get(&owner.uid) {
-            None => true,
-            Some(owner) => owner.awaits_dependents(),
-        };
-        let suspicious = owners_changed && item.owners.iter().any(missing);
-        if item.awaits_dependents() || item.orphans() || suspicious {
+        let lacks_owner = owners_changed && item.owners.iter().any(|owner| !self.is_solid(&item, owner));
+        if item.awaits_dependents() || item.orphans() || lacks_owner {
             wake.push(uid.clone());
-        }
-        // A dependent that begins its own foreground deletion may end a circle.
-        if item.awaits_dependents() {
-            wake.extend(item.owners.iter().map(|owner| owner.uid.clone()));
         }
         self.items.insert(uid, item);
         wake
@@ -124,14 +121,41 @@ impl Graph {
         self.items
             .values()
             .filter(|item| {
-                item.awaits_dependents() || item.orphans() || item.owners.iter().any(|owner| !self.is_solid(owner))
+                item.awaits_dependents()
+                    || item.orphans()
+                    || item.owners.iter().any(|owner| !self.is_solid(item, owner))
             })
             .map(|item| item.uid.clone())
             .collect()
     }
 
-    fn is_solid(&self, owner: &OwnerReference) -> bool {
-        self.items.get(&owner.uid).is_some_and(|item| !item.awaits_dependents())
+    /// Whether `owner` exists and is not waiting for its dependents to be deleted.
+    fn is_solid(&self, item: &Item, owner: &OwnerReference) -> bool {
+        self.knows(item, owner) && self.items.get(&owner.uid).is_some_and(|owner| !owner.awaits_dependents())
+    }
+
+    /// The dependents that keep `item` from being deleted in the foreground.
+    fn blockers<'a>(&'a self, item: &'a Item) -> impl Iterator<Item = &'a Item> {
+        self.dependents_of(&item.uid).filter(move |dependent| {
+            let blocks = |owner: &OwnerReference| owner.uid == item.uid && owner.block_owner_deletion == Some(true);
+            dependent.owners.iter().any(|owner| blocks(owner) && self.knows(dependent, owner))
+        })
+    }
+
+    /// Whether `item` waits for itself through a cycle of objects that are all being deleted in the foreground.
+    fn is_deadlocked(&self, item: &Item) -> bool {
+        let (mut pending, mut visited) = (vec![item], BTreeSet::new());
+        while let Some(next) = pending.pop() {
+            for blocker in self.blockers(next).filter(|blocker| blocker.awaits_dependents()) {
+                if blocker.uid == item.uid {
+                    return true;
+                }
+                if visited.insert(&blocker.uid) {
+                    pending.push(blocker);
+                }
+            }
+        }
+        false
     }
 
     fn forget_dependent(&mut self, owner: &str, uid: &str) {
@@ -200,28 +224,42 @@ pub fn reconcile(observed: &Observed<'_>) -> Vec<Action> {
     if dangling.is_empty() && waiting.is_empty() {
         return Vec::new();
     }
+    let mut actions: Vec<Action> =
+        dangling.iter().filter_map(|owner| cross_namespace_warning(observed.graph, item, owner)).collect();
     if solid > 0 {
         let gone: BTreeSet<&str> = dangling.iter().chain(&waiting).map(|owner| owner.uid.as_str()).collect();
-        return vec![keep_owners(item, |owner| !gone.contains(owner.uid.as_str()))];
-    }
-    let mut dependents = observed.graph.dependents_of(&item.uid).peekable();
-    if !waiting.is_empty() && dependents.peek().is_some() {
-        let mut actions = Vec::new();
-        // A circle of blocking references would wait for itself for ever.
-        if dependents.any(Item::awaits_dependents) {
-            actions.push(unblock(item));
-        }
-        actions.push(delete(item, Propagation::Foreground));
+        actions.push(keep_owners(item, |owner| !gone.contains(owner.uid.as_str())));
         return actions;
     }
-    let propagation = if item.has(ORPHAN) {
+    let passes_on_foreground = !waiting.is_empty() && observed.graph.dependents_of(&item.uid).next().is_some();
+    let propagation = if item.has(ORPHAN) && !passes_on_foreground {
         Propagation::Orphan
-    } else if item.has(FOREGROUND) {
+    } else if item.has(FOREGROUND) || passes_on_foreground {
         Propagation::Foreground
     } else {
         Propagation::Background
     };
-    vec![delete(item, propagation)]
+    actions.push(delete(item, propagation));
+    actions
+}
+
+/// The event for an owner reference whose UID belongs to an object in another namespace.
+fn cross_namespace_warning(graph: &Graph, item: &Item, owner: &OwnerReference) -> Option<Action> {
+    let namespace = item.target.namespace.as_ref()?;
+    graph.get(&owner.uid)?.target.namespace.as_ref().filter(|other| *other != namespace)?;
+    let involved = ObjectReference {
+        api_version: Some(item.target.resource.api_version()),
+        kind: Some(item.target.resource.kind.to_string()),
+        namespace: Some(namespace.clone()),
+        name: Some(item.target.name.clone()),
+        uid: Some(item.uid.clone()),
+        ..ObjectReference::default()
+    };
+    let OwnerReference { api_version, kind, name, uid, .. } = owner;
+    let message = format!(
+        "ownerRef [{api_version}/{kind}, namespace: {namespace}, name: {name}, uid: {uid}] does not exist in namespace {namespace:?}"
+    );
+    Some(Action::Event { involved: Box::new(involved), warning: true, reason: "OwnerRefInvalidNamespace", message })
 }
 
 fn orphan(graph: &Graph, item: &Item) -> Vec<Action> {
@@ -231,28 +269,15 @@ fn orphan(graph: &Graph, item: &Item) -> Vec<Action> {
     actions
 }
 
+/// Dependents are deleted by their own reconciliation, which sees all of their owners.
 fn finish_foreground(graph: &Graph, item: &Item) -> Vec<Action> {
-    let blocking: Vec<&Item> = graph
-        .dependents_of(&item.uid)
-        .filter(|dependent| {
-            let mut owners = dependent.owners.iter();
-            owners.any(|o| o.uid == item.uid && o.block_owner_deletion == Some(true))
-        })
-        .collect();
-    if blocking.is_empty() {
-        return vec![drop_finalizer(item, FOREGROUND)];
+    if graph.blockers(item).next().is_none() {
+        vec![drop_finalizer(item, FOREGROUND)]
+    } else if graph.is_deadlocked(item) {
+        vec![unblock(item)]
+    } else {
+        Vec::new()
     }
-    // Dependents whose every owner is going are deleted now; each one's own reconciliation would come to the same.
-    blocking
-        .into_iter()
-        .filter(|dependent| !dependent.deleting)
-        .filter(|dependent| dependent.owners.iter().all(|owner| !graph.is_solid(owner)))
-        .filter(|dependent| dependent.owners.iter().all(|owner| graph.get(&owner.uid).is_some()))
-        .map(|dependent| {
-            let has_own = graph.dependents_of(&dependent.uid).next().is_some();
-            delete(dependent, if has_own { Propagation::Foreground } else { Propagation::Background })
-        })
-        .collect()
 }
 
 fn delete(item: &Item, propagation: Propagation) -> Action {

@@ -1,4 +1,4 @@
-//! The garbage collector's eyes: a metadata-only watch of every kind, feeding the ownership graph.
+//! The garbage collector's graph builder: a metadata-only watch of every kind, feeding the ownership graph.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -37,8 +37,31 @@ const REDISCOVER: Duration = Duration::from_secs(2);
 const REDISCOVER_FAILED: Duration = Duration::from_secs(15);
 /// How long to wait before an owner of an unknown kind is asked for again.
 const UNKNOWN_KIND: Duration = Duration::from_secs(30);
+/// How long the collector waits at startup for a resource that fails to list, such as one of an unavailable
+/// aggregated API (upstream's `initialSyncTimeout`).
+const FAILING_LIST_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Objects per page of a list.
 const PAGE_OBJECTS: u32 = 500;
+
+/// An owner as a dependent names it: namespace, kind, name and UID. The UID alone would let a wrong reference in one
+/// namespace mark a live owner in another as absent.
+type OwnerKey = [String; 4];
+
+/// Counts a resource in [`GraphBuilder::unsynced`] until it is dropped.
+struct Unsynced(watch::Sender<Option<usize>>);
+
+impl Unsynced {
+    fn new(count: &watch::Sender<Option<usize>>) -> Self {
+        count.send_modify(|count| *count = Some(count.unwrap_or(0) + 1));
+        Self(count.clone())
+    }
+}
+
+impl Drop for Unsynced {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count = count.map(|n| n.saturating_sub(1)));
+    }
+}
 
 type Listener = Box<dyn Fn(&str) + Send + Sync>;
 type ListListener = Box<dyn Fn() + Send + Sync>;
@@ -54,7 +77,7 @@ pub(crate) struct GraphBuilder {
     listeners: Mutex<Vec<Listener>>,
     /// Told whenever all objects of a kind were listed, the first time included.
     list_listeners: Mutex<Vec<ListListener>>,
-    absent: Mutex<HashSet<String>>,
+    absent: Mutex<HashSet<OwnerKey>>,
     rediscover: Notify,
 }
 
@@ -116,26 +139,27 @@ impl GraphBuilder {
                 kept
             });
         }
+        // Held until all watches are started, so that the count does not pass through zero.
+        let _starting = Unsynced::new(&self.unsynced);
         for resource in wanted {
             if watches.contains_key(&resource) {
                 continue;
             }
             let end = stop.child_token();
             watches.insert(resource.clone(), end.clone());
-            self.unsynced.send_modify(|count| *count = Some(count.unwrap_or(0) + 1));
+            let unsynced = Unsynced::new(&self.unsynced);
             let (garbage, client) = (Arc::clone(self), client.clone());
             tokio::spawn(async move {
                 tokio::select! {
                     () = end.cancelled() => {}
-                    () = garbage.watch_kind(client, &resource) => {}
+                    () = garbage.watch_kind(client, &resource, unsynced) => {}
                 }
             });
         }
-        self.unsynced.send_modify(|count| *count = Some(count.unwrap_or(0)));
         !catalog.failures.is_empty()
     }
 
-    async fn watch_kind(&self, client: Client, resource: &Resource) {
+    async fn watch_kind(&self, client: Client, resource: &Resource, unsynced: Unsynced) {
         let kind = ApiResource {
             group: resource.group.to_string(),
             version: resource.version.to_string(),
@@ -149,12 +173,15 @@ impl GraphBuilder {
         let defines_kinds = matches!(&*resource.plural, "customresourcedefinitions" | "apiservices");
         let mut known: HashMap<ObjectKey, String> = HashMap::new();
         let mut listed: HashMap<ObjectKey, String> = HashMap::new();
-        let mut synced = false;
+        let (mut unsynced, started) = (Some(unsynced), tokio::time::Instant::now());
         while let Some(event) = events.next().await {
             let event = match event {
                 Ok(event) => event,
                 Err(error) => {
                     tracing::debug!(%resource, %error, "failed to list or watch; retrying");
+                    if started.elapsed() >= FAILING_LIST_WAIT_MAX && unsynced.take().is_some() {
+                        tracing::warn!(%resource, %error, "failed to list a resource; collecting garbage without it");
+                    }
                     continue;
                 }
             };
@@ -168,10 +195,7 @@ impl GraphBuilder {
                     }
                     known = std::mem::take(&mut listed);
                     self.list_listeners.lock().iter().for_each(|listener| listener());
-                    if !synced {
-                        synced = true;
-                        self.unsynced.send_modify(|count| *count = count.map(|n| n.saturating_sub(1)));
-                    }
+                    drop(unsynced.take());
                 }
                 watcher::Event::Apply(object) => {
                     let before = known.get(&key_of(&object)).cloned();
@@ -263,17 +287,21 @@ impl GraphBuilder {
     }
 
     /// Whether an owner is known to be gone for ever.
-    fn is_known_absent(&self, uid: &str) -> bool {
-        self.absent.lock().contains(uid)
+    fn is_known_absent(&self, owner: &OwnerKey) -> bool {
+        self.absent.lock().contains(owner)
     }
 
-    fn remember_absent(&self, uid: &str) {
+    fn remember_absent(&self, owner: OwnerKey) {
         let mut absent = self.absent.lock();
         if absent.len() >= ABSENT_OWNERS_MAX {
             absent.clear();
         }
-        absent.insert(uid.to_owned());
+        absent.insert(owner);
     }
+}
+
+fn owner_key(owner: &OwnerReference, namespace: Option<&str>) -> OwnerKey {
+    [namespace.unwrap_or_default(), &owner.kind, &owner.name, &owner.uid].map(str::to_owned)
 }
 
 fn key_of(object: &PartialObjectMeta<DynamicObject>) -> ObjectKey {
@@ -298,7 +326,7 @@ pub(crate) fn decide<'a>(
         for owner in owners {
             match look_up_owner(context, executor, &owner, namespace.as_deref()).await? {
                 OwnerState::Absent => {
-                    garbage.remember_absent(&owner.uid);
+                    garbage.remember_absent(owner_key(&owner, namespace.as_deref()));
                     absent.insert(owner.uid);
                 }
                 OwnerState::Present => {}
@@ -324,7 +352,7 @@ async fn look_up_owner(
     owner: &OwnerReference,
     namespace: Option<&str>,
 ) -> Result<OwnerState, kube::Error> {
-    if context.garbage.is_known_absent(&owner.uid) {
+    if context.garbage.is_known_absent(&owner_key(owner, namespace)) {
         return Ok(OwnerState::Absent);
     }
     let catalog = context.discovery.catalog(&executor.client).await?;
@@ -333,6 +361,10 @@ async fn look_up_owner(
     };
     if resource.namespaced && namespace.is_none() {
         // A namespaced object cannot own one of the cluster's scope; upstream leaves such objects alone too.
+        return Ok(OwnerState::Unknown);
+    }
+    if matches!(owner.name.as_str(), "" | "." | "..") || owner.name.contains(['/', '%', '?', '#']) {
+        // Such a name would address another URL. Leaving the dependent alone is the safe choice.
         return Ok(OwnerState::Unknown);
     }
     let request = Request::get(resource.path(namespace, Some(&owner.name), None))

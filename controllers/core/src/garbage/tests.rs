@@ -68,16 +68,19 @@ fn what_lost_its_last_owner_goes_and_what_lost_one_of_two_stays() {
 fn an_owner_under_another_name_or_namespace_is_asked_for() {
     let mut other = item("owner", &[], false, &[]);
     other.target.namespace = Some("b".to_owned());
-    let graph = graph(vec![other, item("child", &["owner"], false, &[])]);
+    let mut graph = graph(vec![other]);
+    assert_eq!(graph.upsert(item("child", &["owner"], false, &[])), ["child"]);
     assert_eq!(graph.unknown_owners("child").len(), 1);
-    assert_eq!(settle(&graph, "child", &["owner"]), ["delete child Background"]);
+    let actions = settle(&graph, "child", &["owner"]);
+    assert!(actions[0].starts_with("event OwnerRefInvalidNamespace"), "{actions:?}");
+    assert_eq!(actions[1..], ["delete child Background"]);
 }
 
 #[test]
 fn foreground_deletion_waits_for_what_blocks_it() {
     let mut graph =
         graph(vec![item("owner", &[], true, &["foregroundDeletion"]), item("child", &["owner"], false, &[])]);
-    assert_eq!(settle(&graph, "owner", &[]), ["delete child Background"]);
+    assert!(settle(&graph, "owner", &[]).is_empty());
     assert_eq!(settle(&graph, "child", &[]), ["delete child Background"]);
     graph.upsert(item("child", &["owner"], true, &[]));
     assert!(settle(&graph, "owner", &[]).is_empty(), "still there");
@@ -91,10 +94,52 @@ fn orphans_are_set_free_before_the_owner_goes() {
     assert_eq!(settle(&graph, "owner", &[]), ["child owned by []", "owner finalizers []"]);
 }
 
+/// Deletes `uid` in the foreground, and plays the API server for the collector until its queue is empty. Returns the
+/// objects that are left, with their owners.
+fn collect(mut graph: Graph, uid: &str) -> Vec<String> {
+    let start = |item: &Item| Item { deleting: true, finalizers: vec![FOREGROUND.to_owned()], ..item.clone() };
+    let mut queue = graph.upsert(start(graph.get(uid).unwrap()));
+    for _ in 0..100 {
+        let Some(uid) = queue.pop() else { break };
+        let absent = graph.unknown_owners(&uid).into_iter().map(|owner| owner.uid).collect();
+        for action in reconcile(&Observed { graph: &graph, uid: &uid, absent }) {
+            let mut item = graph.get(&uid).unwrap().clone();
+            match action {
+                Action::Delete { options, .. } if options.propagation == Some(Propagation::Foreground) => {
+                    item = start(&item)
+                }
+                Action::Delete { .. } => item.deleting = true,
+                Action::Patch { body, .. } => {
+                    let patch: ObjectMeta = serde_json::from_value(body["metadata"].clone()).unwrap();
+                    item.owners = patch.owner_references.unwrap_or(item.owners);
+                    item.finalizers = patch.finalizers.unwrap_or(item.finalizers);
+                }
+                other => panic!("{other}"),
+            }
+            queue.extend(if item.deleting && item.finalizers.is_empty() {
+                graph.remove(&uid)
+            } else {
+                graph.upsert(item)
+            });
+        }
+    }
+    assert!(queue.is_empty(), "the collector does not come to rest");
+    let describe = |item: &Item| format!("{} {:?}", item.uid, item.owners.iter().map(|o| &o.uid).collect::<Vec<_>>());
+    graph.items.values().map(describe).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 #[test]
-fn a_circle_of_owners_is_found_and_broken() {
-    let graph = graph(vec![item("a", &["b"], true, &["foregroundDeletion"]), item("b", &["a"], false, &[])]);
-    assert_eq!(settle(&graph, "b", &[]), ["b owned by [\"a\"]", "delete b Foreground"]);
+fn a_dependency_cycle_does_not_block_foreground_deletion() {
+    let cycle = [("a", "c"), ("b", "a"), ("c", "b")].map(|(name, owner)| item(name, &[owner], false, &[]));
+    assert_eq!(collect(graph(cycle.into()), "a"), [""; 0]);
+    assert_eq!(collect(graph(vec![item("a", &["a"], false, &[])]), "a"), [""; 0]);
+}
+
+#[test]
+fn a_dependent_with_a_second_owner_survives_foreground_deletion() {
+    let objects = [("going", &[][..]), ("staying", &[]), ("own", &["going"]), ("shared", &["going", "staying"])];
+    let graph = graph(objects.map(|(name, owners)| item(name, owners, false, &[])).into());
+    assert_eq!(collect(graph, "going"), ["shared [\"staying\"]", "staying []"]);
 }
 
 #[test]
