@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
 
-use crate::{action::Action, meta, resource::Resource};
+use crate::{Failure, action::Action, meta, resource::Resource};
 
 /// The finalizer in `spec.finalizers` this controller answers for.
 const FINALIZER: &str = "kubernetes";
@@ -43,6 +43,12 @@ pub struct Observed {
 /// finalizes only what was seen empty with every kind answering.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_after(observed, None)
+}
+
+/// As [`reconcile`], also reporting in the status why the previous attempt failed to delete the content.
+#[must_use]
+pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Action> {
     let namespace = &*observed.namespace;
     let mut actions = Vec::new();
     if !meta::is_deleting(namespace) {
@@ -52,7 +58,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let others: Vec<String> = finalizers.clone().filter(|f| *f != FINALIZER).cloned().collect();
     let ours = finalizers.clone().any(|f| f == FINALIZER);
 
-    let status = status(observed);
+    let status = status(observed, failure.filter(|failure| failure.reason == "FailedDelete"));
     if namespace.status.as_ref() != Some(&status) {
         let mut copy = namespace.clone();
         copy.status = Some(status);
@@ -80,69 +86,68 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     actions
 }
 
-fn status(observed: &Observed) -> NamespaceStatus {
-    let kinds: Vec<String> = observed
-        .remaining
-        .iter()
-        .map(|left| format!("{} has {} resource instances", left.resource, left.count))
-        .collect();
+/// Upstream's conditions (`pkg/controller/namespace/deletion/status_condition_utils.go`): the type, the reason when it
+/// is true, and the reason and message when it is false.
+const CONDITIONS: [[&str; 4]; 5] = [
+    [
+        "NamespaceDeletionDiscoveryFailure",
+        "DiscoveryFailed",
+        "ResourcesDiscovered",
+        "All resources successfully discovered",
+    ],
+    [
+        "NamespaceDeletionGroupVersionParsingFailure",
+        "GroupVersionParsingFailed",
+        "ParsedGroupVersions",
+        "All legacy kube types successfully parsed",
+    ],
+    [
+        "NamespaceDeletionContentFailure",
+        "ContentDeletionFailed",
+        "ContentDeleted",
+        "All content successfully deleted, may be waiting on finalization",
+    ],
+    ["NamespaceContentRemaining", "SomeResourcesRemain", "ContentRemoved", "All content successfully removed"],
+    [
+        "NamespaceFinalizersRemaining",
+        "SomeFinalizersRemain",
+        "ContentHasNoFinalizers",
+        "All content-preserving finalizers finished",
+    ],
+];
+
+fn status(observed: &Observed, deletion_failure: Option<&Failure>) -> NamespaceStatus {
+    let kinds =
+        observed.remaining.iter().map(|left| format!("{} has {} resource instances", left.resource, left.count));
     let mut finalizers: BTreeMap<&str, usize> = BTreeMap::new();
     for (finalizer, count) in observed.remaining.iter().flat_map(|left| &left.finalizers) {
         *finalizers.entry(finalizer).or_default() += count;
     }
-    let waiting: Vec<String> =
-        finalizers.iter().map(|(finalizer, count)| format!("{finalizer} in {count} resource instances")).collect();
+    let waiting = finalizers.iter().map(|(finalizer, count)| format!("{finalizer} in {count} resource instances"));
+    let list =
+        |heading: &str, items: Vec<String>| (!items.is_empty()).then(|| format!("{heading}: {}", items.join(", ")));
+    let problems = [
+        list("Discovery failed for some groups", observed.failures.clone()),
+        // Discovery splits a group from its version without parsing either.
+        None,
+        deletion_failure.map(|failure| format!("Failed to delete all resource types: {}", failure.message)),
+        list("Some resources are remaining", kinds.collect()),
+        list("Some content in the namespace has finalizers remaining", waiting.collect()),
+    ];
     let before = observed.namespace.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let make = |kind: &str, bad: bool, reason: (&str, &str), message: String| {
-        let status = if bad { "True" } else { "False" };
-        let old = before.into_iter().flatten().find(|condition| condition.type_ == kind);
-        let since = old
-            .filter(|old| old.status == status)
-            .and_then(|old| old.last_transition_time.clone())
-            .unwrap_or_else(|| meta::wire_time(observed.now));
+    let conditions = CONDITIONS.into_iter().zip(problems).map(|([kind, failed, succeeded, success], problem)| {
+        let (status, reason) = if problem.is_some() { ("True", failed) } else { ("False", succeeded) };
+        let unchanged = before.into_iter().flatten().find(|old| old.type_ == kind && old.status == status);
+        let since = unchanged.and_then(|old| old.last_transition_time.clone());
         NamespaceCondition {
             type_: kind.to_owned(),
             status: status.to_owned(),
-            reason: Some(if bad { reason.0 } else { reason.1 }.to_owned()),
-            message: Some(message),
-            last_transition_time: Some(since),
+            reason: Some(reason.to_owned()),
+            message: Some(problem.unwrap_or_else(|| success.to_owned())),
+            last_transition_time: Some(since.unwrap_or_else(|| meta::wire_time(observed.now))),
         }
-    };
-    let text = |bad: bool, problem: String, fine: &str| if bad { problem } else { fine.to_owned() };
-    let failed = !observed.failures.is_empty();
-    let remains = !kinds.is_empty();
-    let blocked = !waiting.is_empty();
-    NamespaceStatus {
-        phase: Some("Terminating".to_owned()),
-        conditions: Some(vec![
-            make(
-                "NamespaceDeletionDiscoveryFailure",
-                failed,
-                ("DiscoveryFailed", "ResourcesDiscovered"),
-                text(failed, observed.failures.join("; "), "All resources successfully discovered"),
-            ),
-            make(
-                "NamespaceContentRemaining",
-                remains,
-                ("SomeResourcesRemain", "ContentRemoved"),
-                text(
-                    remains,
-                    format!("Some resources are remaining: {}", kinds.join(", ")),
-                    "All content successfully removed",
-                ),
-            ),
-            make(
-                "NamespaceFinalizersRemaining",
-                blocked,
-                ("SomeFinalizersRemain", "ContentHasNoFinalizers"),
-                text(
-                    blocked,
-                    format!("Some content in the namespace has finalizers remaining: {}", waiting.join(", ")),
-                    "All content-preserving finalizers finished",
-                ),
-            ),
-        ]),
-    }
+    });
+    NamespaceStatus { phase: Some("Terminating".to_owned()), conditions: Some(conditions.collect()) }
 }
 
 #[cfg(test)]
@@ -171,7 +176,7 @@ mod tests {
 
     fn settle(mut seen: Observed) -> Vec<String> {
         let mut copy = (*seen.namespace).clone();
-        copy.status = Some(status(&seen));
+        copy.status = Some(status(&seen, None));
         seen.namespace = Arc::new(copy);
         reconcile(&seen).iter().map(ToString::to_string).collect()
     }
@@ -190,7 +195,7 @@ mod tests {
     fn an_empty_namespace_loses_our_finalizer_only() {
         let mut seen = observed(Vec::new());
         let mut copy = (*seen.namespace).clone();
-        copy.status = Some(status(&seen));
+        copy.status = Some(status(&seen, None));
         seen.namespace = Arc::new(copy);
         let [Action::Update { subresource: Some("finalize"), body, .. }] = &reconcile(&seen)[..] else {
             panic!("{:?}", reconcile(&seen))
@@ -203,5 +208,16 @@ mod tests {
         let mut seen = observed(Vec::new());
         seen.failures.push("metrics.example: unavailable".to_owned());
         assert_eq!(settle(seen), ["wake after 15s"]);
+    }
+
+    #[test]
+    fn the_status_says_whether_deleting_the_content_failed() {
+        let seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
+        let failure = Failure { reason: "FailedDelete", message: "denied".into() };
+        for (failure, expected) in [(None, "False"), (Some(&failure), "True")] {
+            let conditions = status(&seen, failure).conditions.unwrap();
+            let condition = conditions.iter().find(|condition| condition.type_ == "NamespaceDeletionContentFailure");
+            assert_eq!(condition.unwrap().status, expected);
+        }
     }
 }

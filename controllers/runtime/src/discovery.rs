@@ -7,6 +7,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 use http::Request;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::{Client, ResourceExt, core::PartialObjectMeta};
 use parking_lot::Mutex;
@@ -16,6 +17,10 @@ use xebec_controllers_core::{Resource, namespace::Remaining};
 
 /// Age at which what the server serves is asked anew.
 const FRESH: Duration = Duration::from_secs(30);
+/// The same for a result in which some groups failed.
+const FRESH_AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// Time for one group version's discovery, so that a hanging aggregated server delays the others only this long.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kinds asked for at once.
 const LISTS_AT_ONCE_MAX: usize = 8;
 /// Objects per page of a listing.
@@ -61,9 +66,10 @@ pub(crate) struct Discovery {
 
 #[derive(Deserialize)]
 struct Page {
-    metadata: PageMeta,
     #[serde(default)]
-    items: Vec<PartialObjectMeta>,
+    metadata: PageMeta,
+    /// Go servers encode an empty list as `null`.
+    items: Option<Vec<PartialObjectMeta>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -81,8 +87,7 @@ impl Discovery {
     /// What is served, at most [`FRESH`] old.
     pub(crate) async fn catalog(&self, client: &Client) -> Result<Arc<DiscoveredResources>, kube::Error> {
         if let Some((at, catalog)) = &*self.last.lock()
-            && at.elapsed() < FRESH
-            && catalog.failures.is_empty()
+            && at.elapsed() < if catalog.failures.is_empty() { FRESH } else { FRESH_AFTER_FAILURE }
         {
             return Ok(Arc::clone(catalog));
         }
@@ -119,7 +124,9 @@ impl Discovery {
                 Ok(objects) if objects.is_empty() => {}
                 Ok(objects) => remaining.push(summarize(resource, &objects)),
                 // The kind ended since it was discovered.
-                Err(error) if failure::is_not_found(&error) => {}
+                Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
+                // Nothing else may be deleted while it is unknown whether pods are left.
+                Err(error) if resource == Resource::of::<Pod>() => return Err(error),
                 Err(error) => failures.push(format!("{resource}: {error}")),
             }
         }
@@ -151,7 +158,7 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
             .body(Vec::new())
             .map_err(kube::Error::HttpError)?;
         let page: Page = client.request(request).await?;
-        objects.extend(page.items);
+        objects.extend(page.items.into_iter().flatten());
         if page.metadata.next.is_empty() {
             return Ok(objects);
         }
@@ -162,15 +169,23 @@ async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<V
 async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
     let mut catalog = DiscoveredResources::default();
     catalog.add("v1", client.list_core_api_resources("v1").await?);
+    let mut versions = Vec::new();
     for group in client.list_api_groups().await?.groups {
-        // Not every resource is there in the version that its group prefers: each definition has versions of its own.
+        // Not every resource exists in its group's preferred version: each CRD has versions of its own.
         let preferred = group.preferred_version.as_ref();
         let others = group.versions.iter().filter(|version| Some(*version) != preferred);
-        for version in preferred.into_iter().chain(others) {
-            match client.list_api_group_resources(&version.group_version).await {
-                Ok(list) => catalog.add(&version.group_version, list),
-                Err(error) => catalog.failures.push(format!("{}: {error}", version.group_version)),
-            }
+        versions.extend(preferred.into_iter().chain(others).map(|version| version.group_version.clone()));
+    }
+    let requests = stream::iter(versions).map(|version| async move {
+        let response = tokio::time::timeout(GROUP_TIMEOUT, client.list_api_group_resources(&version)).await;
+        (version, response)
+    });
+    let responses: Vec<_> = requests.buffered(LISTS_AT_ONCE_MAX).collect().await;
+    for (version, response) in responses {
+        match response {
+            Ok(Ok(list)) => catalog.add(&version, list),
+            Ok(Err(error)) => catalog.failures.push(format!("{version}: {error}")),
+            Err(_) => catalog.failures.push(format!("{version}: no response within {GROUP_TIMEOUT:?}")),
         }
     }
     Ok(catalog)
@@ -224,5 +239,11 @@ mod tests {
         let found: Vec<_> =
             catalog.kinds.iter().map(|kind| format!("{}/{}", kind.resource.version, kind.resource.plural)).collect();
         assert_eq!(found, ["v1/widgets", "v1beta1/gadgets"]);
+    }
+
+    #[test]
+    fn a_list_with_null_items_is_empty() {
+        let page: Page = serde_json::from_str(r#"{"kind": "FlunderList", "metadata": {}, "items": null}"#).unwrap();
+        assert!(page.items.is_none() && page.metadata.next.is_empty());
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum Decide {
     Cached(fn(&Context, &ObjectKey, Option<Failure>) -> Vec<Action>),
     /// The caches, and what the API server says when asked.
     Live(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey) -> Observing<'a>),
+    /// As `Live`, and why the previous attempt failed.
+    LiveWithFailure(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey, Option<Failure>) -> Observing<'a>),
 }
 
 /// One controller: its informers, event handlers and reconcile function.
@@ -130,13 +132,16 @@ impl ControllerLoop {
             return Err(Error::Behind);
         }
         let failure = self.state.lock().failures.remove(key);
-        let actions =
-            match self.controller.decide {
-                Decide::Cached(decide) => decide(&self.context, key, failure),
-                Decide::Live(decide) => decide(&self.context, executor, key).await.map_err(|source| {
-                    Error::Request { action: "observe".to_owned(), failure: None, source: Box::new(source) }
-                })?,
-            };
+        let decided = match self.controller.decide {
+            Decide::Cached(decide) => Ok(decide(&self.context, key, failure)),
+            Decide::Live(decide) => decide(&self.context, executor, key).await,
+            Decide::LiveWithFailure(decide) => decide(&self.context, executor, key, failure).await,
+        };
+        let actions = decided.map_err(|source| Error::Request {
+            action: "observe".to_owned(),
+            failure: None,
+            source: Box::new(source),
+        })?;
         if actions.is_empty() {
             return Ok(None);
         }

@@ -265,7 +265,7 @@ impl Executor {
                     .await
                     .map(|()| None)
             }
-            Err(error) => Err(refused(action, None, error)),
+            Err(error) => Err(refused(action, Some(Failure { reason: "FailedDelete", message: plain(&error) }), error)),
         }
     }
 

@@ -9,7 +9,7 @@ use x509_parser::{
     prelude::FromDer,
 };
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, cluster_role, csr, meta, namespace, service_account, token};
+use xebec_controllers_core::{Action, Failure, cluster_role, csr, meta, namespace, service_account, token};
 
 use super::synced;
 use crate::{
@@ -98,7 +98,7 @@ pub(crate) static NAMESPACE: Controller = Controller {
         context.garbage.wake_namespaces(context, queue);
     },
     keys: |context| context.informers.namespaces.keys(),
-    decide: Decide::Live(empty_namespace),
+    decide: Decide::LiveWithFailure(empty_namespace),
     concurrent: true,
 };
 
@@ -106,6 +106,7 @@ fn empty_namespace<'a>(
     context: &'a Context,
     executor: &'a Executor,
     key: &'a ObjectKey,
+    failure: Option<Failure>,
 ) -> BoxFuture<'a, Result<Vec<Action>, kube::Error>> {
     async move {
         let Some(namespace) = context.informers.namespaces.get(key) else { return Ok(Vec::new()) };
@@ -113,7 +114,8 @@ fn empty_namespace<'a>(
             return Ok(Vec::new());
         }
         let (remaining, failures) = context.discovery.contents(&executor.client, &key.name).await?;
-        Ok(namespace::reconcile(&namespace::Observed { namespace, remaining, failures, now: Timestamp::now() }))
+        let observed = namespace::Observed { namespace, remaining, failures, now: Timestamp::now() };
+        Ok(namespace::reconcile_after(&observed, failure.as_ref()))
     }
     .boxed()
 }
