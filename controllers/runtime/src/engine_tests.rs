@@ -192,3 +192,16 @@ async fn claims_and_volumes_find_each_other() {
     };
     fake.wait_for("the claim and the volume that fits are bound", bound).await;
 }
+
+#[tokio::test]
+async fn endpoints_are_deleted_with_their_service_and_standalone_ones_stay() {
+    let fake = Fake::new();
+    fake.put("endpoints", "a", json!({ "metadata": { "name": "standalone" } }));
+    fake.put("services", "a", json!({ "metadata": { "name": "web" }, "spec": { "selector": { "app": "web" } } }));
+    let _cluster = start(&fake, &["endpoints-controller"]);
+    fake.wait_for("Endpoints for the Service", |fake| fake.of("endpoints").len() == 2).await;
+    let services = kube::Api::<k8s_openapi::api::core::v1::Service>::namespaced(fake.client(), "a");
+    services.delete("web", &kube::api::DeleteParams::default()).await.unwrap();
+    fake.wait_for("its Endpoints are gone", |fake| fake.of("endpoints").len() == 1).await;
+    assert_eq!(fake.of("endpoints")[0]["metadata"]["name"], "standalone");
+}

@@ -1,5 +1,5 @@
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -25,6 +25,7 @@ use k8s_openapi::{
     },
 };
 use kube::Api;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{
@@ -148,6 +149,8 @@ pub(crate) struct Informers {
     evicted: Arc<FirstSeen<String>>,
     /// Pods that are marked as the targets of a disruption.
     targets: Arc<FirstSeen<()>>,
+    /// Endpoints whose Service was seen being deleted.
+    without_service: Arc<Mutex<HashSet<ObjectKey>>>,
 }
 
 struct InformerFactory<'a> {
@@ -225,8 +228,10 @@ impl Informers {
             taints: Arc::default(),
             evicted: Arc::default(),
             targets: Arc::default(),
+            without_service: Arc::default(),
         };
         informers.listen();
+        informers.follow_services();
         Arc::new(informers)
     }
 
@@ -290,6 +295,29 @@ impl Informers {
             let marked = change.new.as_ref().is_some_and(|pod| disruption::is_target(pod));
             targets.note(&change.key, marked.then_some(()));
         });
+    }
+
+    fn follow_services(&self) {
+        let (without_service, endpoints) = (Arc::clone(&self.without_service), Arc::clone(&self.endpoints));
+        self.services.on_change(move |change| {
+            if change.new.is_none() && endpoints.get(&change.key).is_some() {
+                without_service.lock().insert(change.key.clone());
+            } else {
+                without_service.lock().remove(&change.key);
+            }
+        });
+        let without_service = Arc::clone(&self.without_service);
+        self.endpoints.on_change(move |change| {
+            let [old, new] = [&change.old, &change.new].map(|endpoints| endpoints.as_deref().map(meta::uid));
+            if old.is_some() && old != new {
+                without_service.lock().remove(&change.key);
+            }
+        });
+    }
+
+    /// Whether these Endpoints existed when their Service was deleted.
+    pub(crate) fn lost_its_service(&self, endpoints: &ObjectKey) -> bool {
+        self.without_service.lock().contains(endpoints)
     }
 
     /// The evicted pods that a budget names, and since when each has been seen there, as the wall clock has it `now`.

@@ -68,6 +68,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     write(observed, subsets, labels, over_capacity)
 }
 
+/// Whether this controller wrote the Endpoints. Others may exist without a Service, and are then left alone.
+#[must_use]
+pub fn is_managed(endpoints: &Endpoints) -> bool {
+    meta::label(endpoints, MANAGED_BY) == Some(MANAGER)
+}
+
 fn write(
     observed: &Observed,
     subsets: Option<Vec<EndpointSubset>>,

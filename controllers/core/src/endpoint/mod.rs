@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServiceSpec};
 
-pub use legacy::{Observed as LegacyObserved, reconcile as reconcile_legacy};
+pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy};
 pub use mirror::{MIRROR, Observed as MirrorObserved, reconcile as mirror};
 pub use slice::{MANAGED_BY, MANAGER, Observed, SERVICE_NAME, reconcile};
 

@@ -1,8 +1,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use kube::Api;
 use xebec_client::{ObjectKey, Queue};
 use xebec_controllers_core::{
+    Action,
     endpoint::{self, SERVICE_NAME},
     meta, pods, selector,
 };
@@ -11,6 +14,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
     informers::Informers,
 };
 
@@ -77,16 +81,24 @@ pub(crate) static ENDPOINT: Controller = Controller {
         wake_by_pods(context, queue);
         context.informers.endpoints.feed(queue);
     },
-    keys: |context| context.informers.services.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(service) = informers.services.get(key) else { return Vec::new() };
-        let pods = selected(informers, &service);
-        let endpoints = informers.endpoints.get(key);
-        endpoint::reconcile_legacy(&endpoint::LegacyObserved { service, pods, endpoints })
-    }),
+    keys: |context| context.informers.services.keys().into_iter().chain(context.informers.endpoints.keys()).collect(),
+    decide: Decide::Live(|context, executor, key| sync_endpoints(context, executor, key).boxed()),
     concurrent: true,
 };
+
+async fn sync_endpoints(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+    let informers = &context.informers;
+    let endpoints = informers.endpoints.get(key);
+    if let Some(service) = informers.services.get(key) {
+        let pods = selected(informers, &service);
+        return Ok(endpoint::reconcile_legacy(&endpoint::LegacyObserved { service, pods, endpoints }));
+    }
+    let leftover = endpoints.filter(|endpoints| endpoint::is_managed(endpoints) || informers.lost_its_service(key));
+    let Some(leftover) = leftover else { return Ok(Vec::new()) };
+    // The cache of Services may lag behind that of Endpoints.
+    let service = Api::<Service>::namespaced(executor.client.clone(), &key.namespace).get_opt(&key.name).await?;
+    Ok(if service.is_none() { vec![Action::delete(&*leftover)] } else { Vec::new() })
+}
 
 fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {
     service.spec.as_ref()?.selector.as_ref().filter(|selector| !selector.is_empty())
