@@ -10,8 +10,8 @@ use std::{
 };
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
 };
 
 use crate::Error;
@@ -162,12 +162,11 @@ impl Authority {
     /// # Errors
     /// [`Error::Parse`] for a request that does not parse or whose own signature is wrong.
     pub fn sign_csr(&self, request_pem: &str, options: &SignOptions) -> Result<String, Error> {
-        let mut request =
-            CertificateSigningRequestParams::from_pem(request_pem).map_err(|e| Error::Parse(e.to_string()))?;
-        request.params.is_ca = IsCa::ExplicitNoCa;
-        grant(&mut request.params, &options.usages);
-        set_validity(&mut request.params, options.validity, self.clock_skew);
-        Ok(format!("{}{}", request.signed_by(&self.issuer)?.pem(), self.certificate_pem))
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::ExplicitNoCa;
+        grant(&mut params, &options.usages);
+        set_validity(&mut params, options.validity, self.clock_skew);
+        Ok(format!("{}{}", crate::csr::sign(request_pem, params, &self.issuer)?, self.certificate_pem))
     }
 }
 

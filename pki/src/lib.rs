@@ -6,6 +6,7 @@
 
 mod authority;
 mod connect;
+mod csr;
 mod identity;
 mod master;
 mod origin;
