@@ -1,5 +1,7 @@
 //! CertificateSigningRequests: which are approved, which are signed, which are cleared away.
 
+mod serving;
+
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
@@ -12,23 +14,26 @@ use k8s_openapi::api::{
 };
 
 #[allow(deprecated)]
-pub use crate::deprecated::Order;
+pub use crate::deprecated::{Order, reconcile_csr as reconcile};
 use crate::{
     action::{Action, Target},
     meta,
 };
+
+pub use serving::Reserved;
 
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const NODE_PREFIX: &str = "system:node:";
 const NODES: &str = "system:nodes";
-const BOOTSTRAPPERS: &str = "system:bootstrappers";
 const MASTERS: &str = "system:masters";
 /// Shortest certificate that can be asked for, seconds.
 const SECONDS_MIN: u64 = 600;
 /// How long an approved or denied request is kept.
 const KEPT_DECIDED_SECONDS: i64 = 3600;
+/// Shortest pause before a request that the access review denied is reviewed again; it grows with the request's age.
+const REVIEW_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// How long an undecided request is kept.
 const KEPT_PENDING_SECONDS: i64 = 24 * 3600;
 
@@ -79,23 +84,55 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// Approves what a node may have without a person's word, signs what is approved, and clears away what is settled.
+/// What automatic approval is decided on, besides the request.
+#[derive(Clone, Debug, Default)]
+pub struct Approval {
+    /// The first of [`access_reviews`] that the API server allowed.
+    pub allowed: Option<&'static str>,
+    /// What a serving certificate must not name.
+    pub reserved: Reserved,
+}
+
+fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
+    let mut conditions = request.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == kind && condition.status == "True")
+}
+
+/// Whether the request has been neither approved nor denied.
 #[must_use]
-pub fn reconcile(observed: &Observed) -> Vec<Action> {
+pub fn is_pending(request: &CertificateSigningRequest) -> bool {
+    !["Approved", "Denied", "Failed"].iter().any(|kind| has_condition(request, kind))
+}
+
+/// For a pending kubelet client request, the subresources of `certificatesigningrequests` of which the requester must
+/// be allowed to `create` one (`pkg/controller/certificates/approver/sarapprove.go`).
+#[must_use]
+pub fn access_reviews(observed: &Observed) -> &'static [&'static str] {
+    let spec = &observed.request.spec;
+    let is_reviewed = spec.signer_name == KUBELET_CLIENT && is_pending(&observed.request);
+    match &observed.parsed {
+        Ok(parsed) if is_reviewed && is_well_formed(spec, parsed) => {
+            let is_renewal = spec.username.as_deref() == Some(&*parsed.common_name);
+            if is_renewal { &["selfnodeclient", "nodeclient"] } else { &["nodeclient"] }
+        }
+        _ => &[],
+    }
+}
+
+/// Approves the requests of nodes, signs approved requests, and deletes old ones.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
     let request = &*observed.request;
     if let Some(done) = delete_expired(observed) {
         return done;
     }
-    let conditions = request.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    let has = |kind: &str| conditions.clone().any(|c| c.type_ == kind && c.status == "True");
     let issued = request.status.as_ref().and_then(|s| s.certificate.as_ref());
     let mut actions = Vec::new();
-    if !has("Denied") && !has("Failed") && issued.is_none_or(|pem| pem.0.is_empty()) {
-        if has("Approved") {
-            actions.extend(sign(observed));
-        } else {
-            actions.extend(approve(observed));
-        }
+    if !has_condition(request, "Denied")
+        && !has_condition(request, "Failed")
+        && issued.is_none_or(|pem| pem.0.is_empty())
+    {
+        actions.extend(if has_condition(request, "Approved") { sign(observed) } else { approve(observed, approval) });
     }
     actions.extend(expiry(observed).and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
     actions
@@ -150,48 +187,37 @@ fn is_well_formed(spec: &CertificateSigningRequestSpec, parsed: &Parsed) -> bool
         }
 }
 
-fn in_group(spec: &CertificateSigningRequestSpec, group: &str) -> bool {
-    spec.groups.iter().flatten().any(|have| have == group)
-}
-
-/// The reason for an approval without a person, if there is one.
-fn approval_reason(observed: &Observed, parsed: &Parsed) -> Option<&'static str> {
-    let spec = &observed.request.spec;
+fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
+    let (request, parsed) = (&*observed.request, observed.parsed.as_ref().ok()?);
+    let spec = &request.spec;
     if !is_well_formed(spec, parsed) {
         return None;
     }
-    let itself = spec.username.as_deref() == Some(&*parsed.common_name);
-    match spec.signer_name.as_str() {
-        KUBELET_CLIENT if itself && in_group(spec, NODES) => {
-            Some("Auto approving self kubelet client certificate after SubjectAccessReview.")
+    let message = match (spec.signer_name.as_str(), approval.allowed) {
+        (KUBELET_CLIENT, Some("selfnodeclient")) => {
+            "Auto approving self kubelet client certificate after SubjectAccessReview."
         }
-        KUBELET_CLIENT if in_group(spec, BOOTSTRAPPERS) => {
-            Some("Auto approving kubelet client certificate after SubjectAccessReview.")
+        (KUBELET_CLIENT, Some(_)) => "Auto approving kubelet client certificate after SubjectAccessReview.",
+        (KUBELET_CLIENT, None) => {
+            // The binding may be created a moment after the request.
+            let age = meta::until(meta::created(request), observed.now).unwrap_or_default();
+            return Some(Action::Wake { after: age.max(REVIEW_PAUSE_MIN) });
         }
-        // Every name must be an address the node is already known by, or a node could serve as another.
-        KUBELET_SERVING if itself && in_group(spec, NODES) => {
+        (KUBELET_SERVING, _) if spec.groups.iter().flatten().any(|group| group == NODES) => {
             let node = observed.node.as_ref()?;
-            let known = known_names(node);
-            let named = parsed
-                .dns_names
-                .iter()
-                .cloned()
-                .chain(parsed.addresses.iter().map(ToString::to_string))
-                .all(|name| known.contains(&name));
-            named.then_some("Auto approving kubelet serving certificate of the node's own addresses.")
+            // The node's next status update brings the request back.
+            if !parsed.addresses.iter().all(|address| serving::reports(node, *address)) {
+                return None;
+            }
+            if let Some(objection) = approval.reserved.objection(node, parsed) {
+                let name = meta::name(request);
+                let message = format!("{objection}; if it is the node's, run: kubectl certificate approve {name}");
+                return Some(Action::event(request, true, "NotAutoApproved", message));
+            }
+            "Auto approving kubelet serving certificate of the node's own addresses."
         }
-        _ => None,
-    }
-}
-
-fn known_names(node: &Node) -> Vec<String> {
-    let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    addresses.map(|address| address.address.clone()).chain(node.metadata.name.clone()).collect()
-}
-
-fn approve(observed: &Observed) -> Option<Action> {
-    let parsed = observed.parsed.as_ref().ok()?;
-    let message = approval_reason(observed, parsed)?;
+        _ => return None,
+    };
     Some(decide(observed, "approval", "Approved", "AutoApproved", message))
 }
 
@@ -276,7 +302,8 @@ mod tests {
         }
     }
 
-    fn check(request: CertificateSigningRequest, parsed: Parsed) -> Vec<String> {
+    /// The actions for a request whose user may create the `permitted` subresource.
+    fn check_as(permitted: &str, request: CertificateSigningRequest, parsed: Parsed) -> Vec<String> {
         let node = json!({
             "metadata": { "name": "n1" },
             "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.1" }] },
@@ -289,9 +316,14 @@ mod tests {
             validity_max: Duration::from_secs(3600),
             now: now(),
         };
-        let actions = reconcile(&observed);
+        let allowed = access_reviews(&observed).iter().copied().find(|subresource| *subresource == permitted);
+        let actions = reconcile_with(&observed, &Approval { allowed, ..Approval::default() });
         let kept = actions.iter().filter(|action| !matches!(action, Action::Wake { .. }));
         kept.map(ToString::to_string).collect()
+    }
+
+    fn check(request: CertificateSigningRequest, parsed: Parsed) -> Vec<String> {
+        check_as("selfnodeclient", request, parsed)
     }
 
     const APPROVED: &str = "update certificatesigningrequests.certificates.k8s.io csr-1 approval";
@@ -302,8 +334,12 @@ mod tests {
         let client = |user: &str, groups: &[&str]| request(KUBELET_CLIENT, user, groups, "client auth");
         let serving = |user: &str| request(KUBELET_SERVING, user, &[NODES], "server auth");
         let joined = client("system:bootstrap:abc", &bootstrap);
-        assert_eq!(check(joined.clone(), node_request(&[], &[])), [APPROVED]);
-        assert!(check(joined, node_request(&["evil"], &[])).is_empty());
+        assert_eq!(check_as("nodeclient", joined.clone(), node_request(&[], &[])), [APPROVED]);
+        assert!(
+            check_as("nothing", joined.clone(), node_request(&[], &[])).is_empty(),
+            "the group alone is not enough"
+        );
+        assert!(check_as("nodeclient", joined, node_request(&["evil"], &[])).is_empty());
         let renewal = client("system:node:n1", &[NODES]);
         assert_eq!(check(renewal, node_request(&[], &[])), [APPROVED]);
         assert!(check(client("system:node:n2", &[NODES]), node_request(&[], &[])).is_empty());

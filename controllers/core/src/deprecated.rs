@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::Action;
+use crate::{Action, csr};
 
 /// Former name of [`crate::autoscaler::ScaleHistory`].
 #[deprecated(note = "renamed to `ScaleHistory`")]
@@ -22,4 +22,17 @@ pub type Home = crate::pod_gc::NodeState;
 #[must_use]
 pub fn spare(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Action> {
     crate::disruption::clear_stale_target(pod, since, now)
+}
+
+/// [`csr::reconcile_with`] for a caller without access reviews: the requester's groups stand in for them, as in the
+/// default RBAC policy.
+#[deprecated(note = "use `csr::reconcile_with`, which takes the result of the access reviews")]
+#[must_use]
+pub fn reconcile_csr(observed: &csr::Observed) -> Vec<Action> {
+    let is_member = |group: &str| observed.request.spec.groups.iter().flatten().any(|have| have == group);
+    let is_allowed = |subresource: &&str| {
+        is_member(if *subresource == "nodeclient" { "system:bootstrappers" } else { "system:nodes" })
+    };
+    let allowed = csr::access_reviews(observed).iter().copied().find(is_allowed);
+    csr::reconcile_with(observed, &csr::Approval { allowed, ..csr::Approval::default() })
 }

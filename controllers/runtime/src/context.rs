@@ -3,7 +3,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::autoscaler::ScaleHistory;
+use xebec_controllers_core::{autoscaler::ScaleHistory, csr};
 
 use crate::{discovery::Discovery, garbage::GraphBuilder, informers::Informers, pod_metrics::PodMetricsClient};
 
@@ -25,6 +25,8 @@ pub(crate) struct Settings {
     pub(crate) fills_tokens: bool,
     pub(crate) signs: bool,
     pub(crate) signing_validity_max: Duration,
+    /// What a kubelet serving certificate must not name, as far as the flags tell.
+    pub(crate) reserved: csr::Reserved,
     pub(crate) node_grace: Duration,
     pub(crate) cluster_cidr: Option<IpNet>,
     pub(crate) service_cidr: Option<IpNet>,

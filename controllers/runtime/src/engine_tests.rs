@@ -42,6 +42,7 @@ fn start(fake: &Fake, names: &[&str]) -> Cluster {
             fills_tokens: false,
             signs: false,
             signing_validity_max: std::time::Duration::from_secs(3600),
+            reserved: Default::default(),
             node_grace: std::time::Duration::from_secs(40),
             cluster_cidr: Some("10.244.0.0/16".parse().unwrap()),
             service_cidr: None,

@@ -38,6 +38,10 @@ pub struct Flags {
     /// Private key (PEM) for `--cluster-signing-cert-file`.
     #[arg(long)]
     pub cluster_signing_key_file: Option<PathBuf>,
+    /// Serving certificate (PEM) of an API server. A kubelet serving certificate for one of its names or addresses is
+    /// never approved automatically.
+    #[arg(long)]
+    pub apiserver_cert_file: Option<PathBuf>,
     /// Maximum validity of a signed certificate, such as 8760h.
     #[arg(long, default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,

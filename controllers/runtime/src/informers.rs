@@ -1,5 +1,6 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -45,6 +46,8 @@ use crate::{execute::PendingWrite, first_seen::FirstSeen};
 const NODE_LEASES: &str = "kube-node-lease";
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
+const API_SERVERS_MAX: usize = 256;
 /// Index of pods and the like by the UIDs of their owners.
 pub(crate) const OWNER: &str = "owner";
 /// Index of pods by node.
@@ -151,6 +154,8 @@ pub(crate) struct Informers {
     targets: Arc<FirstSeen<()>>,
     /// Endpoints whose Service was seen being deleted.
     without_service: Arc<Mutex<HashSet<ObjectKey>>>,
+    /// Every address seen in the Endpoints of the `kubernetes` Service, which omit a master while it is down.
+    api_servers: Arc<Mutex<HashSet<IpAddr>>>,
 }
 
 struct InformerFactory<'a> {
@@ -229,9 +234,11 @@ impl Informers {
             evicted: Arc::default(),
             targets: Arc::default(),
             without_service: Arc::default(),
+            api_servers: Arc::default(),
         };
         informers.listen();
         informers.follow_services();
+        informers.follow_api_servers();
         Arc::new(informers)
     }
 
@@ -313,6 +320,27 @@ impl Informers {
                 without_service.lock().remove(&change.key);
             }
         });
+    }
+
+    fn follow_api_servers(&self) {
+        let api_servers = Arc::clone(&self.api_servers);
+        self.endpoints.on_change(move |change| {
+            if change.key.name != "kubernetes" || change.key.namespace != "default" {
+                return;
+            }
+            let subsets = change.new.iter().flat_map(|endpoints| endpoints.subsets.iter().flatten());
+            let addresses = subsets.flat_map(|subset| subset.addresses.iter().flatten());
+            let mut known = api_servers.lock();
+            if known.len() >= API_SERVERS_MAX {
+                known.clear();
+            }
+            known.extend(addresses.filter_map(|address| address.ip.parse::<IpAddr>().ok()));
+        });
+    }
+
+    /// The addresses at which API servers have been seen since this process started.
+    pub(crate) fn api_server_addresses(&self) -> Vec<IpAddr> {
+        self.api_servers.lock().iter().copied().collect()
     }
 
     /// Whether these Endpoints existed when their Service was deleted.

@@ -7,6 +7,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, run_while_leading};
+use xebec_controllers_core::csr;
 use xebec_pki::Authority;
 
 use crate::{
@@ -212,6 +213,7 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         fills_tokens: flags.service_account_private_key_file.is_some(),
         signs: flags.cluster_signing_cert_file.is_some(),
         signing_validity_max: flags.cluster_signing_duration,
+        reserved: reserved(flags)?,
         node_grace: flags.node_monitor_grace_period,
         cluster_cidr: flags.cluster_cidr.filter(|_| flags.allocate_node_cidrs),
         service_cidr: flags.service_cluster_ip_range,
@@ -220,6 +222,17 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         load_balancer_cidr: flags.load_balancer_cidr.filter(|_| bare),
         cloud: bare,
     })
+}
+
+fn reserved(flags: &Flags) -> Result<csr::Reserved, Error> {
+    let ranges = flags.cluster_cidr.into_iter().chain(flags.service_cluster_ip_range).collect();
+    let mut reserved = csr::Reserved { ranges, ..csr::Reserved::default() };
+    if let Some(path) = &flags.apiserver_cert_file {
+        let invalid = |error| Error::Flags(format!("--apiserver-cert-file: {}: {error}", path.display()));
+        (reserved.api_server_names, reserved.api_server_addresses) =
+            controllers::certificates::certificate_names(&read(path)?).map_err(invalid)?;
+    }
+    Ok(reserved)
 }
 
 fn authority(flags: &Flags) -> Result<Option<Arc<Authority>>, Error> {

@@ -26,8 +26,11 @@ const ATTEMPTS_PER_LINE: u32 = 20;
 const REFUSALS_MAX: u32 = 10;
 /// Bound on one handshake with a master.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// How long one request may stay unanswered by the signer before another is made.
-const SIGNING_MAX: Duration = Duration::from_secs(60);
+/// How long a request may stay pending before another is made: long enough for a person to approve it (upstream's
+/// `certificateWaitTimeout`).
+const SIGNING_MAX: Duration = Duration::from_secs(15 * 60);
+/// Longest pause between two reads of a pending request.
+const PENDING_POLL_MAX: Duration = Duration::from_secs(10);
 /// How often a certificate's age is looked at.
 const RENEWAL_CHECK: Duration = Duration::from_secs(60);
 /// A certificate is renewed when less than this part of its life is left.
@@ -284,7 +287,7 @@ async fn request(
         status: None,
     };
     api.create(&PostParams::default(), &object).await?;
-    let begun = tokio::time::Instant::now();
+    let (begun, mut warned) = (tokio::time::Instant::now(), false);
     while begun.elapsed() < SIGNING_MAX && !stop.is_cancelled() {
         let status = api.get(&name).await?.status.unwrap_or_default();
         let refused =
@@ -300,7 +303,11 @@ async fn request(
             tracing::info!(node = csr.node, signer = csr.signer, "certificate obtained");
             return Ok(());
         }
-        pause(RETRY, stop).await;
+        let waited = begun.elapsed();
+        if waited >= PENDING_POLL_MAX && !std::mem::replace(&mut warned, true) {
+            tracing::warn!(node = csr.node, csr = name, "certificate signing request is still pending; see its events");
+        }
+        pause((waited / 20).clamp(RETRY, PENDING_POLL_MAX), stop).await;
     }
     Err(BootstrapError::Denied { name, reason: format!("not signed within {SIGNING_MAX:?}") })
 }

@@ -1,15 +1,9 @@
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
-use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use x509_parser::{
-    certification_request::X509CertificationRequest,
-    extensions::{GeneralName, ParsedExtension},
-    prelude::FromDer,
-};
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, Failure, cluster_role, csr, meta, namespace, service_account, token};
+use xebec_controllers_core::{Action, Failure, cluster_role, meta, namespace, service_account, token};
 
 use super::synced;
 use crate::{
@@ -130,44 +124,6 @@ pub(crate) static GARBAGE: Controller = Controller {
     concurrent: true,
 };
 
-/// CertificateSigningRequests.
-pub(crate) static CERTIFICATES: Controller = Controller {
-    name: "certificatesigningrequest-controller",
-    synced: synced!(requests, nodes),
-    wake: |context, queue| {
-        context.informers.requests.feed(queue);
-        // A node's serving certificate waits for the node's addresses.
-        let informers = Arc::downgrade(&context.informers);
-        context.informers.nodes.feed_with(queue, move |node| {
-            let user = format!("system:node:{}", meta::name(node));
-            let Some(informers) = informers.upgrade() else { return Vec::new() };
-            let all = informers.requests.list();
-            let theirs = all.iter().filter(|request| request.spec.username.as_deref() == Some(&user));
-            theirs.map(|request| ObjectKey::of(&**request)).collect()
-        });
-    },
-    keys: |context| context.informers.requests.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(request) = informers.requests.get(key) else { return Vec::new() };
-        let node = request
-            .spec
-            .username
-            .as_deref()
-            .and_then(|user| user.strip_prefix("system:node:"))
-            .and_then(|name| informers.nodes.get(&ObjectKey::cluster(name)));
-        csr::reconcile(&csr::Observed {
-            parsed: parse(&request),
-            request,
-            node,
-            signs: context.settings.signs,
-            validity_max: context.settings.signing_validity_max,
-            now: Timestamp::now(),
-        })
-    }),
-    concurrent: true,
-};
-
 /// ClusterRoles made of others.
 pub(crate) static AGGREGATION: Controller = Controller {
     name: "clusterrole-aggregation-controller",
@@ -190,41 +146,3 @@ pub(crate) static AGGREGATION: Controller = Controller {
     }),
     concurrent: true,
 };
-
-/// Reads the request's PEM, and checks that whoever made it has the key.
-fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(&request.spec.request.0)
-        .map_err(|error| format!("spec.request is not PEM: {error}"))?;
-    let (_, parsed) = X509CertificationRequest::from_der(&pem.contents)
-        .map_err(|error| format!("spec.request is not a PKCS#10 request: {error}"))?;
-    let subject = &parsed.certification_request_info.subject;
-    let texts = |attributes: Vec<&x509_parser::x509::AttributeTypeAndValue<'_>>| {
-        let texts = attributes.into_iter().filter_map(|value| value.as_str().ok());
-        texts.map(str::to_owned).collect::<Vec<_>>()
-    };
-    let mut names = csr::Parsed {
-        common_name: texts(subject.iter_common_name().collect()).pop().unwrap_or_default(),
-        organizations: texts(subject.iter_organization().collect()),
-        proven: parsed.verify_signature().is_ok(),
-        ..csr::Parsed::default()
-    };
-    for extension in parsed.requested_extensions().into_iter().flatten() {
-        let ParsedExtension::SubjectAlternativeName(list) = extension else { continue };
-        for name in &list.general_names {
-            match name {
-                GeneralName::DNSName(name) => names.dns_names.push((*name).to_owned()),
-                GeneralName::IPAddress(bytes) => match address(bytes) {
-                    Some(address) => names.addresses.push(address),
-                    None => names.other_names += 1,
-                },
-                _ => names.other_names += 1,
-            }
-        }
-    }
-    Ok(names)
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
-}

@@ -3,6 +3,7 @@
 
 mod apps;
 mod autoscaler;
+pub(crate) mod certificates;
 mod cloud;
 mod cluster;
 mod disruption;
@@ -39,7 +40,7 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &cluster::TOKENS,
     &cluster::NAMESPACE,
     &cluster::GARBAGE,
-    &cluster::CERTIFICATES,
+    &certificates::CERTIFICATES,
     &cluster::AGGREGATION,
     &sets::DAEMON_SET,
     &sets::STATEFUL_SET,

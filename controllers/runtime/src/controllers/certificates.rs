@@ -1,0 +1,158 @@
+//! Approval and signing of CertificateSigningRequests.
+
+use std::{net::IpAddr, sync::Arc};
+
+use futures::FutureExt;
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec},
+    certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec},
+};
+use kube::{Api, api::PostParams};
+use x509_parser::{
+    certification_request::X509CertificationRequest,
+    extensions::{GeneralName, ParsedExtension},
+    prelude::FromDer,
+    x509::AttributeTypeAndValue,
+};
+use xebec_client::ObjectKey;
+use xebec_controllers_core::{Action, csr, meta};
+
+use super::synced;
+use crate::{
+    context::Context,
+    engine::{Controller, Decide},
+    execute::Executor,
+};
+
+/// CertificateSigningRequests.
+pub(crate) static CERTIFICATES: Controller = Controller {
+    name: "certificatesigningrequest-controller",
+    synced: synced!(requests, nodes, endpoints, services),
+    wake: |context, queue| {
+        context.informers.requests.feed(queue);
+        // A node's serving certificate waits for the node's addresses.
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.nodes.feed_with(queue, move |node| {
+            let user = format!("system:node:{}", meta::name(node));
+            let Some(informers) = informers.upgrade() else { return Vec::new() };
+            let all = informers.requests.list();
+            let theirs = all.iter().filter(|request| request.spec.username.as_deref() == Some(&user));
+            theirs.map(|request| ObjectKey::of(&**request)).collect()
+        });
+    },
+    keys: |context| context.informers.requests.keys(),
+    decide: Decide::Live(|context, executor, key| sync(context, executor, key).boxed()),
+    concurrent: true,
+};
+
+async fn sync(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+    let Some(request) = context.informers.requests.get(key) else { return Ok(Vec::new()) };
+    let node_name = request.spec.username.as_deref().and_then(|user| user.strip_prefix("system:node:"));
+    let observed = csr::Observed {
+        parsed: parse(&request),
+        node: node_name.and_then(|name| context.informers.nodes.get(&ObjectKey::cluster(name))),
+        request,
+        signs: context.settings.signs,
+        validity_max: context.settings.signing_validity_max,
+        now: Timestamp::now(),
+    };
+    let mut approval = csr::Approval::default();
+    for subresource in csr::access_reviews(&observed) {
+        if may_create(executor, &observed.request.spec, subresource).await? {
+            approval.allowed = Some(subresource);
+            break;
+        }
+    }
+    if observed.node.is_some() && csr::is_pending(&observed.request) {
+        approval.reserved = reserved(context);
+    }
+    Ok(csr::reconcile_with(&observed, &approval))
+}
+
+async fn may_create(
+    executor: &Executor,
+    requester: &CertificateSigningRequestSpec,
+    subresource: &str,
+) -> Result<bool, kube::Error> {
+    let spec = SubjectAccessReviewSpec {
+        user: requester.username.clone(),
+        uid: requester.uid.clone(),
+        groups: requester.groups.clone(),
+        extra: requester.extra.clone(),
+        resource_attributes: Some(ResourceAttributes {
+            verb: Some("create".to_owned()),
+            group: Some("certificates.k8s.io".to_owned()),
+            resource: Some("certificatesigningrequests".to_owned()),
+            subresource: Some(subresource.to_owned()),
+            ..ResourceAttributes::default()
+        }),
+        non_resource_attributes: None,
+    };
+    let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
+    let review = Api::all(executor.client.clone()).create(&PostParams::default(), &review).await?;
+    Ok(review.status.is_some_and(|status| status.allowed))
+}
+
+fn reserved(context: &Context) -> csr::Reserved {
+    let informers = &context.informers;
+    let mut reserved = context.settings.reserved.clone();
+    reserved.nodes = informers.nodes.list();
+    reserved.api_server_addresses.extend(informers.api_server_addresses());
+    // ClusterIPs from an additional ServiceCIDR lie outside the range that the flags name.
+    for service in informers.services.list() {
+        let addresses = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
+        reserved.ranges.extend(addresses.filter_map(|ip| Some(ipnet::IpNet::from(ip.parse::<IpAddr>().ok()?))));
+    }
+    reserved
+}
+
+/// The DNS names and addresses of the first certificate in a PEM file.
+pub(crate) fn certificate_names(pem: &str) -> Result<(Vec<String>, Vec<IpAddr>), String> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|error| error.to_string())?;
+    let certificate = pem.parse_x509().map_err(|error| error.to_string())?;
+    let mut names = csr::Parsed::default();
+    certificate.extensions().iter().for_each(|extension| add_names(&mut names, extension.parsed_extension()));
+    Ok((names.dns_names, names.addresses))
+}
+
+/// Reads the request's PEM, and checks that whoever made it has the key.
+fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(&request.spec.request.0)
+        .map_err(|error| format!("spec.request is not PEM: {error}"))?;
+    let (_, parsed) = X509CertificationRequest::from_der(&pem.contents)
+        .map_err(|error| format!("spec.request is not a PKCS#10 request: {error}"))?;
+    let subject = &parsed.certification_request_info.subject;
+    // The subject is signed as it is, so every value that the approval rests on must be readable here.
+    let texts = |attributes: Vec<&AttributeTypeAndValue<'_>>| {
+        let texts = attributes.into_iter().map(|value| value.as_str().map(str::to_owned));
+        texts.collect::<Result<Vec<_>, _>>().map_err(|error| format!("spec.request has an unreadable subject: {error}"))
+    };
+    let mut names = csr::Parsed {
+        common_name: texts(subject.iter_common_name().collect())?.pop().unwrap_or_default(),
+        organizations: texts(subject.iter_organization().collect())?,
+        proven: parsed.verify_signature().is_ok(),
+        ..csr::Parsed::default()
+    };
+    parsed.requested_extensions().into_iter().flatten().for_each(|extension| add_names(&mut names, extension));
+    Ok(names)
+}
+
+fn add_names(names: &mut csr::Parsed, extension: &ParsedExtension<'_>) {
+    let ParsedExtension::SubjectAlternativeName(list) = extension else { return };
+    for name in &list.general_names {
+        match name {
+            GeneralName::DNSName(name) => names.dns_names.push((*name).to_owned()),
+            GeneralName::IPAddress(bytes) => match address(bytes) {
+                Some(address) => names.addresses.push(address),
+                None => names.other_names += 1,
+            },
+            _ => names.other_names += 1,
+        }
+    }
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
