@@ -22,7 +22,8 @@ use tower::{BoxError, ServiceBuilder};
 use crate::dial::{Dial, Server};
 use crate::failure::LEADERSHIP_LOST;
 use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
-use crate::identity::{FileIdentity, IdentityError};
+use crate::identity::{FileIdentity, IdentityError, NoIdentity};
+use crate::service_account::ServiceAccountToken;
 
 /// Time between HTTP/2 pings.
 const PING_INTERVAL: Duration = Duration::from_millis(2_000);
@@ -121,21 +122,40 @@ impl Connection {
         Self { http: http_client(self.dial.clone()), ..self.clone() }
     }
 
+    /// The same servers without this connection's credentials, for [`Self::fenced_as`]. It has TLS connections of its
+    /// own, because the API server prefers a client certificate to a bearer token.
+    pub fn anonymous(&self) -> Self {
+        let dial = self.dial.with_tls(|tls| {
+            tls.client_auth_cert_resolver = Arc::new(NoIdentity);
+            // A resumed session would keep the identity that it began with.
+            tls.resumption = rustls::client::Resumption::default();
+        });
+        let mut config = self.config.clone();
+        config.auth_info = AuthInfo::default();
+        Self { http: http_client(dial.clone()), config, dial, ..self.clone() }
+    }
+
+    /// As [`Self::fenced`], authenticating with a ServiceAccount's `token`. Call it on [`Self::anonymous`].
+    pub fn fenced_as(&self, fence: &Fence, token: &ServiceAccountToken) -> Result<kube::Client, ConnectError> {
+        self.build(Some(fence.clone()), Some(token.clone()))
+    }
+
     /// A client for reading, and for writes that no leadership guards.
     pub fn client(&self) -> Result<kube::Client, ConnectError> {
-        self.build(None)
+        self.build(None, None)
     }
 
     /// A client whose writes carry `fence`'s token, and fail with reason `LeadershipLost` (409) once it is lost.
     pub fn fenced(&self, fence: &Fence) -> Result<kube::Client, ConnectError> {
-        self.build(Some(fence.clone()))
+        self.build(Some(fence.clone()), None)
     }
 
-    fn build(&self, fence: Option<Fence>) -> Result<kube::Client, ConnectError> {
+    fn build(&self, fence: Option<Fence>, token: Option<ServiceAccountToken>) -> Result<kube::Client, ConnectError> {
         let settings = |error| ConnectError::Settings(Box::new(error));
         let transport = Transport {
             http: self.http.clone(),
             fence,
+            token,
             user_agent: self.user_agent.clone(),
             head_timeout: self.head_timeout,
         };
@@ -230,6 +250,7 @@ pub struct NoAnswer(Duration);
 struct Transport {
     http: HttpClient<Dial, Body>,
     fence: Option<Fence>,
+    token: Option<ServiceAccountToken>,
     user_agent: HeaderValue,
     head_timeout: Duration,
 }
@@ -245,6 +266,22 @@ impl tower::Service<Request<Body>> for Transport {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let Some(token) = self.token.clone() else { return self.send(request) };
+        let transport = self.clone();
+        Box::pin(async move {
+            let header = token.header().await?;
+            request.headers_mut().insert(http::header::AUTHORIZATION, header.clone());
+            let response = transport.send(request).await?;
+            if response.status() == http::StatusCode::UNAUTHORIZED {
+                token.invalidate(&header).await;
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl Transport {
+    fn send(&self, mut request: Request<Body>) -> <Self as tower::Service<Request<Body>>>::Future {
         request.headers_mut().insert(http::header::USER_AGENT, self.user_agent.clone());
         let reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         if let (false, Some(fence)) = (reads, &self.fence) {

@@ -75,6 +75,13 @@ impl Dial {
         Self { servers: servers.into(), next: Arc::new(next.into()), tls }
     }
 
+    /// A dialer for the same servers, with changed TLS settings.
+    pub(crate) fn with_tls(&self, change: impl FnOnce(&mut ClientConfig)) -> Self {
+        let mut tls = ClientConfig::clone(&self.tls);
+        change(&mut tls);
+        Self { tls: Arc::new(tls), ..self.clone() }
+    }
+
     async fn dial(self) -> Result<Link, DialError> {
         let count = self.servers.len();
         let first = self.next.load(Ordering::Relaxed);

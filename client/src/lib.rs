@@ -20,6 +20,7 @@ pub mod leadership;
 mod lease;
 pub mod queue;
 mod reflect;
+mod service_account;
 mod socket;
 
 pub use balancer::BalancerFlags;
@@ -31,3 +32,4 @@ pub use health::Health;
 pub use key::ObjectKey;
 pub use leadership::{Campaign, run_while_leading};
 pub use queue::{Outcome, Queue};
+pub use service_account::ServiceAccountToken;

@@ -109,6 +109,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             list.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect()
         };
         let mut body = quota.clone();
+        // An item of a list has neither.
+        (body["apiVersion"], body["kind"]) = (json!("v1"), json!("ResourceQuota"));
         body["status"] = json!({ "hard": print(&hard), "used": print(&used) });
         let text = |path: &str| quota.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned();
         let target = Target {

@@ -6,7 +6,6 @@ use k8s_openapi::{
     api::core::v1::{ConfigMap, Namespace, ServiceAccount},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
-use serde_json::json;
 
 use crate::{action::Action, meta};
 
@@ -61,13 +60,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             ..ConfigMap::default()
         })),
         Some(have) if have.data.as_ref() != Some(&data.clone().into()) => {
-            let mut body = json!({ "data": { ROOT_CA_KEY: &**wanted } });
-            for key in have.data.iter().flat_map(|data| data.keys()) {
-                if key != ROOT_CA_KEY {
-                    body["data"][key] = serde_json::Value::Null;
-                }
-            }
-            actions.push(Action::patch(&**have, body));
+            actions.push(Action::update(&ConfigMap { data: Some(data.into()), ..(**have).clone() }));
         }
         Some(_) => {}
     }
@@ -76,6 +69,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn observed(phase: &str) -> Observed {

@@ -75,6 +75,10 @@ impl ControllerLoop {
         Arc::new(Self { controller, context: Arc::clone(context), queue, state: Mutex::default() })
     }
 
+    pub(crate) fn name(&self) -> &'static str {
+        self.controller.name
+    }
+
     /// Works until `stop`. Work under way is dropped then; the fence has fallen already.
     pub(crate) async fn lead(self: Arc<Self>, executor: Executor, workers: usize, stop: CancellationToken) {
         let work = async {

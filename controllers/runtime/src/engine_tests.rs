@@ -10,12 +10,12 @@ use crate::{
     controllers,
     engine::{Controller, ControllerLoop},
     execute::Executor,
-    fake::Fake,
+    fake::{Fake, PROCESS},
     informers::Informers,
     pod_metrics::PodMetricsClient,
 };
 
-struct Cluster {
+pub(crate) struct Cluster {
     fake: Fake,
     stop: CancellationToken,
     loops: Vec<Arc<ControllerLoop>>,
@@ -28,7 +28,7 @@ impl Drop for Cluster {
 }
 
 /// Starts the named controllers against an API in memory.
-fn start(fake: &Fake, names: &[&str]) -> Cluster {
+pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let stop = CancellationToken::new();
     let client = fake.client();
     let context = Arc::new(Context {
@@ -39,21 +39,24 @@ fn start(fake: &Fake, names: &[&str]) -> Cluster {
         scale_history: Mutex::default(),
         settings: Settings {
             root_ca: Some("PEM".into()),
-            fills_tokens: false,
-            signs: false,
+            fills_tokens: true,
+            signs: true,
             signing_validity_max: std::time::Duration::from_secs(3600),
             reserved: Default::default(),
             node_grace: std::time::Duration::from_secs(40),
             cluster_cidr: Some("10.244.0.0/16".parse().unwrap()),
             service_cidr: None,
             node_mask: 24,
-            terminated_pods_max: 0,
-            load_balancer_cidr: None,
-            cloud: false,
+            terminated_pods_max: 1,
+            load_balancer_cidr: Some("192.0.2.0/24".parse().unwrap()),
+            cloud: true,
         },
     });
     let recorder = Recorder::start(client.clone(), "test", "test", stop.clone());
-    let executor = Executor { client, recorder, authority: None };
+    let authority = Arc::new(xebec_pki::Authority::create("test").unwrap());
+    if names.contains(&"garbage-collector-controller") {
+        tokio::spawn(Arc::clone(&context.garbage).watch(client, Arc::clone(&context.discovery), stop.clone()));
+    }
     let chosen = |controller: &&&Controller| names.contains(&controller.name);
     let loops: Vec<_> = controllers::ALL_CONTROLLERS
         .iter()
@@ -61,7 +64,9 @@ fn start(fake: &Fake, names: &[&str]) -> Cluster {
         .map(|controller| ControllerLoop::new(controller, &context))
         .collect();
     for each in &loops {
-        tokio::spawn(Arc::clone(each).lead(executor.clone(), 4, stop.clone()));
+        let client_as = |account: Option<&str>| Ok::<_, ()>(fake.client_as(account.unwrap_or(PROCESS)));
+        let executor = Executor::new(each.name(), client_as, recorder.clone(), Some(Arc::clone(&authority))).unwrap();
+        tokio::spawn(Arc::clone(each).lead(executor, 4, stop.clone()));
     }
     Cluster { fake: fake.clone(), stop, loops }
 }

@@ -9,6 +9,8 @@ use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
+use crate::accounts::{self, Delegation};
+
 /// Writes of one key under way at once.
 const WRITES_AT_ONCE_MAX: usize = 16;
 /// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.
@@ -60,8 +62,10 @@ impl Error {
 #[derive(Clone)]
 pub(crate) struct Executor {
     pub(crate) client: Client,
-    pub(crate) recorder: Recorder,
-    pub(crate) authority: Option<Arc<Authority>>,
+    delegate: Option<(Delegation, Client)>,
+    update_only: &'static [&'static str],
+    recorder: Recorder,
+    authority: Option<Arc<Authority>>,
 }
 
 /// What came of a list of actions.
@@ -72,6 +76,18 @@ pub(crate) struct Execution {
 }
 
 impl Executor {
+    /// The executor of `controller`; `client_as` creates the client of a ServiceAccount.
+    pub(crate) fn new<E>(
+        controller: &str,
+        client_as: impl Fn(Option<&str>) -> Result<Client, E>,
+        recorder: Recorder,
+        authority: Option<Arc<Authority>>,
+    ) -> Result<Self, E> {
+        let delegate = Delegation::of(controller).map(|to| Ok((to, client_as(Some(to.account))?))).transpose()?;
+        let client = client_as(accounts::account(controller))?;
+        Ok(Self { client, delegate, update_only: accounts::update_only(controller), recorder, authority })
+    }
+
     /// Carries out `actions` in order until one fails.
     pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
         let mut done = Execution { written: Vec::new(), wake: None, result: Ok(()) };
@@ -132,7 +148,7 @@ impl Executor {
                 settle(&name, &target, answer)
             }
             Action::Patch { target, subresource, body } => {
-                let answer = self.send(Method::PATCH, &target, subresource, &body).await;
+                let answer = self.patch(&target, subresource, &body).await;
                 settle(&name, &target, answer)
             }
             Action::Delete { target, options } => self.delete(&name, &target, &options).await,
@@ -147,6 +163,16 @@ impl Executor {
         }
     }
 
+    async fn patch(&self, target: &Target, subresource: Option<&str>, patch: &Value) -> Result<Value, kube::Error> {
+        if !self.update_only.contains(&&*target.resource.plural) {
+            return self.send(Method::PATCH, target, subresource, patch).await;
+        }
+        // A UID or resourceVersion in the patch replaces the object's, and so stays a precondition.
+        let mut object = self.send(Method::GET, target, None, &Value::Null).await?;
+        json_patch::merge(&mut object, patch);
+        self.send(Method::PUT, target, subresource, &object).await
+    }
+
     async fn send(
         &self,
         method: Method,
@@ -157,6 +183,7 @@ impl Executor {
         let name = Some(target.name.as_str()).filter(|name| !name.is_empty() && method != Method::POST);
         let path = target.resource.path(target.namespace.as_deref(), name, subresource);
         let content = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let delegate = self.delegate.as_ref().filter(|(to, _)| to.covers(&method, &target.resource.plural));
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -164,7 +191,7 @@ impl Executor {
             .header(http::header::ACCEPT, "application/json")
             .body(body.to_string().into_bytes())
             .map_err(kube::Error::HttpError)?;
-        self.client.request(request).await
+        delegate.map_or(&self.client, |(_, client)| client).request(request).await
     }
 
     async fn verify(&self, action: &str, target: Target, uid: &str) -> Result<Option<PendingWrite>, Error> {
@@ -322,7 +349,7 @@ impl Executor {
         let answer: Value = self.client.request(request).await.map_err(|error| refused(action, None, error))?;
         let token = answer["status"]["token"].as_str().unwrap_or_default();
         body["data"]["token"] = json!(base64::Engine::encode(&base64::engine::general_purpose::STANDARD, token));
-        let answer = self.send(Method::PATCH, target, None, &body).await;
+        let answer = self.patch(target, None, &body).await;
         settle(action, target, answer)
     }
 }

@@ -1,6 +1,10 @@
 //! An API server in memory for tests of the engine: objects, versions, watches that can be held back.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+};
 
 use futures::{StreamExt, stream};
 use http::{Method, Request, Response};
@@ -11,6 +15,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+/// Stands for the identity of the controller manager itself.
+pub(crate) const PROCESS: &str = "kube-controller-manager";
+
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 type Id = (String, String, String);
 
@@ -18,6 +25,8 @@ type Id = (String, String, String);
 pub(crate) struct State {
     pub(crate) objects: BTreeMap<Id, Value>,
     pub(crate) log: Vec<String>,
+    /// Every request for a resource, as `ACCOUNT VERB GROUP RESOURCE[/SUBRESOURCE]`.
+    pub(crate) audit: BTreeSet<String>,
     history: Vec<(u64, String, String)>,
     version: u64,
     held: bool,
@@ -37,10 +46,14 @@ impl Fake {
     }
 
     pub(crate) fn client(&self) -> kube::Client {
-        let fake = self.clone();
+        self.client_as(PROCESS)
+    }
+
+    pub(crate) fn client_as(&self, account: &str) -> kube::Client {
+        let (fake, account) = (self.clone(), account.to_owned());
         let service = tower::service_fn(move |request| {
-            let fake = fake.clone();
-            async move { Ok::<_, Infallible>(fake.answer(request).await) }
+            let (fake, account) = (fake.clone(), account.clone());
+            async move { Ok::<_, Infallible>(fake.answer(&account, request).await) }
         });
         kube::Client::new(service, "default")
     }
@@ -120,18 +133,24 @@ impl Fake {
         object
     }
 
-    async fn answer(&self, request: Request<Body>) -> Answer {
+    async fn answer(&self, account: &str, request: Request<Body>) -> Answer {
         let (parts, body) = request.into_parts();
         let body = body.collect().await.expect("bodies in memory are whole").to_bytes();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path: Vec<&str> = parts.uri.path().trim_matches('/').split('/').collect();
-        let rest = if path[0] == "api" { &path[2..] } else { &path[3..] };
+        if let Some(document) = discovery(&path) {
+            return reply(&document);
+        }
+        let (group, rest) = if path[0] == "api" { ("core", &path[2..]) } else { (path[1], &path[3..]) };
         let (namespace, rest) = match rest {
-            ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
+            ["namespaces", namespace, rest @ ..] if !matches!(rest, [] | ["status" | "finalize"]) => (*namespace, rest),
             rest => ("", rest),
         };
         let (plural, name) = (rest[0], rest.get(1).copied());
         let query = parts.uri.query().unwrap_or_default();
+        let resource = rest.get(2).map_or(plural.to_owned(), |subresource| format!("{plural}/{subresource}"));
+        self.state.lock().audit.insert(format!("{account} {} {group} {resource}", verb(&parts.method, name, query)));
+        self.delivered.send_modify(|_| {});
         if parts.method != Method::GET {
             let entry = format!("{} {}", parts.method, parts.uri.path());
             self.state.lock().log.push(entry);
@@ -139,7 +158,14 @@ impl Fake {
         let id = |name: &str| (plural.to_owned(), namespace.to_owned(), name.to_owned());
         match (parts.method, name) {
             (Method::GET, None) if query.contains("watch=") => self.watch(plural, query),
-            (Method::GET, None) => self.list(plural),
+            (Method::GET, None) => self.list(plural, namespace),
+            (Method::POST, None) if plural == "subjectaccessreviews" => {
+                reply(&json!({ "status": { "allowed": true } }))
+            }
+            (Method::POST, Some(_)) if resource.ends_with("/token") => reply(&json!({ "status": { "token": "t" } })),
+            (Method::GET, Some(name)) if resource.ends_with("/scale") => reply(&json!({
+                "metadata": { "name": name }, "spec": { "replicas": 1 }, "status": { "selector": format!("app={name}") } })),
+            (Method::PUT, Some(_)) if resource.ends_with("/scale") => reply(&body),
             (Method::POST, None) => {
                 let mut object = body;
                 let version = self.state.lock().version;
@@ -167,7 +193,7 @@ impl Fake {
                     }
                     Method::PATCH => {
                         let mut object = old;
-                        merge(&mut object, &body);
+                        json_patch::merge(&mut object, &body);
                         reply(&self.store(id(name), Some(object)))
                     }
                     _ => reply(&self.store(id(name), None)),
@@ -177,8 +203,9 @@ impl Fake {
         }
     }
 
-    fn list(&self, plural: &str) -> Answer {
-        let items = self.of(plural);
+    fn list(&self, plural: &str, namespace: &str) -> Answer {
+        let mut items = self.of(plural);
+        items.retain(|item| namespace.is_empty() || item["metadata"]["namespace"] == namespace);
         let version = self.state.lock().version.to_string();
         reply(&json!({ "kind": "List", "metadata": { "resourceVersion": version }, "items": items }))
     }
@@ -220,18 +247,26 @@ fn failure(code: u16, reason: &str) -> Answer {
     response
 }
 
-fn merge(target: &mut Value, patch: &Value) {
-    let Some(fields) = patch.as_object() else {
-        *target = patch.clone();
-        return;
-    };
-    for (key, value) in fields {
-        if value.is_null() {
-            if let Some(object) = target.as_object_mut() {
-                object.remove(key);
-            }
-        } else {
-            merge(&mut target[key], value);
-        }
+fn verb(method: &Method, name: Option<&str>, query: &str) -> &'static str {
+    match (method.as_str(), name) {
+        ("GET", None) if query.contains("watch=") => "watch",
+        ("GET", None) => "list",
+        ("GET", _) => "get",
+        ("POST", _) => "create",
+        ("PUT", _) => "update",
+        ("PATCH", _) => "patch",
+        (_, None) => "deletecollection",
+        (_, Some(_)) => "delete",
+    }
+}
+
+/// Discovery lists ConfigMaps and ReplicationControllers only.
+fn discovery(path: &[&str]) -> Option<Value> {
+    let resource = |name: &str, kind: &str| json!({ "name": name, "singularName": "", "kind": kind, "namespaced": true, "verbs": ["list", "watch", "delete"] });
+    match path {
+        ["apis"] => Some(json!({ "groups": [] })),
+        ["api", "v1"] => Some(json!({ "groupVersion": "v1", "resources":
+            [resource("configmaps", "ConfigMap"), resource("replicationcontrollers", "ReplicationController")] })),
+        _ => None,
     }
 }

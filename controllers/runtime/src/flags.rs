@@ -14,6 +14,9 @@ pub struct Flags {
     /// Identity of this instance in leader election [default: the host name and a UUID].
     #[arg(long)]
     pub leader_elect_identity: Option<String>,
+    /// Run each controller under its own ServiceAccount in kube-system, limited to its `system:controller:*` role.
+    #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub use_service_account_credentials: bool,
     /// CIDR of all pod IPs; each node gets a subnet of it.
     #[arg(long)]
     pub cluster_cidr: Option<IpNet>,

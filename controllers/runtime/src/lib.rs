@@ -6,6 +6,9 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
+#[cfg(test)]
+mod accounts_tests;
 mod context;
 mod controllers;
 mod discovery;

@@ -11,6 +11,7 @@ use xebec_controllers_core::csr;
 use xebec_pki::Authority;
 
 use crate::{
+    accounts::Credentials,
     context::{Context, Settings},
     controllers,
     discovery::Discovery,
@@ -98,7 +99,10 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     health.ready.store(true, Ordering::Relaxed);
 
     let work = LeaderTask {
-        connection: connection.clone(),
+        credentials: Arc::new(Credentials::new(
+            &connection,
+            if flags.use_service_account_credentials { &table } else { &[] },
+        )?),
         context,
         loops,
         authority,
@@ -127,7 +131,7 @@ async fn lead(flags: &Flags, connection: Connection, work: LeaderTask, stop: Can
 /// What one leadership needs.
 #[derive(Clone)]
 struct LeaderTask {
-    connection: Connection,
+    credentials: Arc<Credentials>,
     context: Arc<Context>,
     loops: Vec<Arc<ControllerLoop>>,
     authority: Option<Arc<Authority>>,
@@ -138,27 +142,26 @@ struct LeaderTask {
 
 impl LeaderTask {
     async fn lead(self, fence: Fence, stop: CancellationToken) {
-        let client = match self.connection.fenced(&fence) {
-            Ok(client) => client,
-            Err(error) => {
-                tracing::error!(%error, "failed to create a fenced client");
-                return;
-            }
-        };
         self.health.leading.store(true, Ordering::Relaxed);
-        let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
-        let executor = Executor { client, recorder, authority: self.authority.clone() };
-        // What an earlier leader wrote last must be seen before anything is decided.
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = self.context.informers.catch_up_with_store(&executor.client) => {
-                let runs = self.loops.iter().map(|each| {
-                    Arc::clone(each).lead(executor.clone(), self.workers, stop.clone())
-                });
-                futures::future::join_all(runs).await;
-            }
+        if let Some(Err(error)) = stop.run_until_cancelled(self.run_controllers(&fence, &stop)).await {
+            tracing::error!(%error, "failed to create a fenced client");
         }
         self.health.leading.store(false, Ordering::Relaxed);
+    }
+
+    async fn run_controllers(&self, fence: &Fence, stop: &CancellationToken) -> Result<(), ConnectError> {
+        let client = self.credentials.client(None, fence)?;
+        let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
+        // The previous leader's last writes must be in the caches before anything is decided.
+        self.context.informers.catch_up_with_store(&client).await;
+        let mut runs = Vec::new();
+        for each in &self.loops {
+            let client_as = |account: Option<&str>| self.credentials.client(account, fence);
+            let executor = Executor::new(each.name(), client_as, recorder.clone(), self.authority.clone())?;
+            runs.push(Arc::clone(each).lead(executor, self.workers, stop.clone()));
+        }
+        futures::future::join_all(runs).await;
+        Ok(())
     }
 }
 

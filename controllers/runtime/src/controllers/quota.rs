@@ -93,11 +93,10 @@ fn count<'a>(
             executor.client.request::<Value>(request).await
         };
         let quotas = Resource::of::<k8s_openapi::api::core::v1::ResourceQuota>();
-        let quota = match read(quotas.path(Some(&key.namespace), Some(&key.name), None)).await {
-            Ok(quota) => quota,
-            Err(error) if failure::is_not_found(&error) => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
+        // Its role may list quotas, but not get them.
+        let path =
+            format!("{}?fieldSelector=metadata.name%3D{}", quotas.path(Some(&key.namespace), None, None), key.name);
+        let Some(quota) = read(path).await?.pointer_mut("/items/0").map(Value::take) else { return Ok(Vec::new()) };
         let catalog = context.discovery.catalog(&executor.client).await?;
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for served in catalog.kinds.iter().filter(|served| served.resource.namespaced && served.allows(&["list"])) {
