@@ -10,7 +10,7 @@ use std::{
     collections::BTreeMap,
     fs, io,
     os::unix::fs::{PermissionsExt, chown},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use async_trait::async_trait;
@@ -257,6 +257,8 @@ fn host_path(source: &HostPathVolumeSource, volume: &str) -> Result<Mounted, Vol
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     #[tokio::test]
