@@ -129,6 +129,8 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
         service_account_private_key_file: file("sa.key"),
         cluster_signing_cert_file: file("ca.crt"),
         cluster_signing_key_file: file("ca.key"),
+        apiserver_cert_file: file("apiserver.crt"),
+        use_service_account_credentials: true,
         node_monitor_grace_period: master.node_monitor_grace_period,
         health_address: master.controllers_health_address,
     });
