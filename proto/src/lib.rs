@@ -5,6 +5,8 @@
 //! `.proto` file under `proto/` appears here by itself, under its package's name. Beside them stands [`was_not_sent`], which all who
 //! repeat calls ask.
 
+#![forbid(unsafe_code)]
+
 mod unsent;
 
 pub use unsent::was_not_sent;

@@ -5,6 +5,8 @@
 //! machine that is slower for a while is slower for both. `--structure` measures what differs by structure instead: see
 //! [`structure`].
 
+#![forbid(unsafe_code)]
+
 mod gap;
 mod line;
 mod load;

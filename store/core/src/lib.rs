@@ -11,6 +11,8 @@
 //! - Leases on the leader: [`LeaseTable`], [`ClusterClock`].
 //! - [`MemoryStore`] is a whole keyspace in memory, for tests and tools.
 
+#![forbid(unsafe_code)]
+
 mod answer;
 mod apply;
 pub mod auth;

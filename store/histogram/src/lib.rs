@@ -5,6 +5,8 @@
 //! manifest puts this in its place, with as much of its interface as openraft calls. Nobody here reads these histograms:
 //! openraft shows them only with its feature `runtime-stats`.
 
+#![forbid(unsafe_code)]
+
 use std::{fmt, marker::PhantomData};
 
 /// Buckets: for zero, and for every position that a number's highest bit can have.

@@ -9,6 +9,8 @@
 //! Invariant: an entry whose callback reported success is found by every later [`Log::open`], or the open fails and
 //! names the file and the offset.
 
+#![forbid(unsafe_code)]
+
 mod commit_hint;
 mod direct;
 mod durations;

@@ -1,5 +1,7 @@
 //! Randomness from a seed, for simulations and fuzzing: nothing that runs for real throws these dice.
 
+#![forbid(unsafe_code)]
+
 /// A small generator (SplitMix64, Steele, Lea and Flood 2014). Equal seeds give equal sequences for ever, which no
 /// library's default generator promises.
 #[derive(Debug, Clone)]

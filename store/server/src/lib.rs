@@ -3,6 +3,8 @@
 //! One file per service; `convert` turns messages into commands, `status` holds every error text clients match on,
 //! `listen` the ports, `run` puts it together.
 
+#![forbid(unsafe_code)]
+
 mod access;
 mod auth;
 mod auth_records;

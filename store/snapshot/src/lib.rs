@@ -27,6 +27,8 @@
 //! ([`Layout`]), once to write. That needs no disk space at all, and reads twice what is read once.
 //! [`Database`] reads it back and checks every page.
 
+#![forbid(unsafe_code)]
+
 mod check;
 mod contents;
 mod error;

@@ -5,6 +5,8 @@
 //! wakes up the other side. So a flush waits until the tasks that are ready have had their turn, and takes along what they wrote:
 //! microseconds, and never longer than there is work. A leader under puts makes a third fewer writes.
 
+#![forbid(unsafe_code)]
+
 use std::{
     io::{self, ErrorKind, IoSlice},
     pin::{Pin, pin},
