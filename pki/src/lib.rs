@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod authority;
+mod client_ca;
 mod connect;
 mod csr;
 mod identity;
@@ -19,6 +20,7 @@ mod unverified;
 mod verifier;
 
 pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOptions, Usage};
+pub use client_ca::{ClientCa, server_config_for_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
 pub use identity::{Identity, spki_sha256};
 pub use master::{ClusterAuthorities, MasterNames};
