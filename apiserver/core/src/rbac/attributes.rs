@@ -1,12 +1,12 @@
-//! What an authorizer is asked, and its answer.
+//! The attributes of an authorization request, and the decision of RBAC or the node authorizer.
 
 use crate::context::User;
 use crate::request::RequestInfo;
 
-/// The question: may this user do this?
+/// A user, and the action to be authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes<'a> {
-    /// Who asks.
+    /// The user.
     pub user: &'a User,
     /// `get`, `list`, ..., or the lower-cased method for paths.
     pub verb: &'a str,
@@ -42,7 +42,7 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// Of a question about a resource.
+    /// Of an action on a resource.
     pub fn of_resource(
         user: &'a User,
         verb: &'a str,
@@ -64,17 +64,17 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// The answer.
+/// An authorizer's decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Yes, and why.
+    /// Allowed, with the reason.
     Allow(String),
     /// This authorizer knows no reason to allow it; the next one is asked.
     NoOpinion(String),
 }
 
 impl Decision {
-    /// Whether it is yes.
+    /// Whether the action is allowed.
     pub fn is_allowed(&self) -> bool {
         matches!(self, Self::Allow(_))
     }
@@ -87,7 +87,7 @@ impl Decision {
     }
 }
 
-/// Upstream's sentence for a refusal (apiserver `handlers/responsewriters/errors.go`). The Status message wraps it:
+/// Upstream's message for a forbidden request (apiserver `handlers/responsewriters/errors.go`). The Status message wraps it:
 /// `pods is forbidden: <this>`; for paths it is `forbidden: <this>`.
 pub fn forbidden_message(attributes: &Attributes<'_>, reason: &str) -> String {
     let user = &attributes.user.name;
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_read_as_upstream() {
+    fn forbidden_messages_match_upstream() {
         let user = User::new("x", &[]);
         let a = Attributes::of_resource(&user, "list", "", "pods", "y", "");
         assert_eq!(

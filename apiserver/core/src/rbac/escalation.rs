@@ -1,4 +1,4 @@
-//! Nobody hands out rights they do not hold (kubernetes `pkg/registry/rbac/validation`).
+//! Privilege escalation prevention: a user can grant only permissions that they hold (kubernetes `pkg/registry/rbac/validation`).
 
 use serde_json::Value;
 use xebec_api::meta;
@@ -6,7 +6,14 @@ use xebec_api::meta;
 use super::attributes::Attributes;
 use super::index::{RbacIndex, authorize};
 use super::rule::Rule;
-use crate::context::User;
+use crate::context::{SYSTEM_MASTERS, User};
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+/// Memory for the single grants of one role: about 50,000 of them. The role `admin` has fewer than 1,000.
+const GRANTS_BYTES_MAX: usize = 16 << 20;
+const GRANT_OVERHEAD_BYTES: usize = 256;
+/// Missing permissions that an error lists.
+const LISTED_GRANTS_MAX: usize = 100;
 
 /// The rules of `wanted` that `held` does not cover, broken into single grants.
 pub fn covers(held: &[Rule], wanted: &[Rule]) -> Result<(), Vec<Rule>> {
@@ -55,50 +62,106 @@ fn rule_covers(held: &Rule, one: &Rule) -> bool {
     verb_ok && names_ok && held.matches_group(group) && held.matches_resource(resource, subresource)
 }
 
-/// Checks a create or update of a Role, ClusterRole, RoleBinding or ClusterRoleBinding. The error is the text after
-/// `... is forbidden: `.
+/// A write that grants permissions which its user does not hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Escalation {
+    /// The text after `... is forbidden: `.
+    pub message: String,
+    verb: &'static str,
+    resource: &'static str,
+    namespace: String,
+    name: String,
+}
+
+impl Escalation {
+    /// The permission that allows the write nevertheless: `escalate` or `bind` on the role.
+    pub fn overriding_permission<'a>(&'a self, user: &'a User) -> Attributes<'a> {
+        Attributes::of_resource(user, self.verb, GROUP, self.resource, &self.namespace, &self.name)
+    }
+}
+
+/// Checks a create or update of a Role, ClusterRole, RoleBinding or ClusterRoleBinding, with RBAC as the only authorizer.
+/// The error is the text after `... is forbidden: `.
 pub fn escalation_check(index: &RbacIndex, user: &User, new: &Value, old: Option<&Value>) -> Result<(), String> {
+    match find_escalation(index, user, new, old) {
+        Some(found) if !authorize(index, &found.overriding_permission(user)).is_allowed() => Err(found.message),
+        _ => Ok(()),
+    }
+}
+
+/// Compares what a role or binding grants with what `user` holds.
+///
+/// Any change counts, not only one of rules or subjects: a label aggregates a ClusterRole into another, and an annotation
+/// turns off the repair of a bootstrap role. Only the garbage collector's fields are exempt.
+pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<&Value>) -> Option<Escalation> {
+    if user.in_group(SYSTEM_MASTERS) || old.is_some_and(|old| without_gc_fields(old) == without_gc_fields(new)) {
+        return None;
+    }
     let namespace = meta::namespace(new);
-    let (verb, resource, name, wanted) = match meta::kind(new) {
+    let resource_of = |kind: &str| if kind == "Role" { "roles" } else { "clusterroles" };
+    let held = index.rules_for(user, namespace);
+    let (verb, kind, name, result) = match meta::kind(new) {
         kind @ ("Role" | "ClusterRole") => {
-            let unchanged =
-                old.is_some_and(|old| old["rules"] == new["rules"] && old["aggregationRule"] == new["aggregationRule"]);
-            if unchanged {
-                return Ok(());
+            let rules: Vec<Rule> = meta::list_at(new, &["rules"]).iter().map(Rule::from_value).collect();
+            let mut result = confirm_held(user, &held, &rules);
+            // An aggregated role may come to hold anything, and so removing its rule may take anything away.
+            let aggregates =
+                |role: &Value| !meta::list_at(role, &["aggregationRule", "clusterRoleSelectors"]).is_empty();
+            if (aggregates(new) || old.is_some_and(aggregates)) && covers(&held, &full_authority()).is_err() {
+                result = result.and(Err("must have cluster-admin privileges to use the aggregationRule".to_owned()));
             }
-            let mut rules: Vec<Rule> = meta::list_at(new, &["rules"]).iter().map(Rule::from_value).collect();
-            if new.get("aggregationRule").is_some_and(|rule| !rule.is_null()) {
-                // An aggregated role may come to hold anything.
-                let all = || vec!["*".to_owned()];
-                rules.push(Rule { verbs: all(), api_groups: all(), resources: all(), ..Rule::default() });
-                rules.push(Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() });
-            }
-            let resource = if kind == "Role" { "roles" } else { "clusterroles" };
-            ("escalate", resource, meta::name(new).to_owned(), rules)
+            ("escalate", kind, meta::name(new), result)
         }
         "RoleBinding" | "ClusterRoleBinding" => {
-            if old.is_some_and(|old| old["roleRef"] == new["roleRef"] && old["subjects"] == new["subjects"]) {
-                return Ok(());
-            }
-            let kind = meta::str_at(new, &["roleRef", "kind"]);
-            let name = meta::str_at(new, &["roleRef", "name"]);
-            let resource = if kind == "Role" { "roles" } else { "clusterroles" };
-            let rules = index.role_rules(kind, namespace, name).map(<[Rule]>::to_vec);
-            let asked = Attributes::of_resource(user, "bind", "rbac.authorization.k8s.io", resource, namespace, name);
-            if authorize(index, &asked).is_allowed() {
-                return Ok(());
-            }
-            let rules = rules.ok_or_else(|| format!("{resource}.rbac.authorization.k8s.io {name:?} not found"))?;
-            ("bind", resource, name.to_owned(), rules)
+            let (kind, name) = (meta::str_at(new, &["roleRef", "kind"]), meta::str_at(new, &["roleRef", "name"]));
+            let result = match index.role_rules(kind, namespace, name) {
+                Some(rules) => confirm_held(user, &held, rules),
+                None => Err(format!("{}.{GROUP} {name:?} not found", resource_of(kind))),
+            };
+            ("bind", kind, name, result)
         }
-        _ => return Ok(()),
+        _ => return None,
     };
-    let asked = Attributes::of_resource(user, verb, "rbac.authorization.k8s.io", resource, namespace, &name);
-    if authorize(index, &asked).is_allowed() {
+    let (namespace, name) = (namespace.to_owned(), name.to_owned());
+    result.err().map(|message| Escalation { message, verb, resource: resource_of(kind), namespace, name })
+}
+
+fn without_gc_fields(object: &Value) -> Value {
+    let mut object = object.clone();
+    for field in ["ownerReferences", "finalizers", "managedFields", "resourceVersion", "selfLink"] {
+        meta::metadata_mut(&mut object).remove(field);
+    }
+    object
+}
+
+fn full_authority() -> [Rule; 2] {
+    let all = || vec!["*".to_owned()];
+    [
+        Rule { verbs: all(), api_groups: all(), resources: all(), ..Rule::default() },
+        Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() },
+    ]
+}
+
+fn confirm_held(user: &User, held: &[Rule], wanted: &[Rule]) -> Result<(), String> {
+    if covers(held, &full_authority()).is_ok() {
         return Ok(());
     }
-    covers(&index.rules_for(user, namespace), &wanted).map_err(|missing| {
-        let list: Vec<String> = missing.iter().map(Rule::to_string).collect();
+    // The lists of a rule multiply: a small role can stand for billions of single grants.
+    let cost = |rule: &Rule| {
+        let lists = [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls];
+        let longest = |list: &Vec<String>| list.iter().map(String::len).max().unwrap_or(0);
+        let grant_bytes = GRANT_OVERHEAD_BYTES + lists.into_iter().map(longest).sum::<usize>();
+        lists.into_iter().map(|list| list.len().max(1)).fold(grant_bytes, usize::saturating_mul)
+    };
+    if wanted.iter().map(cost).fold(0, usize::saturating_add) > GRANTS_BYTES_MAX {
+        return Err(format!(
+            "the role's combinations of verb, group, resource and name exceed the limit of {} MiB of the escalation \
+             check; this write needs the verb escalate or bind",
+            GRANTS_BYTES_MAX >> 20
+        ));
+    }
+    covers(held, wanted).map_err(|missing| {
+        let list: Vec<String> = missing.iter().take(LISTED_GRANTS_MAX).map(Rule::to_string).collect();
         format!(
             "user {:?} (groups={:?}) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,
@@ -113,8 +176,54 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// An index in which the user `u` holds one rule.
+    fn holding(rule: Value) -> (RbacIndex, User) {
+        let mut index = RbacIndex::default();
+        index.apply(&json!({"kind": "ClusterRole", "metadata": {"name": "r"}, "rules": [rule]}));
+        index.apply(&json!({"kind": "ClusterRoleBinding", "metadata": {"name": "b"},
+            "roleRef": {"kind": "ClusterRole", "name": "r"}, "subjects": [{"kind": "User", "name": "u"}]}));
+        (index, User::new("u", &[]))
+    }
+
     #[test]
-    fn rights_not_held_cannot_be_granted() {
+    fn any_change_but_the_garbage_collectors_is_checked() {
+        let on_roles =
+            |verb: &str| holding(json!({"apiGroups": [GROUP], "resources": ["clusterroles"], "verbs": [verb]}));
+        let secrets = json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]);
+        let strong = json!({"kind": "ClusterRole", "metadata": {"name": "x"}, "rules": secrets});
+        let aggregated = json!({"kind": "ClusterRole", "metadata": {"name": "x"},
+            "aggregationRule": {"clusterRoleSelectors": [{}]}});
+        let binding = json!({"kind": "ClusterRoleBinding", "metadata": {"name": "x"},
+            "roleRef": {"kind": "ClusterRole", "name": "other"}});
+        let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
+        for (old, patch, needed) in [
+            (&strong, label.clone(), "escalate"),
+            (&strong, json!({"metadata": {"annotations": {"a": "b"}}}), "escalate"),
+            (&strong, json!({"metadata": {"finalizers": ["a/b"]}}), "update"),
+            (&strong, json!({"rules": null, "aggregationRule": {"clusterRoleSelectors": [{}]}}), "escalate"),
+            (&aggregated, label.clone(), "escalate"),
+            (&aggregated, json!({"aggregationRule": null}), "escalate"),
+            (&binding, label, "bind"),
+        ] {
+            let mut new = old.clone();
+            json_patch::merge(&mut new, &patch);
+            let passes = |(index, user): (RbacIndex, User)| escalation_check(&index, &user, &new, Some(old)).is_ok();
+            assert!(passes(on_roles(needed)), "{patch}");
+            assert_eq!(passes(on_roles("update")), needed == "update", "{patch}");
+        }
+    }
+
+    #[test]
+    fn a_role_of_very_many_combinations_is_not_expanded() {
+        let (index, user) = holding(json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}));
+        let many: Vec<String> = (0..1000).map(|n| n.to_string()).collect();
+        let role = json!({"kind": "Role", "metadata": {"name": "x", "namespace": "n"},
+            "rules": [{"apiGroups": many, "resources": many, "verbs": many, "resourceNames": many}]});
+        assert!(escalation_check(&index, &user, &role, None).unwrap_err().contains("limit of 16 MiB"));
+    }
+
+    #[test]
+    fn permissions_not_held_cannot_be_granted() {
         let mut index = RbacIndex::default();
         index.apply(&json!({"kind": "ClusterRole", "metadata": {"name": "r"},
             "rules": [{"apiGroups": [""], "resources": ["pods", "pods/log"], "verbs": ["get"]}]}));

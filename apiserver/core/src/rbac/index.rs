@@ -182,11 +182,19 @@ fn read_binding(object: &Value) -> Binding {
 /// Whether RBAC allows it. Members of `system:masters` always may, whatever the roles say, as upstream's privileged
 /// group authorizer decides before RBAC is asked.
 pub fn authorize(index: &RbacIndex, asked: &Attributes<'_>) -> Decision {
+    authorize_without(index, asked, None)
+}
+
+/// As [`authorize`], but skips the bindings of the Role with this name.
+pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipped_role: Option<&str>) -> Decision {
     if asked.user.in_group(SYSTEM_MASTERS) {
         return Decision::Allow(String::new());
     }
     let mut reason = None;
     index.visit_rules(asked.user, asked.namespace, |rule, binding, subject| {
+        if binding.role_kind == "Role" && skipped_role == Some(&binding.role_name) {
+            return false;
+        }
         // A namespaced binding gives nothing outside resources of its namespace.
         if !rule.allows(asked) || (!asked.resource_request && !binding.namespace.is_empty()) {
             return false;
