@@ -8,18 +8,24 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+pub mod audit;
+pub mod authn;
+pub mod authz;
 pub mod cel;
 pub mod components;
+pub mod config_file;
 mod context;
 pub mod conversion;
 pub mod custom;
 pub mod defaults;
 mod deprecated;
 pub mod egress;
+pub mod encryption;
 pub mod eviction;
 pub mod failure_detector;
 pub mod fields;
 pub mod flow_control;
+pub mod kubeconfig;
 pub mod limits;
 pub mod openapi;
 pub mod patch;

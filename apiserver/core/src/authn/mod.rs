@@ -1,0 +1,7 @@
+//! The pure parts of authentication.
+
+pub mod config;
+pub mod jwt;
+pub mod token_file;
+pub mod trust;
+mod user_info;
