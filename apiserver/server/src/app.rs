@@ -1,6 +1,7 @@
 //! What every request needs, in one place.
 
 use crate::admission::WebhookConfigurations;
+use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
 use crate::egress::Egress;
@@ -35,8 +36,6 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// Longest lifetime of a ServiceAccount token in seconds; 0: no bound.
     pub max_token_seconds: u64,
-    /// PEM of the client CA, published for extension API servers.
-    pub client_ca_pem: String,
 }
 
 /// An API server.
@@ -47,6 +46,8 @@ pub struct App {
     pub authenticator: Authenticator,
     /// Authorization.
     pub authorizer: Arc<Authorizer>,
+    /// Auditing, if there is an audit policy.
+    pub auditor: Option<Arc<Auditor>>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
     /// Opens outgoing connections.
@@ -73,11 +74,13 @@ pub struct App {
 impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
-        let AppParts { objects, authenticator, authorizer, signing_key, egress, settings, fairness, stop } = parts;
+        let AppParts { objects, authenticator, authorizer, auditor, signing_key, egress, settings, fairness, stop } =
+            parts;
         Self {
             objects,
             authenticator,
             authorizer,
+            auditor,
             signing_key,
             egress,
             settings,
@@ -132,6 +135,8 @@ pub struct AppParts {
     pub authenticator: Authenticator,
     /// Authorization.
     pub authorizer: Arc<Authorizer>,
+    /// Auditing, if there is an audit policy.
+    pub auditor: Option<Arc<Auditor>>,
     /// Signs ServiceAccount tokens.
     pub signing_key: SigningKey,
     /// Opens outgoing connections.

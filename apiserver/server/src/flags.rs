@@ -89,6 +89,18 @@ pub struct Flags {
     /// Time for requests in flight to finish at shutdown, in seconds.
     #[arg(long, default_value_t = 5)]
     pub shutdown_grace_seconds: u64,
+    /// Optional authenticators.
+    #[command(flatten)]
+    pub authentication: crate::authn::AuthenticationFlags,
+    /// The chain of authorizers.
+    #[command(flatten)]
+    pub authorization: crate::authz::AuthorizationFlags,
+    /// Auditing.
+    #[command(flatten)]
+    pub audit: crate::audit::AuditFlags,
+    /// Encryption at rest.
+    #[command(flatten)]
+    pub encryption: crate::encryption::EncryptionFlags,
 }
 
 /// Parses a positive duration in Go's syntax.

@@ -31,6 +31,8 @@ pub struct Stored {
     pub object: Value,
     /// Revision of its last change.
     pub revision: i64,
+    /// Whether it is stored under another encryption key than the one that writes now.
+    pub is_stale: bool,
 }
 
 /// Access to all objects.
@@ -137,7 +139,7 @@ impl Objects {
         let (found, _) = self.store.get(&key).await?;
         let Some(kv) = found else { return Ok(None) };
         let object = served.decode(&kv.value, kv.mod_revision)?;
-        Ok(Some(Stored { key, object, revision: kv.mod_revision }))
+        Ok(Some(Stored { key, object, revision: kv.mod_revision, is_stale: kv.is_stale }))
     }
 
     /// Reads an object from the store as the cache would hold it.

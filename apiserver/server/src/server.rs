@@ -1,10 +1,12 @@
 //! Starting and stopping.
 
 use crate::app::{App, AppParts, Settings};
-use crate::authn::{Authenticator, SigningKey, read_verifying_keys};
+use crate::audit::Auditor;
+use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
 use crate::cache::Caches;
 use crate::egress::Egress;
+use crate::encryption::Encryption;
 use crate::filters::Fairness;
 use crate::http::serve;
 use crate::objects::Objects;
@@ -14,12 +16,11 @@ use crate::{Error, Flags, post_start, router};
 use futures::{FutureExt as _, future::BoxFuture};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use xebec_pki::{ClientTls, ServerTls};
+use xebec_pki::ClientTls;
 
 /// Time that background work may take to end after the last request.
 const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
@@ -52,26 +53,24 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     let local = listener
         .local_addr()
         .map_err(|source| Error::Listen { address: SocketAddr::new(flags.bind_address, 0), source })?;
-    let tls = xebec_pki::server_config(&ServerTls {
-        cert: flags.tls_cert_file.clone(),
-        key: flags.tls_private_key_file.clone(),
-        client_ca: Some(flags.client_ca_file.clone()),
-        require_client_cert: false,
-        alpn: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-    })
-    .map_err(|error| Error::Tls(error.to_string()))?;
     // Watches end at once; requests in flight get the grace period.
     let streams = stop.child_token();
     let background = CancellationToken::new();
     let app = Arc::new(build(&flags, local.port(), &streams, &background)?);
+    let tls = app.authenticator.client_cas.server_config(&flags.tls_cert_file, &flags.tls_private_key_file)?;
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
+    tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
     tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
     tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
     let present = tokio::spawn(post_start::present(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
+    let reloaded = Arc::clone(&app);
+    tasks.spawn(async move {
+        tokio::join!(reloaded.authenticator.reload(), reloaded.authorizer.reload(&reloaded.egress));
+    });
     let monitored = Arc::clone(&app);
     tasks.spawn(async move {
         let store = &monitored.objects.store;
@@ -82,6 +81,9 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     serve(listener, tls, handle, &app.store_health, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
     if tokio::time::timeout(BACKGROUND_GRACE, present).await.is_err() {
         tracing::debug!("the master's lease was not revoked in time");
+    }
+    if let Some(auditor) = &app.auditor {
+        auditor.flush().await;
     }
     background.cancel();
     tasks.abort_all();
@@ -99,25 +101,16 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         key: flags.etcd_keyfile.clone(),
     })
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
+    let registry = Registry::built_in();
+    let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
-    let objects = Arc::new(Objects::new(store, caches, Registry::built_in(), &flags.etcd_prefix));
-    let mut keys = Vec::new();
-    for path in &flags.service_account_key_file {
-        keys.extend(read_verifying_keys(path).map_err(|reason| Error::File { path: path.clone(), reason })?);
-    }
+    let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
     let signing = &flags.service_account_signing_key_file;
     let signing_key = SigningKey::read(signing).map_err(|reason| Error::File { path: signing.clone(), reason })?;
-    keys.push(signing_key.public.clone());
-    let issuers = flags.service_account_issuer.clone();
-    let audiences = if flags.api_audiences.is_empty() {
-        issuers.iter().take(1).cloned().collect()
-    } else {
-        flags.api_audiences.clone()
-    };
-    let authenticator =
-        Authenticator { keys, issuers, audiences, anonymous: flags.anonymous_auth, objects: Arc::clone(&objects) };
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?);
+    let address = SocketAddr::new(advertise_address, port);
+    let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
     let settings = Settings {
         advertise_address,
         port,
@@ -129,12 +122,12 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
-        client_ca_pem: read(&flags.client_ca_file)?,
     };
     Ok(App::new(AppParts {
         objects,
         authenticator,
-        authorizer: Arc::new(Authorizer::new()),
+        authorizer: Arc::new(Authorizer::new(&flags.authorization, &egress)?),
+        auditor: Auditor::new(&flags.audit, &egress)?,
         signing_key,
         egress,
         settings,
@@ -161,10 +154,6 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, Error> {
         flag: "service-node-port-range",
         reason: format!("{text:?} is not a range such as 30000-32767"),
     })
-}
-
-fn read(path: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(path).map_err(|error| Error::File { path: path.to_owned(), reason: error.to_string() })
 }
 
 /// The address of the default route where the server listens on all; nothing is sent to find it out.

@@ -4,6 +4,7 @@ mod definitions;
 mod fairness;
 mod guards;
 mod limits;
+mod security;
 mod silence;
 mod strictness;
 mod webhooks;

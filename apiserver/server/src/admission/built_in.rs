@@ -35,7 +35,7 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     if let Some(audience) = audience.await?? {
         let verb = "request-serviceaccounts-token-audience";
         let asked = rbac::Attributes::of_resource(user, verb, "", &audience, admitted.namespace, admitted.name);
-        if !authorizer.decide(&asked).is_allowed() {
+        if !authorizer.decide(&asked).await.is_allowed() {
             return Err(forbidden(&format!(
                 "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
                 user.name
@@ -46,16 +46,17 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
         return Ok(());
     }
     for needed in required_permissions(admitted, object) {
-        let is_held = needed.names.iter().any(|name| {
+        let mut is_held = false;
+        for name in &needed.names {
             let asked = rbac::Attributes::of_resource(user, needed.verb, needed.api_group, needed.resource, "", name);
-            authorizer.decide(&asked).is_allowed()
-        });
+            is_held = is_held || authorizer.decide(&asked).await.is_allowed();
+        }
         if !is_held {
             return Err(forbidden(&needed.refusal));
         }
     }
     if admitted.resource.group == "rbac.authorization.k8s.io" {
-        authorizer.escalation(user, object, admitted.old).map_err(|why| forbidden(&why))?;
+        authorizer.escalation(user, object, admitted.old).await.map_err(|why| forbidden(&why))?;
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use crate::objects::Objects;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::User;
 
@@ -29,8 +28,7 @@ fn user_of(found: &Value, id: &str, secret: &str, now: i64) -> Option<User> {
         let encoded = meta::str_at(found, &["data", key]);
         STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
     };
-    // Compared by hash, so that the time taken says nothing about the secret.
-    let same = Sha256::digest(field("token-secret")) == Sha256::digest(secret);
+    let same = super::constant_time_eq(field("token-secret").as_bytes(), secret.as_bytes());
     let usable = meta::str_at(found, &["type"]) == SECRET_TYPE
         && meta::deletion_timestamp(found).is_none()
         && field("token-id") == id
@@ -71,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_secret_and_expiry_are_refused() {
+    fn wrong_secret_and_expiry_are_rejected() {
         assert!(user_of(&secret(""), "abcdef", "0123456789abcdeX", 0).is_none());
         assert!(user_of(&secret("1970-01-01T00:00:01Z"), "abcdef", "0123456789abcdef", 5).is_none());
         assert!(user_of(&secret("soon"), "abcdef", "0123456789abcdef", 5).is_none());

@@ -9,6 +9,7 @@ use ring::signature::{
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 
@@ -20,6 +21,9 @@ const P256_SPKI_PREFIX: [u8; 26] = [
 /// DER of the algorithm identifier rsaEncryption (RFC 3279).
 const RSA_ALGORITHM: [u8; 15] =
     [0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
+
+/// The first byte of an elliptic curve point that has both coordinates (SEC 1).
+pub(super) const UNCOMPRESSED_POINT: u8 = 4;
 
 /// Signature algorithm of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,25 @@ impl VerifyingKey {
         }
         let (bits, _) = der_read(rest, 0x03).ok_or_else(unknown)?;
         bits.split_first().map(|(_, pkcs1)| Self::of_rsa(pkcs1)).ok_or_else(unknown)
+    }
+
+    /// The key as a JSON Web Key (RFC 7517).
+    pub fn jwk(&self) -> Option<Value> {
+        let encode = |bytes: &[u8]| Value::from(URL_SAFE_NO_PAD.encode(bytes));
+        let mut jwk = match self.algorithm {
+            Algorithm::Es256 => {
+                let (x, y) = self.public.strip_prefix(&[UNCOMPRESSED_POINT])?.split_at_checked(32)?;
+                json!({"kty": "EC", "crv": "P-256", "x": encode(x), "y": encode(y)})
+            }
+            Algorithm::Rs256 => {
+                let (modulus, rest) = der_read(der_read(&self.public, 0x30)?.0, 0x02)?;
+                // DER integers are signed, and may begin with a zero byte that a JWK must not have.
+                let unsigned = |bytes: &[u8]| encode(bytes.strip_prefix(&[0]).unwrap_or(bytes));
+                json!({"kty": "RSA", "n": unsigned(modulus), "e": unsigned(der_read(rest, 0x02)?.0)})
+            }
+        };
+        (jwk["use"], jwk["alg"], jwk["kid"]) = (json!("sig"), json!(self.algorithm.name()), json!(self.id));
+        Some(jwk)
     }
 
     /// Whether `signature` over `message` is this key's.
@@ -149,7 +172,7 @@ pub fn read_verifying_keys(path: &Path) -> Result<Vec<VerifyingKey>, String> {
     for private in PrivateKeyDer::pem_slice_iter(&pem) {
         keys.push(SigningKey::of(&private.map_err(|error| error.to_string())?)?.public);
     }
-    if keys.is_empty() { Err("no key in it".into()) } else { Ok(keys) }
+    if keys.is_empty() { Err("the file contains no key".into()) } else { Ok(keys) }
 }
 
 fn key_id(spki: &[u8]) -> String {
@@ -185,6 +208,13 @@ fn der_read(input: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_rsa_jwk_has_unsigned_integers() {
+        let pkcs1 = der(0x30, &[der(0x02, &[0, 0xff, 0xfe]), der(0x02, &[1, 0, 1])].concat());
+        let jwk = VerifyingKey::of_rsa(&pkcs1).jwk().expect("well-formed");
+        assert_eq!([&jwk["kty"], &jwk["alg"], &jwk["n"], &jwk["e"]], ["RSA", "RS256", "__4", "AQAB"]);
+    }
 
     #[test]
     fn a_signed_message_verifies_with_the_public_key_and_not_when_changed() {

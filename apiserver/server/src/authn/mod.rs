@@ -1,103 +1,238 @@
-//! Authentication: client certificates, ServiceAccount tokens, bootstrap tokens, impersonation, anonymous.
+//! Authentication: front proxies, client certificates, bearer tokens, anonymous requests, and impersonation.
 
 mod account;
 mod bootstrap_token;
+mod certificate;
+mod flags;
 mod impersonate;
+mod issuer_discovery;
+mod jwk;
+mod jws;
 mod keys;
+mod legacy_token;
+mod oidc;
+mod request_header;
+mod settings;
 mod token;
+mod webhook;
 
+pub use certificate::ClientCertificate;
+pub use flags::AuthenticationFlags;
 pub use impersonate::impersonate;
-pub use keys::{SigningKey, VerifyingKey, read_verifying_keys};
+pub use keys::SigningKey;
 pub use token::{Audiences, Binding, Claims, ObjectName, sign};
 
+use crate::config_file::file_error;
+use crate::egress::Egress;
 use crate::http::Peer;
 use crate::objects::Objects;
-use http::HeaderMap;
+use crate::{Error, Flags};
+use certificate::{ClientCas, Issuer};
 use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName};
+use issuer_discovery::IssuerDiscovery;
+use jws::Jws;
+use keys::{VerifyingKey, read_verifying_keys};
+use request_header::RequestHeaderFlags;
+use settings::Settings;
+use sha2::{Digest as _, Sha256};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
-use token::TokenError;
+use webhook::TokenWebhook;
 use xebec_api::Status;
 use xebec_apiserver_core::User;
+use xebec_apiserver_core::authn::token_file::TokenFile;
 
-/// Group of everybody who proved an identity.
 const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 const ANONYMOUS: &str = "system:anonymous";
 
-/// Who sent a request.
+/// Determines the user of a request.
 pub struct Authenticator {
-    /// Verifies ServiceAccount tokens.
-    pub keys: Vec<VerifyingKey>,
-    /// Accepted issuers; the first one signs.
+    /// Accepted issuers of ServiceAccount tokens. The first one signs.
     pub issuers: Vec<String>,
     /// Audiences of this API server.
     pub audiences: Vec<String>,
-    /// Whether requests without credentials are system:anonymous.
-    pub anonymous: bool,
-    /// Live objects.
-    pub objects: Arc<Objects>,
+    /// The CAs of users and of front proxies.
+    pub client_cas: ClientCas,
+    /// The names and headers of front proxies.
+    pub request_header: RequestHeaderFlags,
+    /// The OIDC discovery documents of the ServiceAccount issuer.
+    pub issuer_discovery: Option<IssuerDiscovery>,
+    keys: Vec<VerifyingKey>,
+    static_tokens: TokenFile,
+    webhook: Option<TokenWebhook>,
+    settings: Settings,
+    objects: Arc<Objects>,
 }
 
 impl Authenticator {
-    /// The user of a request.
+    /// Reads the files that the flags name. `address` is the server's advertised address.
+    pub fn new(
+        flags: &Flags,
+        signer: &SigningKey,
+        address: SocketAddr,
+        objects: Arc<Objects>,
+        egress: &Egress,
+    ) -> Result<Self, Error> {
+        let own = &flags.authentication;
+        let mut keys = vec![signer.public.clone()];
+        for path in &flags.service_account_key_file {
+            keys.extend(read_verifying_keys(path).map_err(|reason| file_error(path, reason))?);
+        }
+        let issuers = flags.service_account_issuer.clone();
+        let issuer = issuers.first().cloned().unwrap_or_default();
+        let request_header = own.request_header.validated()?;
+        Ok(Self {
+            client_cas: ClientCas::load(&flags.client_ca_file, request_header.requestheader_client_ca_file.as_deref())?,
+            issuer_discovery: IssuerDiscovery::new(&issuer, own.service_account_jwks_uri.as_deref(), address, &keys)?,
+            audiences: if flags.api_audiences.is_empty() { vec![issuer] } else { flags.api_audiences.clone() },
+            static_tokens: own.token_auth_file.as_deref().map(read_token_file).transpose()?.unwrap_or_default(),
+            webhook: TokenWebhook::new(&own.webhook, egress)?,
+            settings: Settings::new(flags, egress)?,
+            issuers,
+            request_header,
+            keys,
+            objects,
+        })
+    }
+
+    /// Applies changes of `--authentication-config`, for ever.
+    pub async fn reload(&self) {
+        self.settings.reload().await;
+    }
+
+    /// Determines the user, and removes the credentials from `headers`, so that no proxied backend receives them.
     ///
     /// # Errors
-    /// 401 for credentials that are not valid, or none where anonymous requests are refused.
-    pub async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<User, Status> {
-        if let Some(certificate) = peer.certificate.as_ref().filter(|certificate| !certificate.common_name.is_empty()) {
-            // The handshake checked the validity, but a connection may outlive its certificate.
-            if certificate.not_after_unix_seconds < jiff::Timestamp::now().as_second() {
-                return Err(unauthorized());
-            }
-            let mut user = User { name: certificate.common_name.clone(), ..User::default() };
-            user.groups.clone_from(&certificate.organizations);
-            return Ok(with_group(user));
+    /// 401 for invalid credentials, and for none if anonymous requests are disabled.
+    pub async fn authenticate(&self, peer: &Peer, path: &str, headers: &mut HeaderMap) -> Result<User, Status> {
+        let from_certificate = peer.certificate.as_ref().map(|certificate| self.certificate_user(certificate, headers));
+        let authorization = headers.remove(AUTHORIZATION);
+        let identity_headers: Vec<HeaderName> =
+            headers.keys().filter(|name| self.request_header.is_identity_header(name)).cloned().collect();
+        for name in identity_headers {
+            headers.remove(name);
         }
-        let Some(header) = headers.get(AUTHORIZATION) else {
-            return if self.anonymous { Ok(User::new(ANONYMOUS, &[UNAUTHENTICATED])) } else { Err(unauthorized()) };
+        if let Some(user) = from_certificate.transpose()?.flatten() {
+            return Ok(with_authenticated_group(user));
+        }
+        let Some(header) = authorization else {
+            let anonymous = self.settings.allows_anonymous(path).then(|| User::new(ANONYMOUS, &[UNAUTHENTICATED]));
+            return anonymous.ok_or_else(unauthorized);
         };
         let token = header.to_str().ok().and_then(|text| {
             let (scheme, token) = text.split_once(' ')?;
             scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
         });
-        let Some(token) = token.filter(|token| !token.is_empty()) else { return Err(unauthorized()) };
-        match self.authenticate_token(token, &self.audiences).await? {
-            Some((user, _)) => Ok(user),
-            None => Err(unauthorized()),
+        let token = token.filter(|token| !token.is_empty()).ok_or_else(unauthorized)?;
+        let (user, _) = self.authenticate_token(token, &self.audiences).await?.ok_or_else(unauthorized)?;
+        Ok(user)
+    }
+
+    /// `None` if the certificate names no user, so that a token may.
+    fn certificate_user(&self, certificate: &ClientCertificate, headers: &HeaderMap) -> Result<Option<User>, Status> {
+        let identity = &certificate.identity;
+        // The handshake checked the validity, but a connection may outlive its certificate.
+        if identity.not_after_unix_seconds < jiff::Timestamp::now().as_second() {
+            return Err(unauthorized());
+        }
+        match self.client_cas.issuer(certificate) {
+            Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
+            Issuer::ClientCa => {
+                let (name, groups) = (identity.common_name.clone(), identity.organizations.clone());
+                Ok(Some(User { name, groups, ..User::default() }))
+            }
+            Issuer::FrontProxyCa if self.request_header.allows(&identity.common_name) => {
+                Ok(self.request_header.user(headers))
+            }
+            Issuer::FrontProxyCa | Issuer::Ambiguous => Err(unauthorized()),
         }
     }
 
-    /// The user of a token that is meant for one of `audiences`, and which of them; `None`: not valid.
+    /// The user of a token that is valid for one of `audiences`, and the audiences that it is valid for.
     pub async fn authenticate_token(
         &self,
         token: &str,
         audiences: &[String],
     ) -> Result<Option<(User, Vec<String>)>, Status> {
         let now = jiff::Timestamp::now().as_second();
-        match token::verify(token, &self.keys, &self.issuers, now) {
-            Ok(claims) => {
-                let meant: Vec<String> = claims.aud.0.iter().filter(|one| audiences.contains(one)).cloned().collect();
-                if meant.is_empty() {
-                    tracing::debug!(subject = claims.sub, "token for other audiences");
-                    return Ok(None);
+        let jws = Jws::parse(token);
+        let found = match &jws {
+            Some(jws) if self.issuers.iter().any(|issuer| issuer == jws.claim("iss")) => {
+                self.bound_token_user(jws, audiences, now).await?
+            }
+            _ => {
+                // Other local authenticators know no audiences, and vouch for the API server's own only.
+                let own = intersection(audiences, &self.audiences);
+                let user = if own.is_empty() { None } else { self.api_token_user(token, jws.as_ref(), now).await? };
+                // ServiceAccount tokens are never sent to a webhook.
+                let is_ours = jws.is_some_and(|jws| jws.claim("iss") == legacy_token::ISSUER);
+                match (user, &self.webhook) {
+                    (Some(user), _) => Some((user, own)),
+                    (None, Some(webhook)) if !is_ours => webhook.user(token, audiences, &self.audiences).await,
+                    (None, _) => None,
                 }
-                let user = account::live_user(&self.objects, &claims, now).await?;
-                Ok(user.map(|user| (with_group(user), meant)))
             }
-            Err(TokenError::Foreign) => {
-                let user = bootstrap_token::user(&self.objects, token, now).await?;
-                Ok(user.map(|user| (with_group(user), audiences.to_vec())))
+        };
+        Ok(found.map(|(user, audiences)| (with_authenticated_group(user), audiences)))
+    }
+
+    async fn bound_token_user(
+        &self,
+        jws: &Jws<'_>,
+        audiences: &[String],
+        now: i64,
+    ) -> Result<Option<(User, Vec<String>)>, Status> {
+        let claims = token::verify(jws, &self.keys, now);
+        let Ok(claims) = claims.inspect_err(|error| tracing::debug!(error, "ServiceAccount token rejected")) else {
+            return Ok(None);
+        };
+        let audiences = intersection(&claims.aud.0, audiences);
+        if audiences.is_empty() {
+            tracing::debug!(subject = claims.sub, "ServiceAccount token is for other audiences");
+            return Ok(None);
+        }
+        Ok(account::live_user(&self.objects, &claims, now).await?.map(|user| (user, audiences)))
+    }
+
+    async fn api_token_user(&self, token: &str, jws: Option<&Jws<'_>>, now: i64) -> Result<Option<User>, Status> {
+        if let Some(user) = self.static_tokens.user(token) {
+            return Ok(Some(user.clone()));
+        }
+        match jws {
+            Some(jws) if jws.claim("iss") == legacy_token::ISSUER => {
+                legacy_token::user(&self.objects, &self.keys, token, jws).await
             }
-            Err(error @ TokenError::Invalid(_)) => {
-                tracing::debug!(%error, "token refused");
-                Ok(None)
-            }
+            Some(jws) => Ok(self.settings.oidc_user(jws, now).await),
+            None => bootstrap_token::user(&self.objects, token, now).await,
         }
     }
 }
 
-fn with_group(mut user: User) -> User {
-    if !user.in_group(AUTHENTICATED) && !user.in_group(UNAUTHENTICATED) {
+fn read_token_file(path: &Path) -> Result<TokenFile, Error> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    text.and_then(|text| TokenFile::parse(&text)).map_err(|reason| file_error(path, reason))
+}
+
+/// Compares secrets by their digests, so that the time taken says nothing about them.
+pub fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
+    Sha256::digest(one) == Sha256::digest(other)
+}
+
+fn intersection(one: &[String], other: &[String]) -> Vec<String> {
+    one.iter().filter(|value| other.contains(value)).cloned().collect()
+}
+
+/// The keys of extra user attributes are percent-encoded in header names.
+fn unescape_extra_key(key: &str) -> String {
+    let query = format!("k={}", key.replace('+', "%2B").replace('&', "%26"));
+    xebec_apiserver_core::request::Query::parse(&query).get("k").unwrap_or(key).to_owned()
+}
+
+fn with_authenticated_group(mut user: User) -> User {
+    if user.name != ANONYMOUS && !user.in_group(AUTHENTICATED) && !user.in_group(UNAUTHENTICATED) {
         user.groups.push(AUTHENTICATED.to_owned());
     }
     user

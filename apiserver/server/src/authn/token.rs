@@ -1,5 +1,6 @@
-//! ServiceAccount tokens: their claims, signing and verification of what needs no live objects.
+//! Bound ServiceAccount tokens: claims, signing, and the checks that need no stored objects.
 
+use super::jws::Jws;
 use super::keys::{SigningKey, VerifyingKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,10 +16,10 @@ pub struct Claims {
     /// Audiences.
     #[serde(default)]
     pub aud: Audiences,
-    /// Seconds since the epoch after which the token is void.
+    /// Expiry, in Unix seconds.
     #[serde(default)]
     pub exp: i64,
-    /// Seconds since the epoch at which it was issued.
+    /// Time of issue, in Unix seconds.
     #[serde(default)]
     pub iat: i64,
     /// Issuer.
@@ -30,7 +31,7 @@ pub struct Claims {
     /// What the token is bound to.
     #[serde(rename = "kubernetes.io")]
     pub kubernetes: Binding,
-    /// Seconds since the epoch before which the token is void.
+    /// Start of validity, in Unix seconds.
     #[serde(default)]
     pub nbf: i64,
     /// `system:serviceaccount:<namespace>:<name>`.
@@ -98,55 +99,22 @@ pub fn sign(key: &SigningKey, claims: &Claims) -> Result<String, String> {
     Ok(format!("{message}.{signature}"))
 }
 
-/// Why a token is not accepted.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
-    /// Not a token of ours: others may know it.
-    #[error("not a ServiceAccount token of this cluster")]
-    Foreign,
-    /// Ours, but not valid (any more).
-    #[error("{0}")]
-    Invalid(String),
-}
-
-/// Checks form, signature, issuer and times.
-pub fn verify(token: &str, keys: &[VerifyingKey], issuers: &[String], now: i64) -> Result<Claims, TokenError> {
-    let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Foreign)?;
-    let (header, body) = message.split_once('.').ok_or(TokenError::Foreign)?;
-    let header: Value = decode(header)?;
-    let claims: Value = decode(body)?;
-    let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
-    if !issuers.iter().any(|known| known == issuer) {
-        return Err(TokenError::Foreign);
+/// Checks the signature, validity period and subject of a token whose issuer is this cluster.
+pub(super) fn verify(jws: &Jws<'_>, keys: &[VerifyingKey], now: i64) -> Result<Claims, &'static str> {
+    if !jws.is_signed_by(keys) {
+        return Err("invalid signature");
     }
-    let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| TokenError::Foreign)?;
-    let algorithm = header.get("alg").and_then(Value::as_str).unwrap_or_default();
-    let id = header.get("kid").and_then(Value::as_str).unwrap_or_default();
-    // The key decides the algorithm; the header may only agree with it.
-    let verified = keys
-        .iter()
-        .filter(|key| key.algorithm.name() == algorithm && (id.is_empty() || key.id == id))
-        .any(|key| key.verifies(message.as_bytes(), &signature));
-    let invalid = |reason: &str| Err(TokenError::Invalid(reason.to_owned()));
-    if !verified {
-        return invalid("the token's signature is not valid");
-    }
-    let claims: Claims = serde_json::from_value(claims).map_err(|error| TokenError::Invalid(error.to_string()))?;
+    let claims = Claims::deserialize(&jws.claims).map_err(|_| "malformed claims")?;
     if claims.exp != 0 && now >= claims.exp {
-        return invalid("service account token has expired");
+        return Err("service account token has expired");
     }
     if claims.nbf != 0 && now + SKEW_SECONDS < claims.nbf {
-        return invalid("service account token is not valid yet");
+        return Err("service account token is not valid yet");
     }
     let subject =
         format!("system:serviceaccount:{}:{}", claims.kubernetes.namespace, claims.kubernetes.serviceaccount.name);
     if claims.sub != subject {
-        return invalid("the token's subject and claims differ");
+        return Err("the subject does not match the ServiceAccount");
     }
     Ok(claims)
-}
-
-fn decode(part: &str) -> Result<Value, TokenError> {
-    let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Foreign)?;
-    serde_json::from_slice(&bytes).map_err(|_| TokenError::Foreign)
 }

@@ -1,4 +1,4 @@
-//! Feeding the authorizers from the caches.
+//! Keeps RBAC and the node authorizer current from the watch caches.
 
 use super::Authorizer;
 use crate::cache::{Cache, Cursor, Event, Snapshot};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// What authorization depends on.
+/// The resources that authorization depends on.
 pub(super) const FOLLOWED: [(&str, &str); 8] = [
     ("rbac.authorization.k8s.io", "clusterroles"),
     ("rbac.authorization.k8s.io", "clusterrolebindings"),
@@ -19,7 +19,7 @@ pub(super) const FOLLOWED: [(&str, &str); 8] = [
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
 ];
-/// Interval at which a cache that is not filled is looked at again; the wait itself is by notification.
+/// Timeout of one wait for a cache to sync; the wait is retried.
 const FILL_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn follow(authorizer: Arc<Authorizer>, objects: Arc<Objects>) {

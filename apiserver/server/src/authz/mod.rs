@@ -1,38 +1,69 @@
-//! Authorization: the node authorizer and RBAC, kept current from the watch caches.
+//! Authorization: a chain of the node authorizer, RBAC and webhooks.
 
+mod chain;
 mod follow;
 
+pub use chain::AuthorizationFlags;
+
+use crate::Error;
+use crate::config_file::ConfigFile;
+use crate::egress::Egress;
 use crate::objects::Objects;
-use parking_lot::RwLock;
+use arc_swap::ArcSwap;
+use chain::Link;
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use xebec_api::selector::FieldSelector;
 use xebec_api::{GroupResource, Status};
-use xebec_apiserver_core::User;
+use xebec_apiserver_core::authz::{AccessRequest, Effect, Verdict};
 use xebec_apiserver_core::rbac::{
-    Attributes, Decision, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, escalation_check,
-    forbidden_message,
+    Attributes, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, find_escalation,
+    forbidden_message, holds_only_foreign_lock,
 };
-use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
+use xebec_apiserver_core::request::{Query, RequestInfo};
+use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
 
-/// Decides who may do what.
+const DECISION_ANNOTATION: &str = "authorization.k8s.io/decision";
+const REASON_ANNOTATION: &str = "authorization.k8s.io/reason";
+
+/// The chain of authorizers.
 pub struct Authorizer {
+    chain: ArcSwap<Vec<Link>>,
+    /// The file to reload, until [`Authorizer::reload`] takes it.
+    file: Mutex<Option<ConfigFile>>,
     rbac: RwLock<RbacIndex>,
     graph: RwLock<NodeGraph>,
     node_rules: Vec<Rule>,
-    /// Caches that were not read for the first time yet.
+    /// The number of caches that have not synced yet.
     unread: AtomicUsize,
 }
 
 impl Authorizer {
-    /// Knows nothing yet, so that only system:masters may do anything; [`Authorizer::follow`] fills it.
-    pub fn new() -> Self {
-        Self {
+    /// Has no roles until [`Authorizer::follow`] has read them.
+    pub fn new(flags: &AuthorizationFlags, egress: &Egress) -> Result<Self, Error> {
+        let file = flags.authorization_config.as_deref().map(ConfigFile::read).transpose()?;
+        let chain = match &file {
+            Some(file) => file.parse(|document| chain::build(document, egress))?,
+            None => chain::build(flags.document()?, egress)
+                .map_err(|reason| Error::Flag { flag: "authorization-mode", reason })?,
+        };
+        Ok(Self {
+            chain: ArcSwap::from_pointee(chain),
+            file: Mutex::new(file),
             rbac: RwLock::new(RbacIndex::default()),
             graph: RwLock::new(NodeGraph::default()),
             node_rules: bootstrap::node_rules(),
             unread: AtomicUsize::new(follow::FOLLOWED.len()),
+        })
+    }
+
+    /// Applies changes of `--authorization-config`, for ever. Returns at once without that flag.
+    pub async fn reload(&self, egress: &Egress) {
+        let file = self.file.lock().take();
+        let apply = |document| chain::build(document, egress).map(|chain| self.chain.store(Arc::new(chain)));
+        if let Some(file) = file {
+            file.watch(|document| std::future::ready(apply(document))).await;
         }
     }
 
@@ -41,60 +72,97 @@ impl Authorizer {
         follow::follow(self, objects).await;
     }
 
-    /// Whether it has read everything that there was at the start, these objects among it.
+    /// Whether all caches have synced, and these roles and bindings are known.
     pub fn has_read(&self, objects: &[Value]) -> bool {
         let rbac = self.rbac.read();
         self.unread.load(Ordering::Acquire) == 0 && objects.iter().all(|object| rbac.knows(object))
     }
 
-    /// The union of all authorizers.
-    pub fn decide(&self, asked: &Attributes<'_>) -> Decision {
-        self.decide_selecting(asked, &FieldSelector::default())
-    }
-
-    fn decide_selecting(&self, asked: &Attributes<'_>, selector: &FieldSelector) -> Decision {
-        let node = authorize_node_selecting(&self.graph.read(), &self.node_rules, asked, selector);
-        if node.is_allowed() {
-            return node;
+    /// Asks the authorizers in order, until one allows or denies. Members of `system:masters` are always allowed.
+    pub async fn authorize(&self, request: &AccessRequest<'_>) -> Verdict {
+        let attributes = &request.attributes;
+        if attributes.user.in_group(SYSTEM_MASTERS) {
+            return Verdict { effect: Effect::Allow, ..Verdict::default() };
         }
-        let rbac = authorize(&self.rbac.read(), asked);
-        if rbac.is_allowed() || node.reason().is_empty() { rbac } else { node }
-    }
-
-    /// Refuses a request that is not allowed.
-    pub fn check(&self, user: &User, info: &RequestInfo, query: &Query) -> Result<(), Status> {
-        let asked = Attributes::of_request(user, info);
-        let selects = matches!(info.verb, Verb::List | Verb::Watch | Verb::DeleteCollection);
-        // A selector that cannot be parsed narrows nothing; the handler rejects it.
-        let selector = query.get("fieldSelector").filter(|_| selects).and_then(|text| FieldSelector::parse(text).ok());
-        Self::enforce(&asked, &self.decide_selecting(&asked, &selector.unwrap_or_default()))
-    }
-
-    /// Refuses what is not allowed.
-    pub fn check_attributes(&self, asked: &Attributes<'_>) -> Result<(), Status> {
-        Self::enforce(asked, &self.decide(asked))
-    }
-
-    fn enforce(asked: &Attributes<'_>, decision: &Decision) -> Result<(), Status> {
-        if decision.is_allowed() {
-            return Ok(());
+        let (chain, mut verdict) = (self.chain.load_full(), Verdict::default());
+        for link in chain.iter() {
+            let next = match link {
+                Link::Node => {
+                    authorize_node_selecting(&self.graph.read(), &self.node_rules, attributes, &request.field_selector)
+                        .into()
+                }
+                Link::Rbac => authorize(&self.rbac.read(), attributes).into(),
+                Link::AlwaysDeny => Verdict { reason: "Everything is forbidden.".into(), ..Verdict::default() },
+                // Boxed, so that the futures of all callers stay small.
+                Link::Webhook(webhook) => Box::pin(webhook.authorize(request)).await,
+            };
+            verdict = verdict.then(next);
+            if verdict.effect != Effect::NoOpinion {
+                break;
+            }
         }
-        let resource = if asked.resource_request {
-            GroupResource::new(asked.api_group, asked.resource)
+        verdict
+    }
+
+    /// As [`Authorizer::authorize`], without selectors.
+    pub async fn decide(&self, attributes: &Attributes<'_>) -> Verdict {
+        self.authorize(&AccessRequest::from(*attributes)).await
+    }
+
+    /// Authorizes an HTTP request, and records the decision for the audit log.
+    ///
+    /// # Errors
+    /// 403, or 500 if no authorizer allowed it and one failed.
+    pub async fn check(
+        &self,
+        user: &User,
+        info: &RequestInfo,
+        query: &Query,
+        recorder: &Recorder,
+    ) -> Result<(), Status> {
+        let request = AccessRequest::of_request(user, info, query);
+        let verdict = self.authorize(&request).await;
+        if verdict.is_allowed() || verdict.error.is_empty() {
+            recorder.annotate(DECISION_ANNOTATION, if verdict.is_allowed() { "allow" } else { "forbid" });
+            recorder.annotate(REASON_ANNOTATION, &verdict.reason);
         } else {
-            GroupResource::default()
-        };
-        Err(Status::forbidden(&resource, asked.name, &forbidden_message(asked, decision.reason())))
+            recorder.annotate(REASON_ANNOTATION, "internal error");
+        }
+        enforce(&request.attributes, &verdict)
     }
 
-    /// The rules a user holds in a namespace.
-    pub fn rules_for(&self, user: &User, namespace: &str) -> Vec<Rule> {
-        self.rbac.read().rules_for(user, namespace)
+    /// Checks a permission that a request needs besides its own.
+    ///
+    /// # Errors
+    /// As [`Authorizer::check`].
+    pub async fn check_attributes(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
+        enforce(attributes, &self.decide(attributes).await)
     }
 
-    /// Refuses to hand out rights that the user does not hold; the error is the sentence of the refusal.
-    pub fn escalation(&self, user: &User, new: &Value, old: Option<&Value>) -> Result<(), String> {
-        escalation_check(&self.rbac.read(), user, new, old)
+    /// Checks that a user may campaign in the election that a Lease mirrors.
+    ///
+    /// # Errors
+    /// As [`Authorizer::check`].
+    pub async fn check_campaign(&self, lease_update: &Attributes<'_>) -> Result<(), Status> {
+        if holds_only_foreign_lock(&self.rbac.read(), lease_update) {
+            let reason = "a leader-locking Role does not count in the other component's election".to_owned();
+            return enforce(lease_update, &Verdict { reason, ..Verdict::default() });
+        }
+        self.check_attributes(lease_update).await
+    }
+
+    /// The RBAC rules that a user holds in a namespace, and whether a webhook may add to them or overrule them.
+    pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, bool) {
+        let chain = self.chain.load();
+        let has_rbac = chain.iter().any(|link| matches!(link, Link::Rbac));
+        let rules = if has_rbac { self.rbac.read().rules_for(user, namespace) } else { Vec::new() };
+        (rules, chain.iter().any(|link| matches!(link, Link::Webhook(_))))
+    }
+
+    /// Rejects a role or binding that grants permissions which the user does not hold. The error is the reason.
+    pub async fn escalation(&self, user: &User, new: &Value, old: Option<&Value>) -> Result<(), String> {
+        let Some(found) = find_escalation(&self.rbac.read(), user, new, old) else { return Ok(()) };
+        if self.decide(&found.overriding_permission(user)).await.is_allowed() { Ok(()) } else { Err(found.message) }
     }
 
     fn apply(&self, resource: &str, object: &Value) {
@@ -119,4 +187,19 @@ impl Authorizer {
             _ => self.rbac.write().remove("ClusterRoleBinding", namespace, name),
         }
     }
+}
+
+fn enforce(attributes: &Attributes<'_>, verdict: &Verdict) -> Result<(), Status> {
+    if verdict.is_allowed() {
+        return Ok(());
+    }
+    if !verdict.error.is_empty() {
+        return Err(Status::internal_error(&verdict.error));
+    }
+    let resource = if attributes.resource_request {
+        GroupResource::new(attributes.api_group, attributes.resource)
+    } else {
+        GroupResource::default()
+    };
+    Err(Status::forbidden(&resource, attributes.name, &forbidden_message(attributes, &verdict.reason)))
 }

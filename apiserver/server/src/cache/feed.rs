@@ -12,9 +12,11 @@ use xebec_planted::{PlantedBug, is_planted};
 /// Objects read at once while filling.
 const PAGE_KEYS: i64 = 500;
 /// A cache starts this many revisions in the past, so that watchers which come from another API server can resume.
-const HISTORY_REVISIONS: i64 = 1000;
+pub(super) const HISTORY_REVISIONS: i64 = 1000;
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Pause before reading again a collection in which an object cannot be decrypted.
+const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A watch that does not answer a progress request within this time counts as broken.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// A watch that has said nothing for so long is asked whether it is still there.
@@ -28,9 +30,15 @@ pub(super) enum Ended {
 
 /// Feeds `cache` for ever.
 pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
+    let mut history = HISTORY_REVISIONS;
     loop {
-        match fill(&cache, &store).await {
+        match fill(&cache, &store, history).await {
             Ok(()) => {}
+            Err(StoreError::Encryption(error)) => {
+                tracing::error!(prefix = cache.source.prefix, error, "failed to fill the watch cache");
+                tokio::time::sleep(DECRYPT_RETRY_PAUSE).await;
+                continue;
+            }
             Err(error) => {
                 tracing::warn!(prefix = cache.source.prefix, %error, "cache: cannot read the store");
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -40,6 +48,14 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
         loop {
             match follow(&cache, &store).await {
                 Ended::Compacted => break,
+                // The change may be a past one, under a key that was retired since: only the present has to be readable.
+                Ended::Broken(StoreError::Encryption(error)) => {
+                    tracing::warn!(prefix = cache.source.prefix, error, "failed to decrypt a watch event");
+                    invalidate(&cache);
+                    history = 0;
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    break;
+                }
                 Ended::Broken(error) => {
                     tracing::debug!(prefix = cache.source.prefix, %error, "cache: watch ended, resuming");
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -61,14 +77,23 @@ async fn is_forgotten(cache: &Cache, store: &Store) -> bool {
     matches!(now, Ok(Ok(now)) if now < seen)
 }
 
-pub(super) async fn fill(cache: &Cache, store: &Store) -> Result<(), StoreError> {
+/// Ends the cache's watches and marks it as not filled, so that reads go to the store.
+fn invalidate(cache: &Cache) {
+    let mut state = cache.state.lock();
+    let (snapshot, revision) = (state.snapshot.clone(), state.revision);
+    state.reset(snapshot, revision);
+    drop(state);
+    cache.revision.send_replace(0);
+}
+
+pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(), StoreError> {
     let now = store.current_revision().await?;
     let exact = store.has_exact_progress().await?;
     cache.exact.store(exact, Ordering::Release);
     // Without exact progress nobody could tell when the replay of the history is over.
-    let past = if exact { (now - HISTORY_REVISIONS).max(1) } else { now };
+    let past = if exact { (now - history).max(1) } else { now };
     let (snapshot, revision) = match read_all(cache, store, past).await {
-        Err(StoreError::Compacted) => read_all(cache, store, now).await?,
+        Err(StoreError::Compacted | StoreError::Encryption(_)) => read_all(cache, store, now).await?,
         other => other?,
     };
     cache.state.lock().reset(snapshot, revision);
@@ -111,7 +136,7 @@ pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
         watch.request_progress();
     }
     let ended = pump(cache, &mut watch).await;
-    if matches!(ended, Ended::Broken(_)) {
+    if matches!(ended, Ended::Broken(StoreError::Unavailable(_))) {
         store.watch_failed(&watch);
     }
     ended

@@ -54,7 +54,7 @@ async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written(
     let (_etcd, store) = Etcd::start().await;
     let last = put(&store, "/r/pods/a/x", "1").await;
     let cache = Cache::new(Source { prefix: "/r/pods/".into(), decode: decode() });
-    feed::fill(&cache, &store).await.expect("filled");
+    feed::fill(&cache, &store, feed::HISTORY_REVISIONS).await.expect("filled");
     tokio::select! {
         _ = feed::follow(&cache, &store) => panic!("the first watch ended"),
         reached = cache.wait(last, Duration::from_secs(10)) => assert!(reached),

@@ -1,5 +1,5 @@
-//! The filters that every request passes, in order: deadline, authentication, impersonation, priority and fairness,
-//! authorization. Behind them the router picks a handler.
+//! The filters that every request passes, in order: deadline, authentication, audit, impersonation, priority and
+//! fairness, authorization. Behind them the router picks a handler.
 
 mod deadline;
 mod fairness;
@@ -7,6 +7,7 @@ mod fairness;
 pub use fairness::Fairness;
 
 use crate::app::App;
+use crate::audit::RequestAudit;
 use crate::http::{Peer, Reply};
 use crate::{authn, nonresource, router};
 use http::Request;
@@ -62,21 +63,31 @@ pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Repl
     if HEALTH_PATHS.into_iter().any(is_below) {
         return Ok(nonresource::health(app, &info.path, query).await);
     }
-    deadline::enforce(exchange, authenticated(exchange, request)).await
+    let mut audit = RequestAudit::default();
+    let result = deadline::enforce(exchange, authenticated(exchange, &mut audit, request)).await;
+    audit.finish(exchange.is_long_running(), result).await
 }
 
-async fn authenticated(exchange: &Exchange, request: Request<Incoming>) -> Result<Reply, Status> {
-    let Exchange { app, peer, info, query, .. } = exchange;
-    let user = app.authenticator.authenticate(peer, request.headers()).await?;
+async fn authenticated(
+    exchange: &Exchange,
+    audit: &mut RequestAudit,
+    mut request: Request<Incoming>,
+) -> Result<Reply, Status> {
+    let Exchange { app, peer, info, query, recorder, .. } = exchange;
+    let received = jiff::Timestamp::now();
+    let user = app.authenticator.authenticate(peer, &info.path, request.headers_mut()).await;
+    audit.begin(exchange, received, user.as_ref(), &mut request).await?;
+    let user = user?;
     until_policy_is_read(app, &user).await?;
-    let user = authn::impersonate(user, request.headers(), &app.authorizer)?;
+    let impersonated = authn::impersonate(&user, request.headers_mut(), &app.authorizer).await?;
+    let user = impersonated.inspect(|target| audit.impersonates(target)).unwrap_or(user);
     if let Some(election) = nonresource::election_of(&info.path) {
         // An election is authorized as an update of the Lease that mirrors it.
-        return nonresource::leadership(app, &user, request.method(), election, query);
+        return nonresource::leadership(app, &user, request.method(), election, query).await;
     }
     // A watch holds its seat until its stream begins.
     let seat = app.fairness.admit(exchange, &user).await?;
-    app.authorizer.check(&user, info, query)?;
+    app.authorizer.check(&user, info, query, recorder).await?;
     let mut reply = router::route(exchange, user, request).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)

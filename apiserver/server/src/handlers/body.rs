@@ -29,8 +29,10 @@ impl Payload {
     pub async fn read(request: &ResourceRequest, http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
         let content_type = content_type(http_request.headers()).to_owned();
         let mut memory = request.app.bodies.reserve(&request.ctx.user.name);
-        let bytes = http::read_body(http_request.into_body(), &mut memory).await?;
+        let (head, body) = http_request.into_parts();
+        let bytes = http::read_body(body, &mut memory).await?;
         memory.grow_to(limits::check_body(&bytes)?)?;
+        crate::audit::RequestBody::record(&head.extensions, &bytes);
         Ok(Self { bytes, content_type, _memory: memory })
     }
 

@@ -26,7 +26,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
 
 async fn admit(request: &ResourceRequest) -> Result<(), Status> {
     if request.info.subresource != "proxy" {
-        request.authorize_create()?;
+        request.authorize_create().await?;
     }
     let admission = Admission::new(request, Operation::Connect, Options::Connect, None);
     admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await

@@ -16,7 +16,7 @@ mod tables;
 mod token_request;
 mod update;
 mod watch;
-mod yaml;
+pub mod yaml;
 
 use crate::admission::{Freshness, Scope};
 use crate::app::App;
@@ -185,9 +185,9 @@ impl ResourceRequest {
 
     /// Checks that the caller may also `create` this resource. PUT and apply that create an object need it, and so do
     /// exec, attach and port forwarding, which WebSocket clients open with a GET.
-    pub fn authorize_create(&self) -> Result<(), Status> {
+    pub async fn authorize_create(&self) -> Result<(), Status> {
         let asked = Attributes { verb: "create", ..Attributes::of_request(&self.ctx.user, &self.info) };
-        self.app.authorizer.check_attributes(&asked)
+        self.app.authorizer.check_attributes(&asked).await
     }
 
     /// Options of a write; `kind` names them in errors.

@@ -24,7 +24,7 @@ impl From<StoreError> for Status {
             }
             StoreError::Compacted => expired(),
             StoreError::TooLarge(message) => Self::request_entity_too_large(&message),
-            StoreError::Refused(message) => Self::internal_error(&message),
+            StoreError::Refused(message) | StoreError::Encryption(message) => Self::internal_error(&message),
         }
     }
 }

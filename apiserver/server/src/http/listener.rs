@@ -1,6 +1,7 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
 use super::reply::Reply;
+use crate::authn::ClientCertificate;
 use crate::store_health::StoreHealth;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -14,7 +15,6 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use xebec_pki::Identity;
 
 /// Time a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,8 +38,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub struct Peer {
     /// Its address.
     pub address: SocketAddr,
-    /// Subject of its verified client certificate.
-    pub certificate: Option<Identity>,
+    /// Its verified client certificate.
+    pub certificate: Option<ClientCertificate>,
 }
 
 /// Serves connections until `stop`, then lets requests finish for `grace`. Out of `touch`, connections end behind the requests
@@ -115,9 +115,7 @@ async fn connection<H, F>(
         }
         Err(_) => return,
     };
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(|certificate| {
-        Identity::from_der(certificate).map_err(|error| tracing::debug!(%address, %error, "client certificate")).ok()
-    });
+    let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
     let peer = Arc::new(Peer { address, certificate });
     let first_request = CancellationToken::new();
     let has_request = first_request.clone();

@@ -17,6 +17,9 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
         let answer = tokio::time::timeout(STORE_TIMEOUT, app.objects.store.current_revision()).await;
         checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store does not answer") }));
     }
+    if let Some(is_healthy) = app.objects.store.encryption.kms_health().filter(|_| probe != "livez") {
+        checks.push(("kms-providers", if is_healthy { Ok(()) } else { Err("a KMS plugin is unhealthy") }));
+    }
     if probe == "readyz" {
         checks.push((
             "poststarthook/rbac/bootstrap-roles",

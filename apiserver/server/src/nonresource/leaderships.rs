@@ -27,7 +27,13 @@ pub fn election_of(path: &str) -> Option<&str> {
 }
 
 /// Opens a campaign for `name`.
-pub fn leadership(app: &Arc<App>, user: &User, method: &Method, name: &str, query: &Query) -> Result<Reply, Status> {
+pub async fn leadership(
+    app: &Arc<App>,
+    user: &User,
+    method: &Method,
+    name: &str,
+    query: &Query,
+) -> Result<Reply, Status> {
     if method != Method::POST {
         return Err(Status::method_not_allowed());
     }
@@ -39,7 +45,7 @@ pub fn leadership(app: &Arc<App>, user: &User, method: &Method, name: &str, quer
         return Err(Status::bad_request("the parameter identity is missing or not valid"));
     }
     let lease = Attributes::of_resource(user, "update", "coordination.k8s.io", "leases", "kube-system", name);
-    app.authorizer.check_attributes(&lease)?;
+    app.authorizer.check_campaign(&lease).await?;
     let (sender, receiver) = mpsc::channel(LINES_QUEUED_MAX);
     let (store, stop) = (Arc::clone(&app.objects.store), app.stop.clone());
     let server = SocketAddr::new(app.settings.advertise_address, app.settings.port);

@@ -46,6 +46,9 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     }
     let headers = request.headers();
     let path = info.path.trim_end_matches('/');
+    if let Some(reply) = app.authenticator.issuer_discovery.as_ref().and_then(|issuer| issuer.serve(path)) {
+        return Ok(reply);
+    }
     match path {
         "" => Ok(root(&Discovery::now(&app.objects).await)),
         "/version" => Ok(version()),
@@ -64,7 +67,6 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
 
 fn root(discovery: &Discovery) -> Reply {
     let mut paths: Vec<String> = ROOT_PATHS.iter().map(|path| (*path).to_owned()).collect();
-    paths.retain(|path| !path.contains("openid"));
     paths.extend(discovery.paths());
     paths.sort();
     json_reply(StatusCode::OK, &json!({"paths": paths}))

@@ -1,6 +1,6 @@
 //! Objects every cluster begins with. Idempotent; several masters may start at once.
 
-use super::{ensure, reconcile};
+use super::{authentication_trust, ensure, reconcile};
 use crate::app::App;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
@@ -42,6 +42,7 @@ pub async fn bootstrap(app: Arc<App>) {
     }
     app.set_bootstrapped();
     tracing::info!("bootstrap objects are in place");
+    authentication_trust::resync(&app).await;
 }
 
 async fn attempt(app: &Arc<App>) -> Result<(), Status> {
@@ -66,7 +67,7 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         let class = json!({"metadata": {"name": name}, "value": value, "description": description, "globalDefault": false, "preemptionPolicy": "PreemptLowerPriority"});
         ensure(app, "scheduling.k8s.io", "priorityclasses", &class).await?;
     }
-    authentication_config(app).await
+    authentication_trust::publish(app).await
 }
 
 /// Controllers have one identity here: what upstream gives to each controller's account, it gets too.
@@ -112,24 +113,6 @@ async fn repair(app: Arc<App>, object: Value) -> Result<(), Status> {
         let missing = covers(&held, &rules(&wanted)).err()?;
         held.extend(missing);
         new["rules"] = held.iter().map(Rule::to_value).collect();
-        Some(new)
-    })
-    .await
-}
-
-/// What extension API servers need to trust the front (kubernetes `pkg/controlplane/controller/clusterauthenticationtrust`).
-async fn authentication_config(app: &Arc<App>) -> Result<(), Status> {
-    let ca = app.settings.client_ca_pem.clone();
-    let object = json!({
-        "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
-        "data": {"client-ca-file": ca},
-    });
-    reconcile(app, "", "configmaps", &object, move |stored| {
-        if meta::str_at(stored, &["data", "client-ca-file"]) == ca {
-            return None;
-        }
-        let mut new = stored.clone();
-        meta::set(&mut new, &["data", "client-ca-file"], Value::from(ca.as_str()));
         Some(new)
     })
     .await

@@ -1,6 +1,7 @@
 //! What a master does beside serving: bootstrap objects, the `kubernetes` Service and its endpoints, compaction, and the life of
 //! CustomResourceDefinitions.
 
+mod authentication_trust;
 mod bootstrap;
 mod compaction;
 mod crd;

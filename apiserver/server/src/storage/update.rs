@@ -54,7 +54,7 @@ pub async fn update_object(
         let Some(stored) = super::read_for_write(request, name).await? else {
             return match change.absent()? {
                 Some(object) => {
-                    request.authorize_create()?;
+                    request.authorize_create().await?;
                     create_object(request, object, options).await
                 }
                 None => Err(Status::not_found(&descriptor.resource, name)),
@@ -96,7 +96,9 @@ async fn try_update(
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
     let encoded = request.served.encode(&new)?;
-    if ResourceDescriptor::is_unchanged(&new, old) || options.dry_run || encoded == request.served.encode(old)? {
+    let is_unchanged = ResourceDescriptor::is_unchanged(&new, old) || encoded == request.served.encode(old)?;
+    // Key rotation relies on an update without changes rewriting the object under the current key.
+    if options.dry_run || (is_unchanged && !stored.is_stale) {
         return Ok(Ok(Written { object: new, created: false }));
     }
     let key = stored.key.clone();

@@ -2,8 +2,10 @@
 
 use super::StoreError;
 use super::epoch::Epoch;
+use crate::encryption::Encryption;
 use bytes::Bytes;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -53,6 +55,17 @@ pub struct Kv {
     pub mod_revision: i64,
     /// Revision of the creation.
     pub create_revision: i64,
+    /// Whether the value is stored under another encryption key than the one that writes now.
+    pub is_stale: bool,
+}
+
+impl Kv {
+    /// Replaces the stored value with its plaintext.
+    pub(super) async fn decrypt(&mut self, encryption: &Encryption) -> Result<(), StoreError> {
+        let plaintext = encryption.decrypt(&self.key, &self.value).await.map_err(StoreError::Encryption)?;
+        (self.value, self.is_stale) = (plaintext.value, plaintext.is_stale);
+        Ok(())
+    }
 }
 
 /// One page of a range.
@@ -75,6 +88,8 @@ pub struct Store {
     exact_progress: OnceCell<bool>,
     pub(super) epoch: Epoch,
     seen: AtomicI64,
+    /// Encryption at rest, applied to every value that is written or read.
+    pub encryption: Arc<Encryption>,
 }
 
 impl Store {
@@ -115,7 +130,13 @@ impl Store {
             exact_progress: OnceCell::new(),
             epoch,
             seen: AtomicI64::new(0),
+            encryption: Arc::default(),
         })
+    }
+
+    /// Sets the encryption at rest.
+    pub fn with_encryption(self, encryption: Encryption) -> Self {
+        Self { encryption: Arc::new(encryption), ..self }
     }
 
     /// The endpoint that answered last, and its number.
@@ -206,8 +227,11 @@ impl Store {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let answer =
             self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await?;
-        let page = page(answer);
+        let mut page = page(answer);
         self.saw(page.revision);
+        for kv in &mut page.kvs {
+            kv.decrypt(&self.encryption).await?;
+        }
         Ok(page)
     }
 
@@ -279,7 +303,13 @@ fn page(response: RangeResponse) -> Page {
 
 impl From<xebec_proto::mvccpb::KeyValue> for Kv {
     fn from(kv: xebec_proto::mvccpb::KeyValue) -> Self {
-        Self { key: kv.key, value: kv.value, mod_revision: kv.mod_revision, create_revision: kv.create_revision }
+        Self {
+            key: kv.key,
+            value: kv.value,
+            mod_revision: kv.mod_revision,
+            create_revision: kv.create_revision,
+            is_stale: false,
+        }
     }
 }
 

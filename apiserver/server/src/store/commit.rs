@@ -54,6 +54,21 @@ impl Store {
     /// # Errors
     /// [`StoreError::Ambiguous`] if it may have been committed.
     pub async fn commit(&self, txn: &Txn) -> Result<Outcome, StoreError> {
+        // Encrypted once for all attempts: a lost one is recognized by its stored bytes.
+        let mut txn = txn.clone();
+        for (key, value) in &mut txn.puts {
+            *value = self.encryption.encrypt(key, value).map_err(StoreError::Encryption)?;
+        }
+        let mut outcome = self.commit_stored(&txn).await?;
+        if let Outcome::Failed(current) = &mut outcome {
+            for kv in current.iter_mut().flatten() {
+                kv.decrypt(&self.encryption).await?;
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn commit_stored(&self, txn: &Txn) -> Result<Outcome, StoreError> {
         match txn.retry_strategy() {
             RetryStrategy::Never => self.commit_at_will(txn, false).await,
             RetryStrategy::Guarded => self.commit_at_will(txn, true).await,

@@ -31,6 +31,9 @@ pub enum StoreError {
     /// The store refused the request for a reason that a retry does not cure.
     #[error("the store refused the request: {0}")]
     Refused(String),
+    /// A value could not be encrypted or decrypted. Nothing was changed.
+    #[error("{0}")]
+    Encryption(String),
 }
 
 #[cfg(test)]

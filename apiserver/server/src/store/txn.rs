@@ -275,7 +275,7 @@ mod tests {
 
     fn kv(key: &str, value: &str, mod_revision: i64) -> Option<Kv> {
         let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
-        Some(Kv { key, value, mod_revision, create_revision: 1 })
+        Some(Kv { key, value, mod_revision, create_revision: 1, is_stale: false })
     }
 
     /// The key of the witness, if the transaction is to be repeated under a later epoch.

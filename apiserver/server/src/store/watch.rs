@@ -2,7 +2,11 @@
 
 use super::StoreError;
 use super::client::{Kv, MESSAGE_BYTES_MAX, Store, prefix_end};
+use crate::encryption::Encryption;
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -42,6 +46,10 @@ pub struct StoreWatch {
     requests: mpsc::Sender<WatchRequest>,
     responses: Streaming<WatchResponse>,
     endpoint: usize,
+    encryption: Arc<Encryption>,
+    /// Received events that wait for a KMS plugin. They are kept here, because callers cancel [`StoreWatch::next`].
+    /// The mutex only makes the watch `Sync`.
+    decrypting: Mutex<Option<BoxFuture<'static, Result<WatchItem, StoreError>>>>,
 }
 
 impl Store {
@@ -77,7 +85,13 @@ impl Store {
                 return Err(unavailable("no answer to a watch"));
             }
         };
-        Ok(StoreWatch { requests, responses, endpoint })
+        Ok(StoreWatch {
+            requests,
+            responses,
+            endpoint,
+            encryption: Arc::clone(&self.encryption),
+            decrypting: Mutex::default(),
+        })
     }
 
     /// Marks the endpoint of a watch that fell silent or failed.
@@ -98,6 +112,11 @@ impl StoreWatch {
     /// The next item; an error ends the watch.
     pub async fn next(&mut self) -> Result<WatchItem, StoreError> {
         loop {
+            if let Some(decrypting) = self.decrypting.get_mut() {
+                let item = decrypting.await;
+                *self.decrypting.get_mut() = None;
+                return item;
+            }
             let message = self.responses.message().await;
             let response = match message {
                 Ok(Some(response)) => response,
@@ -117,9 +136,17 @@ impl StoreWatch {
             if response.events.is_empty() {
                 return Ok(WatchItem::Progress(revision));
             }
-            return Ok(WatchItem::Events(response.events.into_iter().filter_map(event).collect()));
+            let events = response.events.into_iter().filter_map(event).collect();
+            *self.decrypting.get_mut() = Some(Box::pin(decrypt(Arc::clone(&self.encryption), events)));
         }
     }
+}
+
+async fn decrypt(encryption: Arc<Encryption>, mut events: Vec<StoreEvent>) -> Result<WatchItem, StoreError> {
+    for event in events.iter_mut().filter(|event| !event.deleted) {
+        event.kv.decrypt(&encryption).await?;
+    }
+    Ok(WatchItem::Events(events))
 }
 
 fn event(event: xebec_proto::mvccpb::Event) -> Option<StoreEvent> {

@@ -94,7 +94,10 @@ impl Store {
             Ok(versions) => (versions, None),
             // The revisions of another history mean nothing.
             Err(Gap::Rewound) => (Vec::new(), Some(Gap::Rewound)),
-            Err(gap) => (self.get(witness.key).await?.0.into_iter().collect(), Some(gap)),
+            // Not `get`, which decrypts: the witness is the stored form. Revision 0 is the present.
+            Err(gap) => {
+                (self.read_at(witness.key, &[0], false, deadline).await?.into_iter().flatten().collect(), Some(gap))
+            }
         };
         Ok(decide(witness, &Past { since, versions, gap }))
     }
@@ -140,7 +143,7 @@ mod tests {
 
     fn version(value: &'static str, mod_revision: i64) -> Kv {
         let (key, value) = (Bytes::from_static(b"/r/a"), Bytes::from_static(value.as_bytes()));
-        Kv { key, value, mod_revision, create_revision: mod_revision }
+        Kv { key, value, mod_revision, create_revision: mod_revision, is_stale: false }
     }
 
     fn write_outcome(versions: &[Kv], gap: Option<Gap>) -> WriteOutcome {

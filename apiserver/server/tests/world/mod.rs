@@ -109,8 +109,23 @@ impl World {
     async fn start(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
+        tokio::spawn(xebec_apiserver::run_on(self.flags(flags).expect("valid flags"), listener, self.stop.clone()));
+        url
+    }
+
+    /// Why an API server does not start with these flags.
+    pub async fn startup_error(&self, flags: &[&str]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let running = match self.flags(flags) {
+            Ok(flags) => xebec_apiserver::run_on(flags, listener, self.stop.clone()),
+            Err(usage) => return usage.to_string(),
+        };
+        tokio::time::timeout(PATIENCE, running).await.expect("it stops").expect_err("it fails").to_string()
+    }
+
+    fn flags(&self, flags: &[&str]) -> Result<xebec_apiserver::Flags, clap::Error> {
         let path = |name: &str| self.pki(name).display().to_string();
-        let cli = Cli::parse_from(
+        let cli = Cli::try_parse_from(
             [
                 "apiserver",
                 "--bind-address=127.0.0.1",
@@ -128,8 +143,7 @@ impl World {
             .iter()
             .chain(flags),
         );
-        tokio::spawn(xebec_apiserver::run_on(cli.flags, listener, self.stop.clone()));
-        url
+        cli.map(|cli| cli.flags)
     }
 
     /// Stops the store's process, or lets it go on. Its kernel keeps the connections, as that of a master without a majority does.

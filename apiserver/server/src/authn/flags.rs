@@ -1,0 +1,26 @@
+//! The flags of authentication.
+
+use super::request_header::RequestHeaderFlags;
+use super::settings::OidcFlags;
+use super::webhook::TokenWebhookFlags;
+use std::path::PathBuf;
+
+/// Flags of the optional authenticators. None of them turns authentication off.
+#[derive(Clone, Debug, clap::Args)]
+pub struct AuthenticationFlags {
+    /// Front proxies.
+    #[command(flatten)]
+    pub request_header: RequestHeaderFlags,
+    /// CSV file of static bearer tokens: token,user,uid,"group1,group2". Read at start only.
+    #[arg(long)]
+    pub token_auth_file: Option<PathBuf>,
+    /// OIDC issuers.
+    #[command(flatten)]
+    pub oidc: OidcFlags,
+    /// The token webhook.
+    #[command(flatten)]
+    pub webhook: TokenWebhookFlags,
+    /// URL of the key set in the issuer discovery document [default: /openid/v1/jwks at the advertised address].
+    #[arg(long)]
+    pub service_account_jwks_uri: Option<String>,
+}

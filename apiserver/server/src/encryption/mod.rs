@@ -1,0 +1,203 @@
+//! Encryption at rest, in upstream's stored form. The store client applies it to every value that it writes or reads, so
+//! caches and handlers see plaintext only.
+
+mod cipher;
+mod key_layout;
+mod kms;
+#[cfg(test)]
+mod tests;
+
+use crate::Error;
+use crate::config_file::ConfigFile;
+use crate::registry::Registry;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use cipher::Cipher;
+use key_layout::KeyLayout;
+use kms::Kms;
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_apiserver_core::encryption::{EncryptionConfig, Provider};
+
+/// What every encrypted value begins with.
+const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
+/// Interval at which KMS providers are checked for a probe that is due.
+const PROBE_TICK: Duration = Duration::from_secs(1);
+
+/// Flags of encryption at rest.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct EncryptionFlags {
+    /// EncryptionConfiguration file: which resources are encrypted in the store, and with which keys.
+    #[arg(long)]
+    pub encryption_provider_config: Option<PathBuf>,
+    /// Reload --encryption-provider-config when it changes.
+    #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub encryption_provider_config_automatic_reload: bool,
+}
+
+/// A decrypted value.
+pub struct Plaintext {
+    /// The value.
+    pub value: Bytes,
+    /// Whether it is stored under another provider or key than the one that writes now.
+    pub is_stale: bool,
+}
+
+/// Encrypts and decrypts stored values. The default encrypts nothing, and rejects encrypted values.
+#[derive(Default)]
+pub struct Encryption {
+    layout: KeyLayout,
+    providers: ArcSwap<Providers>,
+    /// The file to reload, until [`Encryption::run`] takes it.
+    reloadable: Mutex<Option<ConfigFile>>,
+}
+
+/// A configuration, and a transformer with its prefix for each of its providers.
+#[derive(Default)]
+struct Providers {
+    config: EncryptionConfig,
+    transformers: Vec<(String, Transformer)>,
+}
+
+enum Transformer {
+    Identity,
+    Local(Cipher),
+    Kms(Box<Kms>),
+}
+
+impl Providers {
+    fn new(config: EncryptionConfig) -> Self {
+        let transformer = |provider: &Provider| match provider {
+            Provider::Identity => Transformer::Identity,
+            Provider::Local { algorithm, secret, .. } => Transformer::Local(Cipher::Local(*algorithm, secret.clone())),
+            Provider::Kms { name, socket, timeout } => Transformer::Kms(Box::new(Kms::new(name, socket, *timeout))),
+        };
+        let transformers = config.providers.iter().map(|provider| (provider.prefix(), transformer(provider))).collect();
+        Self { config, transformers }
+    }
+
+    fn kms(&self) -> Vec<&Kms> {
+        let transformers = self.transformers.iter();
+        transformers.filter_map(|(_, one)| if let Transformer::Kms(kms) = one { Some(&**kms) } else { None }).collect()
+    }
+
+    async fn probe(&self) {
+        for kms in self.kms() {
+            if kms.is_probe_due() {
+                kms.probe().await;
+            }
+        }
+    }
+
+    fn health(&self) -> Result<(), String> {
+        self.kms().into_iter().try_for_each(Kms::health)
+    }
+}
+
+impl Encryption {
+    /// Reads the configuration. KMS providers cannot write before [`Encryption::run`] has probed them.
+    pub fn new(flags: &EncryptionFlags, etcd_prefix: &str, registry: &Registry) -> Result<Self, Error> {
+        let reloads = flags.encryption_provider_config_automatic_reload;
+        let Some(path) = &flags.encryption_provider_config else {
+            let reason = "requires --encryption-provider-config".into();
+            let error = Error::Flag { flag: "encryption-provider-config-automatic-reload", reason };
+            return if reloads { Err(error) } else { Ok(Self::default()) };
+        };
+        let file = ConfigFile::read(path)?;
+        Ok(Self {
+            layout: KeyLayout::new(etcd_prefix, registry),
+            providers: ArcSwap::from_pointee(Providers::new(file.parse(EncryptionConfig::parse)?)),
+            reloadable: Mutex::new(reloads.then_some(file)),
+        })
+    }
+
+    /// Probes KMS plugins and reloads the configuration, for ever.
+    pub async fn run(self: Arc<Self>) {
+        let file = self.reloadable.lock().take();
+        let reloading = async {
+            if let Some(file) = file {
+                file.watch(|document| self.reload(document)).await;
+            }
+        };
+        let probing = async {
+            loop {
+                self.providers.load_full().probe().await;
+                tokio::time::sleep(PROBE_TICK).await;
+            }
+        };
+        tokio::join!(reloading, probing);
+    }
+
+    /// A configuration takes effect only once its KMS plugins are healthy.
+    async fn reload(&self, document: serde_json::Value) -> Result<(), String> {
+        let providers = Providers::new(EncryptionConfig::parse(document)?);
+        providers.probe().await;
+        providers.health()?;
+        self.providers.store(Arc::new(providers));
+        Ok(())
+    }
+
+    /// Whether all KMS plugins are healthy. `None` if there is none.
+    pub fn kms_health(&self) -> Option<bool> {
+        let providers = self.providers.load();
+        (!providers.kms().is_empty()).then(|| providers.health().is_ok())
+    }
+
+    fn chain<'a>(&self, providers: &'a Providers, key: &[u8]) -> &'a [usize] {
+        if providers.transformers.is_empty() {
+            return &[];
+        }
+        self.layout.resource_of(key).map_or(&[], |resource| providers.config.providers_of(&resource))
+    }
+
+    /// The stored form of `value`.
+    pub fn encrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, String> {
+        let providers = self.providers.load();
+        let Some(first) = self.chain(&providers, key.as_bytes()).first() else { return Ok(value.clone()) };
+        let (prefix, transformer) = &providers.transformers[*first];
+        let encrypted = match transformer {
+            Transformer::Identity => return Ok(value.clone()),
+            Transformer::Local(cipher) => cipher.encrypt(key.as_bytes(), value).ok_or("the cipher failed".to_owned()),
+            Transformer::Kms(kms) => kms.encrypt(key.as_bytes(), value),
+        };
+        let encrypted = encrypted.map_err(|reason| format!("failed to encrypt {key}: {reason}"))?;
+        Ok([prefix.as_bytes(), &encrypted].concat().into())
+    }
+
+    /// The plaintext of a stored value. Providers are tried in order: several may have the same prefix.
+    pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Plaintext, String> {
+        let providers = self.providers.load_full();
+        let chain = self.chain(&providers, key);
+        // Other keys than objects' hold text that clients chose, such as a candidate's identity.
+        let is_encrypted = stored.starts_with(ENCRYPTED_PREFIX) && !key.starts_with(b"/xebec.io/");
+        if chain.is_empty() && !is_encrypted {
+            return Ok(Plaintext { value: stored.clone(), is_stale: false });
+        }
+        let mut failure = None;
+        for (position, index) in chain.iter().enumerate() {
+            let (prefix, transformer) = &providers.transformers[*index];
+            let Some(data) = stored.strip_prefix(prefix.as_bytes()) else { continue };
+            let result = match transformer {
+                Transformer::Identity if is_encrypted => continue,
+                Transformer::Identity => return Ok(Plaintext { value: stored.clone(), is_stale: position > 0 }),
+                Transformer::Local(cipher) => {
+                    cipher.decrypt(key, data).map(|value| (value, false)).ok_or("wrong key or corrupt value".to_owned())
+                }
+                Transformer::Kms(kms) => kms.decrypt(key, data).await,
+            };
+            match result {
+                Ok((value, is_stale)) => {
+                    return Ok(Plaintext { value: value.into(), is_stale: is_stale || position > 0 });
+                }
+                Err(reason) => failure = Some(reason),
+            }
+        }
+        let reason = failure.unwrap_or_else(|| {
+            let missing = if is_encrypted { "its provider and key" } else { "the identity provider" };
+            format!("no matching prefix found: add {missing} to --encryption-provider-config")
+        });
+        Err(format!("failed to decrypt {}: {reason}", String::from_utf8_lossy(key)))
+    }
+}
