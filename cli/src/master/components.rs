@@ -101,6 +101,18 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
         kubelet_client_key: Some(file("apiserver-kubelet-client.key")),
         kubelet_certificate_authority: Some(file("ca.crt")),
     });
+    // A certificate directory from before API aggregation has no front-proxy CA.
+    if file("front-proxy-ca.crt").exists() {
+        let one = |value: &str| vec![value.to_owned()];
+        set_unless_overridden!(flags, overrides, {
+            authentication.request_header.requestheader_client_ca_file: Some(file("front-proxy-ca.crt")),
+            authentication.request_header.requestheader_allowed_names: one("front-proxy-client"),
+            authentication.request_header.requestheader_username_headers: one("X-Remote-User"),
+            authentication.request_header.requestheader_uid_headers: one("X-Remote-Uid"),
+            authentication.request_header.requestheader_group_headers: one("X-Remote-Group"),
+            authentication.request_header.requestheader_extra_headers_prefix: one("X-Remote-Extra-"),
+        });
+    }
     Ok(flags)
 }
 
