@@ -1,6 +1,7 @@
 //! Authentication: front proxies, client certificates, bearer tokens, anonymous requests, and impersonation.
 
 mod account;
+mod bearer;
 mod bootstrap_token;
 mod certificate;
 mod flags;
@@ -28,7 +29,6 @@ use crate::http::Peer;
 use crate::objects::Objects;
 use crate::{Error, Flags};
 use certificate::{ClientCas, Issuer};
-use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName};
 use issuer_discovery::IssuerDiscovery;
 use jws::Jws;
@@ -109,7 +109,7 @@ impl Authenticator {
     /// 401 for invalid credentials, and for none if anonymous requests are disabled.
     pub async fn authenticate(&self, peer: &Peer, path: &str, headers: &mut HeaderMap) -> Result<User, Status> {
         let from_certificate = peer.certificate.as_ref().map(|certificate| self.certificate_user(certificate, headers));
-        let authorization = headers.remove(AUTHORIZATION);
+        let token = bearer::take_token(headers);
         let identity_headers: Vec<HeaderName> =
             headers.keys().filter(|name| self.request_header.is_identity_header(name)).cloned().collect();
         for name in identity_headers {
@@ -118,16 +118,11 @@ impl Authenticator {
         if let Some(user) = from_certificate.transpose()?.flatten() {
             return Ok(with_authenticated_group(user));
         }
-        let Some(header) = authorization else {
+        let Some(token) = token? else {
             let anonymous = self.settings.allows_anonymous(path).then(|| User::new(ANONYMOUS, &[UNAUTHENTICATED]));
             return anonymous.ok_or_else(unauthorized);
         };
-        let token = header.to_str().ok().and_then(|text| {
-            let (scheme, token) = text.split_once(' ')?;
-            scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
-        });
-        let token = token.filter(|token| !token.is_empty()).ok_or_else(unauthorized)?;
-        let (user, _) = self.authenticate_token(token, &self.audiences).await?.ok_or_else(unauthorized)?;
+        let (user, _) = self.authenticate_token(&token, &self.audiences).await?.ok_or_else(unauthorized)?;
         Ok(user)
     }
 
