@@ -170,8 +170,8 @@ impl Encryption {
     pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Plaintext, String> {
         let providers = self.providers.load_full();
         let chain = self.chain(&providers, key);
-        // Other keys than objects' hold text that clients chose, such as a candidate's identity.
-        let is_encrypted = stored.starts_with(ENCRYPTED_PREFIX) && !key.starts_with(b"/xebec.io/");
+        // An election's value begins with the identity that its candidate chose, which may be any text.
+        let is_encrypted = stored.starts_with(ENCRYPTED_PREFIX) && !key.starts_with(b"/xebec.io/leadership/");
         if chain.is_empty() && !is_encrypted {
             return Ok(Plaintext { value: stored.clone(), is_stale: false });
         }
