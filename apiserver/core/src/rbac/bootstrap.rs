@@ -1,4 +1,4 @@
-//! The roles and bindings every cluster begins with, as objects. The data stands in `policy/*.txt`.
+//! The roles and bindings every cluster begins with, as objects. The data is in `policy/*.txt`.
 
 use serde_json::{Value, json};
 use xebec_api::meta;

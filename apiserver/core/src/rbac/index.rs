@@ -15,7 +15,7 @@ type Key = (String, String);
 
 #[derive(Clone, Debug)]
 struct Binding {
-    /// Where the binding holds; empty: everywhere.
+    /// The namespace of a RoleBinding; empty for a ClusterRoleBinding.
     namespace: String,
     name: String,
     role_kind: String,
@@ -49,7 +49,7 @@ pub struct RbacIndex {
 }
 
 impl RbacIndex {
-    /// Takes over a Role, ClusterRole, RoleBinding or ClusterRoleBinding; other kinds are ignored.
+    /// Adds or replaces a Role, ClusterRole, RoleBinding or ClusterRoleBinding; other kinds are ignored.
     pub fn apply(&mut self, object: &Value) {
         let key = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
         match meta::kind(object) {
@@ -69,7 +69,7 @@ impl RbacIndex {
         }
     }
 
-    /// Forgets an object.
+    /// Removes an object.
     pub fn remove(&mut self, kind: &str, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         match kind {
@@ -93,7 +93,7 @@ impl RbacIndex {
         }
     }
 
-    /// Whether it has an object of this kind and name, in whatever state.
+    /// Whether the index has any version of this object.
     pub fn knows(&self, object: &Value) -> bool {
         let key = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
         match meta::kind(object) {
@@ -179,7 +179,7 @@ fn read_binding(object: &Value) -> Binding {
     }
 }
 
-/// Whether RBAC allows it. Members of `system:masters` always may, whatever the roles say, as upstream's privileged
+/// Whether RBAC allows it. Members of `system:masters` are always allowed, as upstream's privileged
 /// group authorizer decides before RBAC is asked.
 pub fn authorize(index: &RbacIndex, asked: &Attributes<'_>) -> Decision {
     authorize_without(index, asked, None)
@@ -195,7 +195,7 @@ pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipp
         if binding.role_kind == "Role" && skipped_role == Some(&binding.role_name) {
             return false;
         }
-        // A namespaced binding gives nothing outside resources of its namespace.
+        // A RoleBinding grants no non-resource URL.
         if !rule.allows(asked) || (!asked.resource_request && !binding.namespace.is_empty()) {
             return false;
         }

@@ -50,7 +50,7 @@ impl Rule {
         rule
     }
 
-    /// Whether the rule allows what is asked.
+    /// Whether the rule allows the request.
     pub fn allows(&self, asked: &Attributes<'_>) -> bool {
         if !self.matches_verb(asked.verb) {
             return false;
@@ -64,29 +64,29 @@ impl Rule {
         }
     }
 
-    /// The verb alone.
+    /// Whether the rule covers the verb.
     pub fn matches_verb(&self, verb: &str) -> bool {
         self.verbs.iter().any(|v| v == "*" || v == verb)
     }
 
-    /// The API group alone.
+    /// Whether the rule covers the API group.
     pub fn matches_group(&self, group: &str) -> bool {
         self.api_groups.iter().any(|g| g == "*" || g == group)
     }
 
-    /// The resource alone.
+    /// Whether the rule covers the resource.
     pub fn matches_resource(&self, combined: &str, subresource: &str) -> bool {
         self.resources.iter().any(|rule| {
             rule == "*" || rule == combined || (!subresource.is_empty() && rule.strip_prefix("*/") == Some(subresource))
         })
     }
 
-    /// The name alone.
+    /// Whether the rule covers the name.
     pub fn matches_name(&self, name: &str) -> bool {
         self.resource_names.is_empty() || self.resource_names.iter().any(|n| n == name)
     }
 
-    /// The path alone.
+    /// Whether the rule covers the path.
     pub fn matches_url(&self, path: &str) -> bool {
         self.non_resource_urls.iter().any(|rule| {
             rule == "*"

@@ -44,7 +44,7 @@ impl Algorithm {
     }
 }
 
-/// A key that verifies.
+/// A public key.
 #[derive(Clone, Debug)]
 pub struct VerifyingKey {
     /// Algorithm.
@@ -100,7 +100,7 @@ impl VerifyingKey {
         Some(jwk)
     }
 
-    /// Whether `signature` over `message` is this key's.
+    /// Whether `signature` over `message` was made with this key.
     pub fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         match self.algorithm {
             Algorithm::Es256 => {
@@ -114,7 +114,7 @@ impl VerifyingKey {
     }
 }
 
-/// A key that signs.
+/// A private key.
 pub struct SigningKey {
     pair: Pair,
     /// The matching verifying key.

@@ -11,13 +11,11 @@ use xebec_apiserver_core::rbac::{Rule, bootstrap as policy, covers};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
-/// Pause between two attempts while the store is away.
+/// Pause between two attempts while the store is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Roles and bindings that are looked at at a time. Each takes a few answers of the store: one after the other, they kept a master that
-/// came back to a busy machine from serving for 12 s.
+/// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.
 const AT_A_TIME: usize = 16;
-/// Between two looks at whether the authorizer has read the policy, and the time after which it is not waited for any more:
-/// somebody may have deleted part of it.
+/// Poll interval and time limit of the wait for the authorizer to see the policy. Part of it may have been deleted since.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 const READ_MAX: Duration = Duration::from_secs(5);
 /// Annotation that keeps a bootstrap object from being repaired.
@@ -31,7 +29,11 @@ pub async fn bootstrap(app: Arc<App>) {
     loop {
         match attempt(&app).await {
             Ok(()) => break,
-            Err(status) => tracing::warn!(code = status.code, message = status.message, "bootstrap: trying again"),
+            Err(status) => tracing::warn!(
+                code = status.code,
+                message = status.message,
+                "failed to create bootstrap objects; retrying"
+            ),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
