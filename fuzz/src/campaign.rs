@@ -1,4 +1,4 @@
-//! From orders to findings: starts workers, watches them, and makes small what they break on.
+//! Campaigns: starts worker processes, watches them, and minimizes the inputs that fail.
 
 use std::{
     env, fs,
@@ -21,11 +21,11 @@ use crate::{
 pub const INPUT_TIME_MAX: Duration = Duration::from_secs(20);
 /// The same while an input is made smaller.
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(5);
-/// Known findings that are met again before a target has had enough: they hide what else there is.
+/// Duplicate findings after which a target is abandoned, since they hide others.
 const REPEATS_MAX: usize = 2;
 /// How long an input is made smaller.
 const MINIMISE_TIME_MAX: Duration = Duration::from_secs(60);
-/// Different findings after which a target has had enough.
+/// Distinct findings after which a target is abandoned.
 const FINDINGS_MAX: usize = 5;
 /// How often a worker is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -37,7 +37,7 @@ pub struct Finding {
     pub reason: String,
     /// The input, as small as it could be made.
     pub input: Input,
-    /// Whether the input alone does it; if not, it takes what the worker ran before.
+    /// Whether the input fails by itself; otherwise it depends on the worker's earlier inputs.
     pub is_alone: bool,
     /// Where it was written.
     pub path: PathBuf,
@@ -132,7 +132,7 @@ fn watch(arguments: impl Iterator<Item = String>, state_path: &Path, time_max: D
                 (Some(FOUND_STATUS), _) => state.reason().unwrap_or_default(),
                 (_, Some(6)) => "abort (signal 6): the stack overflowed, or memory was refused".to_owned(),
                 (_, Some(signal)) => format!("killed by signal {signal}"),
-                (code, None) => anyhow::bail!("a worker cannot work: exit status {code:?}"),
+                (code, None) => anyhow::bail!("a worker failed to start: exit status {code:?}"),
             };
         }
         if since.elapsed() > time_max {
@@ -150,7 +150,7 @@ fn watch(arguments: impl Iterator<Item = String>, state_path: &Path, time_max: D
     Ok(Ending::Broke { reason, input: progress.input, run: progress.run })
 }
 
-/// What tells findings apart: without numbers that differ from input to input.
+/// The deduplication key of a finding, without numbers that vary between inputs.
 fn class(reason: &str) -> String {
     match reason.strip_prefix("panic at ") {
         // The place, with its line.
@@ -176,7 +176,7 @@ fn keep(
     let input = if is_alone { minimise(input, &breaks)? } else { input.clone() };
     let how = match is_alone {
         true => String::new(),
-        false => format!("\nNot alone: after what seed {seed} ran before, as input {run}."),
+        false => format!("\nNot reproducible alone: it was input {run} of seed {seed}."),
     };
     let path = findings::write(out, &input, &format!("{target}: {reason}{how}"))?;
     Ok(Finding { reason, input, is_alone, path })

@@ -1,4 +1,4 @@
-//! Sound messages by descriptor: any message of the contracts, with values that mean something to the store.
+//! Valid protobuf messages, generated from their descriptors.
 
 use bytes::Bytes;
 use prost::Message;
@@ -27,7 +27,7 @@ const WORDS: [&[u8]; 14] = [
     b"3.6.0",
     b"http://a:1",
 ];
-/// Numbers that have an edge.
+/// Boundary values.
 pub const NUMBERS: [i64; 22] = [
     0,
     1,

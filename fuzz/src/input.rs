@@ -1,4 +1,4 @@
-//! What a target is given.
+//! The format of inputs.
 
 /// Bytes of one input; what grows beyond is cut.
 pub const INPUT_BYTES_MAX: usize = 256 << 10;
@@ -7,7 +7,7 @@ pub const PARTS_MAX: usize = 64;
 /// Bytes before a part's own: kind and length.
 const PART_HEADER_BYTES: usize = 6;
 
-/// One part: a message, a file, a frame. What its kind means is the target's affair, and every number is valid.
+/// One part: a message, a file, a frame. The target interprets its kind, and must accept every number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
     /// Which of the target's kinds.

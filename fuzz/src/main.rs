@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: fuzzes the store's decoders, and replays what was found.
+//! `cargo xtask fuzz`: fuzzes the store and the API server, and replays findings.
 
 use std::{
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ use xebec_store_fuzz::{
 static ALLOCATOR: Counting = Counting;
 
 #[derive(Parser)]
-#[command(name = "cargo xtask fuzz", about = "Fuzzes every decoder of the store that takes bytes from outside")]
+#[command(name = "cargo xtask fuzz", about = "Fuzzes the store's and the API server's handling of untrusted input")]
 struct Cli {
     #[command(subcommand)]
     command: Option<Action>,
@@ -30,14 +30,14 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Action {
-    /// What can be fuzzed
+    /// List the targets
     List,
-    /// Runs inputs that were found once, each in a process of its own: all that are kept, or those given
+    /// Run saved inputs, each in its own process: the given files, or all regressions
     Replay {
-        /// The target of the files given
+        /// Target of the given files
         #[arg(long, requires = "files")]
         target: Option<String>,
-        /// Files as campaigns leave them
+        /// Input files, as a campaign writes them
         #[arg(requires = "target")]
         files: Vec<PathBuf>,
     },
@@ -53,16 +53,16 @@ struct RunFlags {
     /// Seconds for each target
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Everything follows from it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Inputs for each target at most
+    /// Maximum number of inputs per target
     #[arg(long, default_value_t = u64::MAX)]
     runs: u64,
-    /// Seconds that one input may take
+    /// Time limit of one input, in seconds
     #[arg(long, default_value_t = INPUT_TIME_MAX.as_secs())]
     input_seconds: u64,
-    /// Where inputs that reach something new are kept, by target, to go on from next time
+    /// Directory that keeps each target's corpus between campaigns
     #[arg(long)]
     corpus: Option<PathBuf>,
     /// Where findings are written [default: the target's regressions]
@@ -124,7 +124,7 @@ fn orders_of(flags: &WorkerFlags) -> Orders {
 
 fn row(name: &str) -> Result<Row> {
     let found = targets().into_iter().find(|row| row.name == name);
-    found.with_context(|| format!("{name} is no target; `cargo xtask fuzz list` names them"))
+    found.with_context(|| format!("unknown target {name}; `cargo xtask fuzz list` names them"))
 }
 
 fn run(flags: &RunFlags) -> Result<ExitCode> {

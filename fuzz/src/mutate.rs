@@ -1,4 +1,4 @@
-//! How an input becomes another.
+//! Mutation of inputs.
 
 use xebec_store_rng::SeededRng;
 
@@ -17,7 +17,7 @@ const REPETITIONS_LOG_MAX: usize = 14;
 /// How deep a message is put into itself at once: far beyond what any decoder should follow.
 const NESTING_LEVELS: usize = 300;
 
-/// Changes an input; `others` are inputs whose parts may be taken over, `words` what texts of the target's kind consist of.
+/// Mutates an input; parts may be taken from `others`, and tokens from the dictionary `words`.
 pub fn mutate(input: &mut Input, others: &[Input], words: &[&[u8]], rng: &mut SeededRng) {
     for _ in 0..=rng.below(CHANGES_MAX) {
         match rng.below(10) {
@@ -98,7 +98,7 @@ fn change_bytes(bytes: &mut Vec<u8>, rng: &mut SeededRng) {
         5 if !bytes.is_empty() => {
             let to = (at + 1 + rng.below(RUN_BYTES_MAX)).min(bytes.len());
             let run = bytes[at..to].to_vec();
-            // Rarely very often: what nests by being repeated shall nest deep.
+            // Occasionally very many times, to produce deep nesting.
             let times = if rng.one_in(16) { 1 << rng.below(REPETITIONS_LOG_MAX) } else { 1 + rng.below(8) };
             bytes.splice(at..at, run.repeat(times.min(INPUT_BYTES_MAX / run.len())));
         }

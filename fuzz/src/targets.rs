@@ -1,4 +1,4 @@
-//! What is fuzzed.
+//! The fuzz targets.
 
 mod authority;
 mod certificate;
@@ -22,28 +22,28 @@ use tempfile::TempDir;
 
 use crate::input::Input;
 
-/// Bytes that one input may take beyond what lived before it, unless a target says otherwise: inputs have at most
-/// [`crate::input::INPUT_BYTES_MAX`], and no decoder should make hundreds of bytes of one.
+/// Default limit on the memory that one input may allocate, in bytes; an input has at most
+/// [`crate::input::INPUT_BYTES_MAX`].
 pub const ALLOCATION_BYTES_MAX: usize = 96 << 20;
 
-/// Some code that takes bytes from outside.
+/// Code that processes untrusted input.
 pub trait Target {
-    /// Sound inputs to begin with.
+    /// Valid inputs to start from.
     ///
     /// # Errors
-    /// If they cannot be made.
+    /// They cannot be built.
     fn seeds(&self) -> Result<Vec<Input>>;
 
-    /// Runs an input through the code. What it answers tells outcomes apart: inputs with new answers are kept and changed
-    /// further. It panics if the code does, or breaks a promise.
+    /// Runs one input, and returns a hash of its outcome: without coverage counters, inputs with a new outcome are kept.
+    /// Panics if the code does, or if a property is violated.
     fn run(&mut self, input: &Input) -> u64;
 
-    /// Pieces of text that mean something to the code.
+    /// The dictionary: tokens of the target's input language.
     fn words(&self) -> &'static [&'static [u8]] {
         &[]
     }
 
-    /// Bytes that one input may take.
+    /// Limit on the memory that one input may allocate, in bytes.
     fn allocation_bytes_max(&self) -> usize {
         ALLOCATION_BYTES_MAX
     }
@@ -53,9 +53,9 @@ pub trait Target {
 pub struct Row {
     /// Its name.
     pub name: &'static str,
-    /// What it is, for people.
+    /// A one-line description.
     pub about: &'static str,
-    /// Whether `cargo xtask fuzz` runs it unasked.
+    /// Whether `cargo xtask fuzz` runs it by default.
     pub is_usual: bool,
     make: fn() -> Result<Box<dyn Target>>,
 }
@@ -79,7 +79,7 @@ pub fn targets() -> Vec<Row> {
         row("member", "a whole member: every gRPC call, raw frames, the JSON gateway, other HTTP, metadata", || {
             Ok(Box::new(member::Calls::new()?))
         }),
-        row("authority", "the first frames of a connection, in which an :authority is mended", || {
+        row("authority", "the first frames of a connection, in which an invalid :authority is rewritten", || {
             Ok(Box::new(authority::Authorities))
         }),
         row("peer", "values between members and in the log: commands, entries, votes, memberships", || {
@@ -95,7 +95,7 @@ pub fn targets() -> Vec<Row> {
         row("config", "configuration files and flags", || Ok(Box::new(config::Config))),
         row("discovery", "answers of a discovery service", || Ok(Box::new(discovery::Discovery))),
         row("token", "signed tokens, --auth-token, key files", || Ok(Box::new(token::Tokens::new()))),
-        row("certificate", "names and places in certificates", || Ok(Box::new(certificate::Certificate))),
+        row("certificate", "common names and SANs in certificates", || Ok(Box::new(certificate::Certificate))),
         Row {
             name: "planted",
             about: "decoders with known bugs, to see that they are found",
@@ -105,7 +105,7 @@ pub fn targets() -> Vec<Row> {
     ]
 }
 
-/// What tells outcomes apart by their text: numbers and what comes late in it do not count.
+/// Hashes the beginning of an error text, without its digits.
 fn outcome(text: &str) -> u64 {
     const CHARACTERS: usize = 48;
     let letters = text.bytes().filter(|byte| !byte.is_ascii_digit()).take(CHARACTERS);
@@ -117,7 +117,7 @@ fn join(before: u64, next: u64) -> u64 {
     next ^ (before & 0x7f)
 }
 
-/// A directory in memory if there is one: nothing of it has to last.
+/// A temporary directory, on tmpfs if possible.
 fn scratch_dir() -> Result<TempDir> {
     let memory = PathBuf::from("/dev/shm");
     let base = if memory.is_dir() { memory } else { std::env::temp_dir() };

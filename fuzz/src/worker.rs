@@ -1,4 +1,4 @@
-//! The process that runs inputs, and dies of them if need be.
+//! The worker process, which runs inputs and may crash on them.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -22,11 +22,11 @@ use crate::{
     targets::{Row, Target},
 };
 
-/// The exit status that says: this input breaks something, and the reason is written down.
+/// Exit status for a failing input whose reason has been written to a file.
 pub const FOUND_STATUS: i32 = 77;
 /// Bytes of stack under the target: what a worker thread of tokio has.
 const STACK_BYTES: usize = 2 << 20;
-/// Inputs that are kept to go on from, and without coverage, which tells less well what is new.
+/// Maximum size of the corpus, with and without coverage counters.
 const CORPUS_MAX: usize = 20_000;
 const BLIND_CORPUS_MAX: usize = 2_000;
 /// Inputs run between two looks at the clock.
@@ -35,7 +35,7 @@ const RUNS_PER_LOOK: u64 = 16;
 /// What a worker is to do.
 #[derive(Debug, Clone)]
 pub struct Orders {
-    /// Everything follows from it.
+    /// Random seed.
     pub seed: u64,
     /// How long it runs.
     pub time: Duration,
@@ -49,7 +49,7 @@ pub struct Orders {
     pub state: PathBuf,
 }
 
-/// The files through which a worker tells what it is at: the input itself, the reason it broke, the summary.
+/// The files in which a worker records its current input, the reason for a failure, and its summary.
 #[derive(Debug)]
 pub struct State {
     path: PathBuf,
@@ -103,7 +103,7 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn watch_panics() {
     panic::set_hook(Box::new(|info| {
-        let said = info.payload_as_str().unwrap_or("something that is no text");
+        let said = info.payload_as_str().unwrap_or("(not a string)");
         let at = info.location().map(ToString::to_string).unwrap_or_default();
         PANIC.lock().get_or_insert_with(|| format!("panic at {at}: {said}"));
     }));
