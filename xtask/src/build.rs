@@ -23,13 +23,14 @@ pub enum Profile {
     Dist,
 }
 
-/// The checkout. Cargo says which: checkouts may share their build products, and this program may have been built for another one.
+/// The root of the checkout. Read at run time: checkouts may share a target directory, so this binary may have been built in
+/// another one.
 pub fn root() -> PathBuf {
     let xtask = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     xtask.parent().expect("xtask lies in the workspace").to_owned()
 }
 
-/// What is kept from one checkout to the next: `$XEBEC_CACHE`, or a place of the system's.
+/// The cache shared by all checkouts: `$XEBEC_CACHE`, `/var/cache/xebec` for root, or `~/.cache/xebec`.
 pub fn cache_dir() -> PathBuf {
     if let Some(dir) = env::var_os("XEBEC_CACHE") {
         return dir.into();
@@ -40,7 +41,7 @@ pub fn cache_dir() -> PathBuf {
     env::var_os("HOME").map_or_else(|| root().join("target"), |home| Path::new(&home).join(".cache/xebec"))
 }
 
-/// What a command needs of the machine, beyond what building takes.
+/// The system packages that a command needs, beyond those for building.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Nothing more.
@@ -52,15 +53,15 @@ pub enum Need {
 }
 
 /// Programs that tests compare with, and the Debian package of each.
-const JUDGES: [(&str, &str); 2] = [("etcd", "etcd-server"), ("etcdctl", "etcd-client")];
-/// The etcd that Xebec is to its clients. Debian's is a 3.4, which lacks calls and asks fewer for permission.
+const REFERENCE_PROGRAMS: [(&str, &str); 2] = [("etcd", "etcd-server"), ("etcdctl", "etcd-client")];
+/// The etcd release that the store is compatible with. Debian's 3.4 lacks some RPCs and permission checks.
 pub const ETCD_VERSION: &str = "3.7.4";
 
 /// Installs what is missing on a Debian or Ubuntu machine.
 pub fn install_missing(need: Need) -> Result<()> {
     let mut missing = if need == Need::Build { Vec::new() } else { preflight::missing_packages() };
     if need == Need::Tests {
-        let absent = JUDGES.iter().filter(|(program, _)| !installed(program));
+        let absent = REFERENCE_PROGRAMS.iter().filter(|(program, _)| !installed(program));
         missing.extend(absent.map(|(_, package)| *package));
     }
     // bindgen reads RocksDB's header with libclang.
@@ -87,7 +88,7 @@ pub fn install(packages: &[&str]) -> Result<()> {
         bail!("missing packages; as root: apt-get install {list}");
     }
     if !installed("apt-get") {
-        bail!("this is no Debian or Ubuntu machine; install what these Debian packages hold: {list}");
+        bail!("apt-get not found; install the equivalents of these Debian packages: {list}");
     }
     eprintln!("installing {list}");
     let script = format!(
@@ -109,14 +110,14 @@ pub fn etcd() -> Result<PathBuf> {
         return Ok(dir);
     }
     if !installed("go") {
-        bail!("there is no `go` here to build it with");
+        bail!("`go` is not installed");
     }
     eprintln!("building etcd {ETCD_VERSION} once; this takes a few minutes on two cores");
     let work = dir.join("build");
     fs::create_dir_all(&work).with_context(|| format!("cannot create {}", work.display()))?;
     for (name, package) in missing {
-        // etcd's go.mod names folders beside it in place of some modules, and `go install` refuses that. Go looks at it in the main
-        // module only, which here is another.
+        // `go install` rejects etcd's go.mod, which has `replace` directives. They are ignored when etcd is a dependency of
+        // another module.
         fs::write(work.join("go.mod"), "module etcd\n")?;
         for args in [["get", &format!("{package}@v{ETCD_VERSION}")].as_slice(), &["build", "-o", name, package]] {
             go(&work, args)?;
@@ -130,7 +131,7 @@ pub fn etcd() -> Result<PathBuf> {
 fn go(work: &Path, args: &[&str]) -> Result<()> {
     let mut go = Command::new("go");
     go.current_dir(work).args(args).env("GOPATH", work.join("path")).env("GOCACHE", work.join("cache"));
-    // Whatever is downloaded can be removed again.
+    // A writable module cache can be deleted afterwards.
     let status = go.env("GOFLAGS", "-modcacherw").env("CGO_ENABLED", "0").status().context("cannot run go")?;
     ensure!(status.success(), "`go {}` failed", args.join(" "));
     Ok(())
@@ -172,8 +173,8 @@ pub fn dist(args: &[&str]) -> Result<Command> {
 /// A cargo command that compiles nothing.
 pub fn plain_cargo(args: &[&str]) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // What cargo told this program about xtask's own package. Build scripts that ask for such a variable (ring's does) would
-    // run again, and all that depends on them, whenever cargo was called from elsewhere before.
+    // Cargo set these for xtask's own package. Build scripts that track them, such as ring's, would rerun, and rebuild their
+    // dependents, after every cargo call from a shell.
     let of_xtask = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(of_xtask)) {
         command.env_remove(name);
@@ -182,7 +183,7 @@ pub fn plain_cargo(args: &[&str]) -> Command {
     command
 }
 
-/// Runs a command whose output people see.
+/// Runs a command with inherited output.
 pub fn run_visibly(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot run {command:?}"))?;
     if !status.success() {
@@ -192,7 +193,7 @@ pub fn run_visibly(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Builds the `xebec` binary and says where it is; `$XEBEC_BINARY` names one to use instead.
+/// Builds the `xebec` binary and returns its path; `$XEBEC_BINARY` names one to use instead.
 pub fn xebec(profile: Profile) -> Result<PathBuf> {
     if let Some(binary) = env::var_os("XEBEC_BINARY") {
         return Ok(binary.into());

@@ -80,7 +80,7 @@ enum Command {
         #[arg(long, value_name = "BUG")]
         only: Option<String>,
     },
-    /// Count what `xebec` does under load, for the compiler to optimise `dist` builds by
+    /// Take a new PGO profile of `xebec` under load, for `dist` builds
     Profile,
     /// Run a benchmark
     Bench {

@@ -1,8 +1,7 @@
-//! What the program does most, by which the compiler optimises `dist` builds.
+//! Profile-guided optimisation (PGO) of `dist` builds.
 //!
-//! A compiler has to guess which branches are taken and which calls are worth inlining. Told by counts from the program under load
-//! (profile-guided optimisation), it saves a fifth of the processor time that a request to the store takes. Counting takes half an hour on two cores, so the
-//! counts lie beside the sources, as Go's `default.pgo` does, and every `dist` build uses them.
+//! PGO saves a fifth of the CPU time of a store request. Taking a profile takes half an hour on two cores, so it is
+//! committed, like Go's `default.pgo`, and every `dist` build uses it.
 
 use std::{
     env,
@@ -21,14 +20,14 @@ use crate::{
     build::{self, Need, root, run_visibly, target_dir},
 };
 
-/// The counts, and what the program was built from that they were taken of.
-const COUNTS: &str = "cli/profile/xebec.profdata";
+/// The PGO profile, and a record of the compiler and lock file that it was taken with.
+const PGO_PROFILE: &str = "cli/profile/xebec.profdata";
 const ORIGIN: &str = "cli/profile/origin";
 
-/// Functions that were not entered or looped through this often under load are left out: what they take is not worth their place here.
+/// Functions whose counters stay below this are left out, to keep the profile small.
 const WORTH_KEEPING_MIN: u64 = 10_000;
 
-/// What the names of functions depend on, and with them whether counts are found again.
+/// The inputs that determine symbol names, and so whether a profile's entries still match.
 #[derive(PartialEq, Eq)]
 struct Origin {
     compiler: String,
@@ -59,34 +58,36 @@ fn rustc() -> String {
 
 fn checksum(file: &Path) -> Result<String> {
     let line = shell::run("sha256sum", &[&file.to_string_lossy()])?;
-    Ok(line.split_whitespace().next().context("sha256sum says nothing")?.to_owned())
+    Ok(line.split_whitespace().next().context("sha256sum printed nothing")?.to_owned())
 }
 
-/// Cargo's options for optimising by the counts; none if they do not fit this compiler. Whoever gives flags for rustc by the environment gets
-/// those alone.
+/// Cargo's options for PGO; none if the profile is of another compiler. `RUSTFLAGS` in the environment overrides them.
 pub fn options() -> Result<Vec<String>> {
     let Some(taken) = fs::read_to_string(root().join(ORIGIN)).ok().as_deref().and_then(Origin::parse) else {
-        eprintln!("{ORIGIN} does not say what {COUNTS} was taken of: this build does without, and will be slower");
+        eprintln!("{ORIGIN} is missing or invalid: building without PGO, so the binary will be slower");
         return Ok(Vec::new());
     };
     let here = Origin::of_this_checkout()?;
     if taken.compiler != here.compiler {
-        eprintln!("{COUNTS} was taken with {}: this build does without, and will be slower", taken.compiler);
+        eprintln!(
+            "{PGO_PROFILE} was taken with {}: building without PGO, so the binary will be slower",
+            taken.compiler
+        );
         return Ok(Vec::new());
     }
     if taken.dependencies != here.dependencies {
         eprintln!(
-            "Cargo.lock has changed since {COUNTS} was taken: this build will be slower; `cargo xtask profile` takes another"
+            "Cargo.lock has changed since {PGO_PROFILE} was taken: this build will be slower; `cargo xtask profile` takes another"
         );
     }
-    let counts = shared_copy(&root().join(COUNTS))?;
-    // Functions that were edited since do without.
+    let counts = shared_copy(&root().join(PGO_PROFILE))?;
+    // Functions that were edited since are compiled without profile data.
     let flags = format!("[\"-Cprofile-use={}\", \"-Cllvm-args=-no-pgo-warn-mismatch\"]", counts.display());
     Ok(vec!["--config".to_owned(), format!("build.rustflags={flags}")])
 }
 
-/// The file under a name that says what is in it, where all checkouts that share their build products find it: cargo compiles everything
-/// anew when a flag changes, or a file that is newer than what was made with it.
+/// A copy of the profile, named after its hash and shared by all checkouts: cargo rebuilds everything when a flag changes,
+/// or when the file is newer than the build.
 fn shared_copy(counts: &Path) -> Result<PathBuf> {
     let dir = target_dir().join("counts");
     let copy = dir.join(format!("{}.profdata", checksum(counts)?));
@@ -100,38 +101,38 @@ fn shared_copy(counts: &Path) -> Result<PathBuf> {
     Ok(copy)
 }
 
-/// Builds `xebec` so that it counts, puts it under load, and keeps the counts.
+/// Builds an instrumented `xebec`, puts it under load, and saves the profile.
 pub fn take() -> Result<()> {
     build::install_missing(Need::Cluster)?;
     let tool = profdata()?;
     let work = target_dir().join("profile");
     let raw = work.join("raw");
-    eprintln!("building xebec so that it counts what it does");
+    eprintln!("building an instrumented xebec");
     let mut build = build::cargo(&["build", "--package", "xebec-cli", "--profile=dist", "--target-dir"])?;
     build.arg(work.join("target"));
     build.env("CARGO_ENCODED_RUSTFLAGS", format!("-Cprofile-generate={}", raw.display()));
     run_visibly(&mut build)?;
-    // Build scripts count as well.
+    // Build scripts are instrumented too.
     if raw.exists() {
         fs::remove_dir_all(&raw)?;
     }
     exercise(&work.join("target/dist/xebec"), &work)?;
 
     let text = work.join("all.proftext");
-    let parts = fs::read_dir(&raw).context("nothing was counted")?;
+    let parts = fs::read_dir(&raw).context("no profile data was written")?;
     let parts: Vec<_> = parts.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
     merge(&tool, &["--sparse", "--text"], &parts, &text)?;
     let all = fs::read_to_string(&text)?;
     fs::write(&text, worth_keeping(&all)?)?;
-    merge(&tool, &["--sparse"], &[text], &root().join(COUNTS))?;
+    merge(&tool, &["--sparse"], &[text], &root().join(PGO_PROFILE))?;
     fs::write(root().join(ORIGIN), Origin::of_this_checkout()?.text())?;
     fs::remove_dir_all(&work)?;
-    println!("{COUNTS} is new: commit it with {ORIGIN}");
+    println!("{PGO_PROFILE} is new: commit it with {ORIGIN}");
     Ok(())
 }
 
-/// The store's benchmark, then a control plane with all workloads of the chaos runs and no faults. Both end their processes in an orderly way,
-/// which is when these write down what they counted.
+/// Runs the store's benchmark, then a control plane with all chaos workloads and no faults. Both stop their processes
+/// gracefully, which is when these write their profiles.
 fn exercise(xebec: &Path, work: &Path) -> Result<()> {
     eprintln!("counting, four minutes");
     run_visibly(bench::store::load(xebec)?.args(["--seconds", "3", "--turns", "1", "--kills", "0"]))?;
@@ -142,12 +143,12 @@ fn exercise(xebec: &Path, work: &Path) -> Result<()> {
     Ok(())
 }
 
-/// LLVM's tool for such files, of the compiler's own version; installed if it is missing.
+/// `llvm-profdata` of the compiler's LLVM version; installed if it is missing.
 fn profdata() -> Result<OsString> {
     let about = shell::run(&rustc(), &["--version", "--verbose"])?;
     let value = |name: &str| {
         let value = about.lines().find_map(|line| line.strip_prefix(name));
-        value.map(str::trim).with_context(|| format!("rustc does not tell its {name}"))
+        value.map(str::trim).with_context(|| format!("rustc -vV does not print its {name}"))
     };
     let component = shell::run(&rustc(), &["--print", "sysroot"])?;
     let component = Path::new(component.trim()).join("lib/rustlib").join(value("host:")?).join("bin/llvm-profdata");
@@ -170,15 +171,16 @@ fn merge(tool: &OsString, options: &[&str], from: &[PathBuf], to: &Path) -> Resu
     Ok(())
 }
 
-/// Of LLVM's counts as text, the functions that are worth it. Each is a paragraph: its name, a hash, and under a heading its counters.
+/// Filters a text profile down to the hot functions. Each function is a paragraph: its name, a hash, and its counters under
+/// a heading.
 fn worth_keeping(text: &str) -> Result<String> {
-    let (kind, functions) = text.split_once(":ir\n").context("these are no counts of LLVM's")?;
+    let (kind, functions) = text.split_once(":ir\n").context("not an LLVM text profile")?;
     let is_busy = |function: &&str| {
         let counters = function.lines().skip_while(|line| *line != "# Counter Values:").skip(1);
         counters.map_while(|line| line.parse::<u64>().ok()).any(|count| count >= WORTH_KEEPING_MIN)
     };
     let busy: Vec<_> = functions.split("\n\n").filter(is_busy).collect();
-    ensure!(!busy.is_empty(), "no function was busy");
+    ensure!(!busy.is_empty(), "the profile has no hot function");
     Ok(format!("{kind}:ir\n{}\n\n", busy.join("\n\n")))
 }
 
