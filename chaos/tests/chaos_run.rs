@@ -1,5 +1,4 @@
-//! The five-minute mix: a store and a control plane, broken in every way that a short run has time for, all checks on. And what is left
-//! of a run that is interrupted.
+//! Chaos runs on a store and a control plane with all checkers, and cleanup after an interrupted run.
 
 use std::{
     env,
@@ -17,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use xebec_chaos::run::{Flags, run};
 use xebec_cluster::process::wait_for;
 
-/// Time for each of these. Power loss of everybody stands for a regression, too: it once brought back three empty members, whose
-/// directories' own names had not been synced.
+/// Long enough for each of these faults. `power-loss-all` guards against a regression: data directories whose own directory
+/// entries are not synced.
 const STORE: [&str; 4] = [
     "--time=200s",
     "--seed=20261121",
@@ -27,8 +26,8 @@ const STORE: [&str; 4] = [
      member-replace-leader,member-guest,handover,rolling-upgrade,certificate-rotation,authority-rotation,\
      snapshot-restore,clock-jump,clock-drift",
 ];
-/// Time for each of these. The first four once brought a deleted Service back: its creation had been repeated while the first attempt
-/// was still under way. The clock jumps once evicted a lost node's pods at once: tolerations went by a clock that can be set.
+/// Long enough for each of these faults. The first four guard against a retried creation that resurrects a deleted Service,
+/// the clock jumps against tolerations that are timed by the wall clock.
 const PLANE: [&str; 4] = [
     "--time=150s",
     "--seed=20261121",
@@ -58,11 +57,11 @@ fn flags(out: &Path, arguments: &[&str]) -> Result<Flags> {
     Ok(Line::try_parse_from([OsStr::new("chaos")].into_iter().chain(given).chain(own))?.flags)
 }
 
-/// Side by side: each waits for the other's faults to pass no more than for its own, and the tests' time is short.
+/// The two runs are concurrent, to save time.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_and_a_control_plane_keep_their_word_whatever_breaks() -> Result<()> {
+async fn a_store_and_a_control_plane_pass_all_checks_under_faults() -> Result<()> {
     let out = [tempfile::tempdir()?, tempfile::tempdir()?];
-    // Another build is one that lies elsewhere: members are moved to it and back, whatever its version.
+    // A copy at another path serves as the second build.
     let next = out[0].path().join("xebec");
     fs::copy(binary()?, &next).context("cannot copy the program")?;
     let upgrade = format!("--upgrade-to={}", next.display());
@@ -83,7 +82,7 @@ fn is_broken(out: &Path) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_interrupts_a_run_finds_the_machine_as_it_was() -> Result<()> {
+async fn an_interrupted_run_leaves_nothing_behind() -> Result<()> {
     let out = tempfile::tempdir()?;
     let stop = CancellationToken::new();
     let flags = flags(out.path(), &["--time=5m", "--seed=7", "--rate=200", "--faults=halves,disk-slow,clock-jump"])?;
@@ -102,12 +101,12 @@ async fn who_interrupts_a_run_finds_the_machine_as_it_was() -> Result<()> {
 
 /// It takes seconds until there is a cluster, and nobody would wait for a workload.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_interrupts_a_start_is_told_so_and_finds_the_machine_as_it_was() -> Result<()> {
+async fn an_interrupted_start_fails_and_leaves_nothing_behind() -> Result<()> {
     let out = tempfile::tempdir()?;
     let stop = CancellationToken::new();
     stop.cancel();
     let flags = flags(out.path(), &["--time=5m", "--seed=7", "--hollow=2", "--faults=none"])?;
-    let told = run(flags, stop).await.err().context("a run that never was is no success")?;
+    let told = run(flags, stop).await.err().context("an interrupted start must fail")?;
     ensure!(format!("{told:#}").contains("interrupted"), "{told:#}");
     nothing_is_left(out.path())
 }

@@ -1,5 +1,5 @@
-//! The main job, end to end: a three-master cluster runs real containers and survives losing its leader. Stock kubectl
-//! judges; waits are on conditions with generous limits, for speeds are judged by the benchmark.
+//! End to end: a three-master cluster runs real containers and survives losing its leader, as seen by a stock kubectl. Waits
+//! have generous limits; the benchmark measures speed.
 
 #[path = "steps/applications.rs"]
 mod applications;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use crate::setting::{Setting, is_ready, name};
 
 pub fn third_node_joins(setting: &Setting) -> Result<()> {
-    xebec_cluster::join(&setting.cluster, "abcdef.0123456789abcdef").expect_err("a token nobody made opens no door");
+    xebec_cluster::join(&setting.cluster, "abcdef.0123456789abcdef").expect_err("an unknown token is rejected");
     let token = xebec_cluster::create_token(&setting.cluster)?;
     let host = xebec_cluster::join(&setting.cluster, &token)?;
     let pods_on = |node: &str| -> Result<usize> {

@@ -73,7 +73,7 @@ impl Setting {
         root.display().to_string()
     }
 
-    /// A client by way of the balancer, as strangers connect.
+    /// A client that connects through the load balancer.
     pub async fn api(&self) -> Result<ApiClient> {
         ApiClient::open(&self.cluster.kubeconfig(), None).await
     }
