@@ -8,6 +8,7 @@ mod authority;
 mod client_ca;
 mod connect;
 mod csr;
+mod deprecated;
 mod identity;
 mod master;
 mod origin;
@@ -22,6 +23,8 @@ mod verifier;
 pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOptions, Usage};
 pub use client_ca::{ClientCa, server_config_for_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
+#[allow(deprecated, reason = "keeps the released name")]
+pub use deprecated::unvouched_server_config;
 pub use identity::{Identity, spki_sha256};
 pub use master::{ClusterAuthorities, MasterNames};
 pub use origin::Origin;
@@ -30,7 +33,7 @@ pub use tls::{
     ClientTls, ServerTls, client_config, client_config_from_pem, client_config_with, read_certificates, server_config,
     server_config_with, system_client_config,
 };
-pub use unverified::{unverified_client_config, unverified_client_config_with, unvouched_server_config};
+pub use unverified::{self_signed_server_config, unverified_client_config, unverified_client_config_with};
 
 use std::path::PathBuf;
 

@@ -43,7 +43,7 @@ pub fn unverified_client_config_with(
 ///
 /// # Errors
 /// A name is not valid in a certificate, or the policy cannot be satisfied.
-pub fn unvouched_server_config(
+pub fn self_signed_server_config(
     request: &CertificateRequest,
     alpn: Vec<Vec<u8>>,
     policy: &TlsPolicy,

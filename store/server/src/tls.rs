@@ -105,6 +105,6 @@ impl Files<'_> {
             usages: vec![Usage::Server, Usage::Client],
             validity: YEAR * flags.tls.self_signed_cert_validity,
         };
-        Ok(xebec_pki::unvouched_server_config(&request, application_protocols(), policy)?)
+        Ok(xebec_pki::self_signed_server_config(&request, application_protocols(), policy)?)
     }
 }
