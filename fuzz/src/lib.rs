@@ -1,5 +1,5 @@
-//! Fuzzing of everything that decodes bytes from outside: requests of clients, messages of peers, files of the log,
-//! snapshots, configuration, tokens. See `docs/testing/fuzzing.md`.
+//! Fuzzing of the code that handles untrusted input: the store's requests, peer messages, files and configuration, and the API
+//! server's requests. See `docs/testing/fuzzing.md`.
 //!
 //! A [`Target`] runs one input through the code that a server would run, as far behind the decoder as is possible. An
 //! [`Input`] is a list of parts, so that one kind of mutation serves sequences of calls, files of a directory and frames
@@ -14,6 +14,7 @@ pub mod findings;
 pub mod generate;
 pub mod input;
 pub mod mutate;
+pub mod mutate_text;
 pub mod protobuf;
 pub mod targets;
 pub mod worker;

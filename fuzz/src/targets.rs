@@ -1,5 +1,6 @@
 //! The fuzz targets.
 
+mod apiserver;
 mod authority;
 mod certificate;
 mod checkpoint;
@@ -43,6 +44,11 @@ pub trait Target {
         &[]
     }
 
+    /// Whether inputs are text, so that most mutations should keep JSON and tokens intact.
+    fn is_text(&self) -> bool {
+        false
+    }
+
     /// Limit on the memory that one input may allocate, in bytes.
     fn allocation_bytes_max(&self) -> usize {
         ALLOCATION_BYTES_MAX
@@ -74,7 +80,7 @@ impl Row {
 #[must_use]
 pub fn targets() -> Vec<Row> {
     let row = |name, about, make| Row { name, about, is_usual: true, make };
-    vec![
+    let store = vec![
         row("kv", "KV requests: decoded, validated, applied to a store in memory", || Ok(Box::new(kv::Kv::new()))),
         row("member", "a whole member: every gRPC call, raw frames, the JSON gateway, other HTTP, metadata", || {
             Ok(Box::new(member::Calls::new()?))
@@ -102,7 +108,8 @@ pub fn targets() -> Vec<Row> {
             is_usual: false,
             make: || Ok(Box::new(planted::Planted)),
         },
-    ]
+    ];
+    store.into_iter().chain(apiserver::rows()).collect()
 }
 
 /// Hashes the beginning of an error text, without its digits.

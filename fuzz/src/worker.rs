@@ -19,6 +19,7 @@ use crate::{
     findings,
     input::Input,
     mutate::mutate,
+    mutate_text,
     targets::{Row, Target},
 };
 
@@ -29,6 +30,8 @@ const STACK_BYTES: usize = 2 << 20;
 /// Maximum size of the corpus, with and without coverage counters.
 const CORPUS_MAX: usize = 20_000;
 const BLIND_CORPUS_MAX: usize = 2_000;
+/// One in so many mutations of a text input works on its bytes, to exercise the parser.
+const BYTE_MUTATION_ONE_IN: usize = 4;
 /// Inputs run between two looks at the clock.
 const RUNS_PER_LOOK: u64 = 16;
 
@@ -203,7 +206,11 @@ fn campaign(worker: &mut Worker, orders: &Orders) -> Result<Option<String>> {
             break;
         }
         let mut input = rng.pick(&corpus).clone();
-        mutate(&mut input, &corpus, words, &mut rng);
+        if worker.target.is_text() && !rng.one_in(BYTE_MUTATION_ONE_IN) {
+            mutate_text::mutate(&mut input, &corpus, words, &mut rng);
+        } else {
+            mutate(&mut input, &corpus, words, &mut rng);
+        }
         let answer = match worker.run(&input)? {
             Ended::Broke(reason) => return Ok(Some(reason)),
             Ended::Answered(answer) => answer,

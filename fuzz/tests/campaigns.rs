@@ -5,6 +5,8 @@ use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
 
+const API_SERVER_TARGETS: &str = "router,selector,json,protobuf,json-patch,merge-patch,strategic,apply,cel,crd-schema";
+
 fn fuzz(arguments: &[&str], planted: Option<&str>) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xebec-store-fuzz"));
     command.args(arguments).env_remove("XEBEC_FUZZ_PLANT");
@@ -60,13 +62,33 @@ fn what_was_found_once_stays_fixed() {
     assert!(is_clean, "{said}");
 }
 
-#[test]
-fn a_short_campaign_finds_nothing() {
+fn assert_no_findings(arguments: &[&str]) {
     let out = TempDir::new().unwrap();
     let dir = out.path().display().to_string();
-    let (is_clean, said) = fuzz(&["--seconds=2", "--seed=2026", "--out", dir.as_str()], None);
+    let (is_clean, said) = fuzz(&[arguments, &["--seed=2026", "--out", dir.as_str()]].concat(), None);
     let kept: Vec<String> = inputs(out.path()).iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-    assert!(is_clean, "{said}\n{}", kept.join("\n"));
+    assert!(
+        is_clean,
+        "{said}
+{}",
+        kept.join(
+            "
+"
+        )
+    );
+}
+
+#[test]
+fn a_short_campaign_on_the_store_finds_nothing() {
+    let is_api_server = |name: &str| API_SERVER_TARGETS.split(',').any(|target| target == name);
+    let targets = xebec_store_fuzz::targets().into_iter().filter(|row| row.is_usual && !is_api_server(row.name));
+    assert_no_findings(&["--seconds=2", "--target", &targets.map(|row| row.name).collect::<Vec<_>>().join(",")]);
+}
+
+/// Bounded by the number of inputs rather than by time, so that every machine runs the same ones.
+#[test]
+fn a_short_campaign_on_the_api_server_finds_nothing() {
+    assert_no_findings(&["--runs=1000", "--seconds=3600", "--input-seconds=300", "--target", API_SERVER_TARGETS]);
 }
 
 #[test]

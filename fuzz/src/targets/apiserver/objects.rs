@@ -1,0 +1,101 @@
+//! Built-in objects in the three media types, from the request body to the stored form and back.
+
+use std::sync::LazyLock;
+
+use anyhow::Result;
+use serde_json::Value;
+use xebec_api::{GroupVersionKind, codec, meta};
+use xebec_apiserver_core::{
+    RequestContext, User,
+    registry::{ResourceDescriptor, StatusRule},
+};
+
+use super::{Rejection, Stateless, part};
+use crate::input::Input;
+
+pub(super) const JSON: Stateless = Stateless {
+    seeds: || seeds(|sample| Ok(sample.object.to_string().into())),
+    run: from_json,
+    words: OBJECT_WORDS,
+    is_text: true,
+};
+pub(super) const PROTOBUF: Stateless =
+    Stateless { seeds: protobuf_seeds, run: from_protobuf, words: OBJECT_WORDS, is_text: false };
+
+#[rustfmt::skip]
+pub(super) const OBJECT_WORDS: &[&[u8]] = &[
+    b"metadata", b"name", b"generateName", b"labels", b"managedFields", b"creationTimestamp", b"status",
+    b"initContainers", b"ephemeralContainers", b"hostNetwork", b"clusterIP", b"clusterIPs", b"None",
+    b"0000-01-01T00:00:00Z", b"9999-12-31T23:59:59+23:59", b"Ei", b"Ki", b"n", b"e", b"e-999999999", b"e999999999",
+    b"-", b".", b"/", b"..", b"%", b"*", b"::", b"/0", b"/128", b"@every ", b"\0", b"\n", b"\xc3\xa9",
+];
+
+/// A valid object and its kind.
+pub(super) struct Sample {
+    pub(super) descriptor: ResourceDescriptor,
+    pub(super) object: Value,
+}
+
+/// An input's kind is an index into these. The first is a Pod, the second a Deployment.
+static SAMPLES: LazyLock<Vec<Sample>> = LazyLock::new(|| {
+    let objects: Vec<Value> =
+        serde_json::from_str(include_str!("../../../seeds/objects.json")).expect("the seeds are JSON");
+    let sample = |object: Value| {
+        let (api_version, kind) = (meta::str_at(&object, &["apiVersion"]), meta::str_at(&object, &["kind"]));
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let (gvk, namespaced) = (GroupVersionKind::new(group, version, kind), !meta::namespace(&object).is_empty());
+        Sample { descriptor: ResourceDescriptor::new(gvk, "objects", namespaced, StatusRule::Subresource), object }
+    };
+    objects.into_iter().map(sample).collect()
+});
+
+/// The sample that the kind of an input's first part selects.
+pub(super) fn sample(input: &Input) -> &'static Sample {
+    &SAMPLES[input.parts.first().map_or(0, |part| usize::from(part.kind)) % SAMPLES.len()]
+}
+
+/// One input per sample.
+pub(super) fn seeds(encode: fn(&Sample) -> Result<Vec<u8>>) -> Result<Vec<Input>> {
+    (0..).zip(SAMPLES.iter()).map(|(kind, sample)| Ok(Input::one(kind, encode(sample)?))).collect()
+}
+
+/// The protobuf mutator needs a bare message, so the envelope is added when the input is run.
+fn protobuf_seeds() -> Result<Vec<Input>> {
+    seeds(|Sample { descriptor, object }| {
+        Ok(codec::encode_protobuf(&descriptor.gvk, &codec::decode_value(&descriptor.gvk, object)?.value)?)
+    })
+}
+
+pub(super) fn context() -> RequestContext {
+    let (uid, field_manager) = ("3f1c0b52-0000-4000-8000-000000000001".to_owned(), "fuzz".to_owned());
+    RequestContext { now: jiff::Timestamp::UNIX_EPOCH, uid, entropy: 1, user: User::new("fuzz", &[]), field_manager }
+}
+
+/// Defaults and validates a new object, and returns it as it is read back from the store.
+pub(super) fn create(descriptor: &ResourceDescriptor, mut object: Value) -> Result<Value, Rejection> {
+    descriptor.default(&mut object);
+    descriptor.before_create(&mut object, "default", &context(), 0)?;
+    store(descriptor, &object)
+}
+
+/// Encodes an object as for the store, and reads it back: what can be stored must be readable.
+pub(super) fn store(descriptor: &ResourceDescriptor, object: &Value) -> Result<Value, Rejection> {
+    let read = match descriptor.custom {
+        Some(_) => codec::decode_stored_json(object.to_string().as_bytes()),
+        None => codec::decode_any(&codec::encode_envelope(&descriptor.gvk, object).map_err(Rejection::of)?),
+    };
+    Ok(read.expect("a stored object can be read"))
+}
+
+fn from_json(input: &Input) -> Result<(), Rejection> {
+    let descriptor = &sample(input).descriptor;
+    create(descriptor, codec::decode_json(&descriptor.gvk, part(input, 0)).map_err(Rejection::of)?.value).map(drop)
+}
+
+fn from_protobuf(input: &Input) -> Result<(), Rejection> {
+    let descriptor = &sample(input).descriptor;
+    // The same bytes as an envelope's own fields, and as its content.
+    drop(codec::decode_any(&[b"k8s\0".as_slice(), part(input, 0)].concat()));
+    create(descriptor, codec::decode_any(&codec::wrap(&descriptor.gvk, part(input, 0))).map_err(Rejection::of)?)
+        .map(drop)
+}
