@@ -160,7 +160,7 @@ async fn answer<A: Message + Default>(mut body: RecvStream) -> Result<Result<A, 
         return Ok(Err(status));
     }
     if received.len() < PREFIX_BYTES || received[0] != 0 {
-        return Ok(Err(Status::data_loss("an answer without a message, or a compressed one")));
+        return Ok(Err(Status::data_loss("response has no message, or a compressed one")));
     }
     received.advance(PREFIX_BYTES);
     Ok(A::decode(received.freeze()).map_err(|error| Status::data_loss(error.to_string())))

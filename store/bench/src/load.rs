@@ -129,7 +129,7 @@ pub async fn closed_loop<C: Client>(
         latency.add(one?)?;
     }
     if latency.is_empty() {
-        bail!("no request was answered within {duration:?}");
+        bail!("no request completed within {duration:?}");
     }
     Ok(Load { operations: latency.len(), seconds, latency })
 }

@@ -100,7 +100,7 @@ impl Members {
             for number in 0..count {
                 let contents = members.dir.path().join(format!("disk{number}"));
                 let disk = Disk::mount(&members.data_dir(number), &contents, Names::Journal);
-                members.disks.push(disk.context("a disk of a member's own")?);
+                members.disks.push(disk.context("failed to create a member's disk")?);
             }
         }
         for number in 0..count {
@@ -153,7 +153,7 @@ impl Members {
     /// # Errors
     /// It has none.
     pub fn set_disk(&self, number: usize, conditions: Conditions) -> Result<()> {
-        self.disks.get(number).context("the members have no disks of their own")?.set(conditions);
+        self.disks.get(number).context("the members have no dedicated disks")?.set(conditions);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl Members {
     /// # Errors
     /// It does not run.
     pub fn pid(&self, number: usize) -> Result<u32> {
-        self.children[number].as_ref().map(Child::id).with_context(|| format!("member {number} does not run"))
+        self.children[number].as_ref().map(Child::id).with_context(|| format!("member {number} is not running"))
     }
 
     /// How many members there are, running or not.
@@ -272,7 +272,7 @@ impl Members {
             stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").await?;
             stream.read_to_string(&mut page).await
         };
-        timeout(LOOK_LIMIT, ask).await.context("a member does not answer")??;
+        timeout(LOOK_LIMIT, ask).await.context("member is unreachable")??;
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         Ok(value.with_context(|| format!("member {number} has no metric {name}"))?.parse()?)
     }
@@ -315,7 +315,7 @@ impl Members {
 
 /// The answer to a call, if it comes within [`LOOK_LIMIT`].
 async fn look<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
-    Ok(timeout(LOOK_LIMIT, call).await.context("a member does not answer")??.into_inner())
+    Ok(timeout(LOOK_LIMIT, call).await.context("member is unreachable")??.into_inner())
 }
 
 impl Drop for Members {
@@ -337,7 +337,7 @@ impl Drop for Members {
         }
         for child in self.children.iter_mut().flatten() {
             if child.kill().is_ok() && child.wait().is_err() {
-                eprintln!("process {} is still there", child.id());
+                eprintln!("process {} is still running", child.id());
             }
         }
     }

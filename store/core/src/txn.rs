@@ -30,7 +30,7 @@ pub(crate) use accepted;
 
 /// How a [`Charge`] that broke off gets out of an evaluation: no trouble of the view's, but on the same way.
 #[derive(Debug, thiserror::Error)]
-#[error("whoever reads broke off")]
+#[error("the read was aborted")]
 struct BrokenOff;
 
 /// Evaluates a transaction that only reads ([`Txn::is_read_only`]), which needs no log entry. `None`: `charge` broke off,
@@ -40,7 +40,7 @@ pub fn evaluate_read_only_txn(
     txn: &Txn,
     charge: &mut Charge<'_>,
 ) -> Result<Option<Result<TxnResponse, RequestError>>, ViewError> {
-    debug_assert!(txn.is_read_only(), "a transaction that may write goes through the log");
+    debug_assert!(txn.is_read_only(), "a transaction that may write must go through the Raft log");
     match Evaluation::charged(view, charge).txn(txn) {
         Err(error) if error.0.is::<BrokenOff>() => Ok(None),
         evaluated => evaluated.map(Some),

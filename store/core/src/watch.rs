@@ -91,7 +91,7 @@ impl WatchCursor {
 
     /// Goes on behind `through`: what lay before it was taken from another watcher's delivery, which [`WatchCursor::is_next`].
     pub fn pass(&mut self, through: Revision) {
-        debug_assert!(through >= self.next, "a delivery goes forward");
+        debug_assert!(through >= self.next, "a delivery advances the cursor");
         self.next = through.next();
     }
 

@@ -157,7 +157,7 @@ fn bring_in(from: &Path, target: &Path, file: &CheckpointFile) -> Result<(), Dis
         return Err(DiskError::corrupt(source, None, "the file is missing"));
     };
     if metadata.len() != file.size_bytes {
-        let reason = format!("{} bytes were sent", file.size_bytes);
+        let reason = format!("size mismatch: expected {} bytes", file.size_bytes);
         return Err(DiskError::corrupt(source, Some(metadata.len()), reason));
     }
     if !is_table && measure(&source)?.crc32c != file.crc32c {

@@ -138,7 +138,7 @@ impl Keyspace {
             database.db().compact_range_cf_opt(database.column(column), None::<&[u8]>, None::<&[u8]>, &options);
         }
         if let Err(error) = database.rewrite_now(REWRITE_TIME_MAX) {
-            tracing::warn!(%error, "old versions may take their space for another hour");
+            tracing::warn!(%error, "failed to schedule RocksDB compaction; disk space of old versions may stay in use for up to an hour");
         }
     }
 }

@@ -99,7 +99,7 @@ impl Unverified {
         if bytes.len() == bytes_max {
             self.reading = Some(reading);
         } else if reading.found != reading.expected {
-            let error = DiskError::corrupt(reading.path, None, "the table's checksum does not match");
+            let error = DiskError::corrupt(reading.path, None, "SST file checksum mismatch");
             return Err(self.damage.note(error));
         }
         Ok(true)

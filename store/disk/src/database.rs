@@ -276,7 +276,7 @@ impl Drop for Database {
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
             // The next open removes what is left.
-            tracing::warn!(dir = %self.dir.display(), %error, "removing a replaced keyspace failed");
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to remove the replaced keyspace");
         }
     }
 }
@@ -301,7 +301,7 @@ pub(crate) fn verify_tables(dir: &Path, recorded: &Tables, bytes_max: u64) -> Re
         let path = dir.join(name);
         let Ok(metadata) = fs::metadata(&path) else { continue };
         if metadata.len() != expected.size_bytes {
-            let reason = format!("truncated or overwritten: {} bytes were written", expected.size_bytes);
+            let reason = format!("truncated or overwritten: expected {} bytes", expected.size_bytes);
             return Err(DiskError::corrupt(path, Some(metadata.len()), reason));
         }
         if reads_all && measure(&path)? != *expected {
@@ -318,7 +318,7 @@ fn locate(dir: &Path, table: PathBuf) -> DiskError {
         Err(DiskError::Corrupt { file, offset: Some(offset), reason }) if file == table => {
             DiskError::corrupt(table, Some(offset), reason)
         }
-        _ => DiskError::corrupt(table, None, "the table's checksum does not match"),
+        _ => DiskError::corrupt(table, None, "SST file checksum mismatch"),
     }
 }
 

@@ -24,7 +24,7 @@ pub enum DiskError {
         dir: PathBuf,
     },
     /// The directory was written by another format of this program.
-    #[error("{}: format {found} is not one this program reads ({known})", file.display())]
+    #[error("{}: unsupported keyspace format {found}; this version reads format {known}", file.display())]
     Format {
         /// The file that says so.
         file: PathBuf,
@@ -70,7 +70,7 @@ pub enum DiskError {
         current: Revision,
     },
     /// This cannot be done at once. Nothing was changed.
-    #[error("this would have to wait for the disk")]
+    #[error("the operation would block on disk I/O")]
     WouldWait,
     /// A file operation failed.
     #[error("{}", path.display())]

@@ -211,7 +211,7 @@ impl<'v> HistoryScan<'v> {
             return Ok(version);
         }
         let key = if found.waypoint.is_some() { self.waypoints.key() } else { self.live.key() };
-        let key = Bytes::copy_from_slice(key.expect("whatever was found stands on one of them"));
+        let key = Bytes::copy_from_slice(key.expect("the entry was found by one of the iterators"));
         self.advance(found)?;
         Ok(self.view.version_before(&key, self.at, found.live, found.waypoint)?.map(Listed::looked_up))
     }

@@ -235,7 +235,7 @@ impl Drop for Keyspace {
         view.database().db().cancel_all_background_work(true);
         let marker = self.marker.lock().clone();
         if let Err(error) = record_durable(&self.dir, view.database(), marker) {
-            tracing::warn!(dir = %self.dir.display(), %error, "noting the closed keyspace's files failed");
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to record the keyspace's SST files on close");
         }
     }
 }
@@ -245,7 +245,7 @@ fn begin(dir: &Path) -> Result<Marker, DiskError> {
     for entry in fs::read_dir(dir).map_err(DiskError::io(dir))? {
         let name = entry.map_err(DiskError::io(dir))?.file_name();
         if name.to_string_lossy().starts_with(DATABASE_PREFIX) {
-            let reason = format!("the file is missing, but {} is there", name.to_string_lossy());
+            let reason = format!("the file is missing, but {} exists", name.to_string_lossy());
             return Err(DiskError::corrupt(dir.join(MARKER_NAME), None, reason));
         }
     }

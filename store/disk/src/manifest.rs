@@ -47,7 +47,7 @@ pub(crate) fn check(database: &Path, recorded: &(String, u64)) -> Result<(), Dis
     let found = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
     let vouched = if name == *recorded_name { *recorded_bytes } else { 0 };
     if found < vouched {
-        return Err(DiskError::corrupt(&path, Some(found), format!("truncated: {vouched} bytes were written")));
+        return Err(DiskError::corrupt(&path, Some(found), format!("truncated: expected {vouched} bytes")));
     }
     check_records(&path, &bytes, vouched)
 }
@@ -70,7 +70,7 @@ fn check_records(path: &Path, bytes: &[u8], vouched: u64) -> Result<(), DiskErro
                 if is_torn_tail {
                     return Ok(());
                 }
-                return Err(DiskError::corrupt(path, Some(offset), "a record reaches beyond its block"));
+                return Err(DiskError::corrupt(path, Some(offset), "a record extends past its block"));
             };
             let stored = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
             let computed = crc32c::crc32c_append(crc32c::crc32c(&header[6..7]), payload);

@@ -70,7 +70,8 @@ impl Marker {
     fn render(&self) -> String {
         let mut text = format!("{TITLE}\nformat {FORMAT}\ngeneration {}\n", self.generation);
         let mut line = |name: &str, value: Option<String>| {
-            writeln!(text, "{name} {}", value.unwrap_or_else(|| "-".to_owned())).expect("a String takes any text");
+            writeln!(text, "{name} {}", value.unwrap_or_else(|| "-".to_owned()))
+                .expect("writing to a String cannot fail");
         };
         line("promised", self.promised.map(|at| format!("{} {} {}", at.term, at.node, at.index)));
         line("manifest", self.manifest.as_ref().map(|(name, size)| format!("{name} {size}")));
@@ -124,7 +125,7 @@ impl Marker {
             _ => return Err(corrupt("the line \"manifest\" has the wrong number of fields")),
         };
         let tables = lines
-            .map(|line| parse_table(line).ok_or_else(|| corrupt(&format!("{line:?} is not a table's line"))))
+            .map(|line| parse_table(line).ok_or_else(|| corrupt(&format!("malformed SST file line {line:?}"))))
             .collect::<Result<Tables, DiskError>>()?;
         Ok(Marker { generation, promised, manifest, tables })
     }

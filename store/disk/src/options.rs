@@ -205,7 +205,7 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     options.set_compaction_readahead_size(MERGE_READ_BYTES);
     options.set_auto_tuned_ratelimiter(TABLE_BYTES_PER_SECOND_MAX, TABLE_RATE_PERIOD_MICROS, FLUSHES_FIRST);
     // Merges can wait for a moment and writes cannot: where cores are few, merges get what is left of them. Flushes keep theirs.
-    let mut environment = Env::new().expect("RocksDB's default environment is there before anything else of it");
+    let mut environment = Env::new().expect("RocksDB's default environment is always available");
     environment.lower_thread_pool_cpu_priority();
     options.set_env(&environment);
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX);

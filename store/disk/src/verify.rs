@@ -99,7 +99,8 @@ fn count(view: &View) -> Result<Counted, DiskError> {
         let version = encoding::parse_version(Bytes::copy_from_slice(key), found.header, |_| Bytes::new());
         let KeyValue { mod_revision, lease, .. } = version.map_err(malformed)?;
         if mod_revision > view.current_revision() {
-            let reason = format!("{} is of revision {mod_revision}, later than all", key.escape_ascii());
+            let reason =
+                format!("{} has mod revision {mod_revision}, which is after the current revision", key.escape_ascii());
             return Err(view.database().corrupt(reason));
         }
         counted.current += 1;
@@ -145,7 +146,7 @@ fn lives(view: &View, revision: Revision, change: &Change<'_>) -> Result<bool, D
     let lives = encoding::parse_numbers(&live).map_err(malformed)?.mod_revision == revision;
     let made = digest::of_record(change.key, change.made);
     if lives && made != digest::of_current(change.key, &encoding::parse_current(&live).map_err(malformed)?) {
-        let reason = format!("{} is not what was put at revision {revision}", change.key.escape_ascii());
+        let reason = format!("{} does not match the put at revision {revision}", change.key.escape_ascii());
         return Err(view.database().corrupt(reason));
     }
     Ok(lives)
@@ -155,20 +156,23 @@ fn agree(view: &View, counted: &Counted) -> Result<(), DiskError> {
     let differs = |reason: String| Err(view.database().corrupt(reason));
     let Counted { current, leased, bytes, lease_keys, living_versions, .. } = counted;
     if living_versions != current {
-        return differs(format!("{current} keys live, but the history knows of {living_versions}"));
+        return differs(format!("{current} live keys, but the history has {living_versions}"));
     }
     if counted.digest != view.state().digest {
-        return differs("the living versions do not add up to their digest".to_owned());
+        return differs("the digest of the live keys does not match the stored digest".to_owned());
     }
     let (held, found) = (view.state().held, Held { keys: *current, bytes: *bytes });
     if held != found {
-        return differs(format!("what is there was counted as {held:?}, but is {found:?}"));
+        return differs(format!("size counters mismatch: stored {held:?}, found {found:?}"));
     }
     if lease_keys.count != leased.count {
-        return differs(format!("{} keys hang on leases, but the leases know of {}", leased.count, lease_keys.count));
+        return differs(format!(
+            "{} keys are attached to leases, but the lease index has {}",
+            leased.count, lease_keys.count
+        ));
     }
     if lease_keys != leased {
-        return differs("some keys hang on other leases than those that know of them".to_owned());
+        return differs("the lease index does not match the keys' leases".to_owned());
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ const PRIVATE_FILE_MODE: u32 = 0o600;
 pub type Lock = Box<dyn Send + Sync>;
 
 /// A file system, and whoever works on it. Errors are the operating system's.
-#[allow(clippy::missing_errors_doc, reason = "said once above")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the trait")]
 pub trait Files: fmt::Debug + Send + Sync + 'static {
     /// Makes a directory and those above it.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
@@ -55,7 +55,7 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
 }
 
 /// An open file. Errors are the operating system's.
-#[allow(clippy::missing_errors_doc, reason = "said once above")]
+#[allow(clippy::missing_errors_doc, reason = "documented on the trait")]
 pub trait File: fmt::Debug + Send + Sync {
     /// Writes all of `bytes` at `offset`.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

@@ -325,7 +325,7 @@ impl<E: LogEntry> Log<E> {
                     .map(|(payload, index)| match E::decode(payload) {
                         Ok(entry) if entry.index() == index => Ok(entry),
                         Ok(entry) => {
-                            Err(extent.damaged(0, format!("entry {index}: it says that it is {}", entry.index())))
+                            Err(extent.damaged(0, format!("entry {index}: stored with index {}", entry.index())))
                         }
                         Err(reason) => Err(extent.damaged(0, format!("entry {index}: {reason}"))),
                     })
@@ -435,13 +435,13 @@ impl<E: LogEntry> Drop for Handle<E> {
     fn drop(&mut self) {
         // A failed writer has closed the queue and needs no stopping.
         if self.shared.queue.push(Command::Stop, 0).is_err() {
-            tracing::debug!("the Raft log's writer had stopped before");
+            tracing::debug!("the Raft log writer had already stopped");
         }
         if let Some(writer) = self.writer.lock().take()
             && writer.thread().id() != thread::current().id()
             && writer.join().is_err()
         {
-            tracing::error!("the Raft log's writer panicked");
+            tracing::error!("the Raft log writer panicked");
         }
     }
 }

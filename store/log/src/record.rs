@@ -117,7 +117,7 @@ mod tests {
     fn a_sealed_record_scans_as_itself() {
         let bytes = record(7, 24, b"hello");
         let Scan::Record(header) = scan(&bytes, 0) else {
-            panic!("not a record");
+            panic!("malformed WAL record");
         };
         assert_eq!((header.length, header.index, header.synced), (5, 7, 24));
     }

@@ -55,7 +55,7 @@ impl Segment {
         let bytes = files.read(path).map_err(LogError::io(path))?;
         if bytes.get(..SEGMENT_HEADER_BYTES) != Some(&segment_header(first_index)) {
             if last && bytes.len() <= SEGMENT_HEADER_BYTES && !bytes.iter().any(|byte| *byte != 0) {
-                tracing::warn!(path = %path.display(), "removing a segment that was never written");
+                tracing::warn!(path = %path.display(), "removing an empty Raft log segment");
                 files.remove(path).map_err(LogError::io(path))?;
                 return Ok(None);
             }
@@ -89,14 +89,14 @@ impl Segment {
                 Scan::Record(header) => {
                     let expected = first_index + offsets.len() as u64;
                     if header.index != expected {
-                        let reason = format!("entry {} where {expected} belongs", header.index);
+                        let reason = format!("found entry {}, expected {expected}", header.index);
                         return Err(LogError::corrupt(path, at as u64, reason));
                     }
                     offsets.push(at as u32);
                     at += HEADER_BYTES + header.length as usize;
                 }
                 Scan::Torn(reason) if last && !record::was_synced(bytes, at) => {
-                    tracing::warn!(path = %path.display(), offset = at, cut_bytes = bytes.len() - at, reason, "cutting off a torn write");
+                    tracing::warn!(path = %path.display(), offset = at, cut_bytes = bytes.len() - at, reason, "truncating a torn write at the end of the Raft log");
                     break;
                 }
                 Scan::Torn(reason) | Scan::Bad(reason) => {
@@ -163,7 +163,7 @@ impl Extent {
             };
             let end = at + HEADER_BYTES + header.length as usize;
             if end > buffer.len() || header.index != self.first_index + payloads.len() as u64 {
-                return Err(self.damaged(at, "another record than expected"));
+                return Err(self.damaged(at, "unexpected record"));
             }
             let payload = buffer.slice(at + HEADER_BYTES..end);
             if crc32c::crc32c(&payload) != header.payload_crc {
@@ -198,7 +198,7 @@ fn header_error(path: &Path, bytes: &[u8], first_index: u64) -> LogError {
         Some(format) if bytes.starts_with(MAGIC) && format != FORMAT.to_le_bytes() => {
             format!("unknown segment format {format:?}, this version reads {FORMAT}")
         }
-        _ => "the segment's header is damaged".to_owned(),
+        _ => "the segment header is corrupt".to_owned(),
     };
     LogError::corrupt(path, same as u64, reason)
 }
@@ -211,7 +211,7 @@ pub(crate) fn list(files: &dyn Files, dir: &Path) -> Result<Vec<(u64, PathBuf)>,
             continue;
         }
         let index = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-        let index = index.ok_or_else(|| LogError::corrupt(&path, 0, "not the name of a segment"))?;
+        let index = index.ok_or_else(|| LogError::corrupt(&path, 0, "invalid segment file name"))?;
         found.push((index, path));
     }
     found.sort();

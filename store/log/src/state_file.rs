@@ -39,7 +39,7 @@ impl StateFile {
             Err(error) => return Err(LogError::io(&path)(error)),
         };
         if bytes.len() < HEADER_BYTES {
-            return Err(LogError::corrupt(&path, bytes.len() as u64, "the file is cut short"));
+            return Err(LogError::corrupt(&path, bytes.len() as u64, "the file is truncated"));
         }
         if &bytes[0..8] != MAGIC {
             return Err(LogError::corrupt(&path, 0, "not a state file"));

@@ -75,7 +75,7 @@ impl<E: LogEntry> Writer<E> {
         while let Some(command) = commands.pop_front() {
             if matches!(command, Command::Stop) {
                 if let Err(error) = self.hint().and_then(|()| self.trim()) {
-                    tracing::warn!(%error, "the log was not left in good order, which the next start will notice");
+                    tracing::warn!(%error, "failed to close the Raft log cleanly; the next start will recover it");
                 }
                 self.shared.queue.close("stopped");
                 return false;
@@ -84,7 +84,7 @@ impl<E: LogEntry> Writer<E> {
             let done = self.execute(command, &mut commands);
             *self.shared.busy_since.lock() = None;
             if let Err(error) = done {
-                tracing::error!(%error, "the Raft log cannot be written");
+                tracing::error!(%error, "failed to write the Raft log");
                 self.shared.queue.close(&error.to_string());
                 return false;
             }

@@ -52,7 +52,8 @@ pub enum StartError {
     Keyspace(#[from] xebec_store_disk::DiskError),
     /// The log has entries, but not the member's vote.
     #[error(
-        "{}: the file with this member's vote is missing: it could vote twice. Bring it back, or, if other members have the data, let this one join anew with an empty data directory",
+        "{}: the vote file is missing, so this member could vote twice in a term; restore the file, or remove \
+         this member, empty its data directory and add it again",
         log_dir.join("state").display()
     )]
     VoteMissing {
@@ -61,7 +62,7 @@ pub enum StartError {
     },
     /// The log ends before what the keyspace has applied: acknowledged entries are gone.
     #[error(
-        "{}: the log ends at entry {last}, but entry {applied} was applied: the log was cut or replaced", log_dir.display()
+        "{}: the log ends at entry {last}, but entry {applied} was applied: the log was truncated or replaced", log_dir.display()
     )]
     LogTooShort {
         /// The log's directory.

@@ -81,7 +81,7 @@ pub const WIRE_KINDS: [WireKind; 21] = [
     WireKind { name: "SnapshotMeta", read: read::<SnapshotMeta> },
     WireKind { name: "Vote", read: read::<Vote> },
     WireKind { name: "Checkpoint", read: read::<Checkpoint> },
-    WireKind { name: "Passport", read: read::<MemberMetadata> },
+    WireKind { name: "MemberMetadata", read: read::<MemberMetadata> },
     WireKind { name: "Question", read: read_message::<Question> },
     WireKind { name: "Answer", read: read_message::<Answer> },
     WireKind { name: "MembersResponse", read: read_message::<MembersResponse> },

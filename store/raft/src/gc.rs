@@ -66,7 +66,7 @@ impl GarbageCollector {
                     }
                 }
                 (Ok(_), None) => {}
-                (Err(error), _) => tracing::warn!(%error, "the log could not be shortened"),
+                (Err(error), _) => tracing::warn!(%error, "failed to purge the Raft log"),
             }
         }
     }
@@ -100,7 +100,7 @@ impl GarbageCollector {
                     self.node.machine().compacted.notified().await;
                 }
                 Err(error) => {
-                    tracing::error!(error = &error as &dyn Error, "old versions cannot be removed");
+                    tracing::error!(error = &error as &dyn Error, "failed to remove compacted versions");
                     self.node.machine().compacted.notified().await;
                 }
             }
@@ -139,7 +139,7 @@ impl GarbageCollector {
     async fn flush_removals(&self) {
         let keyspace = self.node.keyspace().clone();
         if let Ok(Err(error)) = blocking(move || keyspace.flush_removals()).await {
-            tracing::warn!(%error, "old versions keep their space until the next flush");
+            tracing::warn!(%error, "failed to flush after compaction; disk space is freed at the next flush");
         }
     }
 
@@ -164,9 +164,9 @@ impl GarbageCollector {
             match blocking(move || keyspace.count_block()).await {
                 Ok(Ok(())) => {}
                 // It says so once, and has nothing more to count until a checkpoint takes the damaged files' place.
-                Ok(Err(error)) => tracing::error!(%error, "keys cannot be counted: Ranges may have to count them"),
+                Ok(Err(error)) => tracing::error!(%error, "failed to build the count index; range counts may be slow"),
                 Err(error) => {
-                    tracing::error!(%error, "keys are not counted any more: Ranges may have to count them");
+                    tracing::error!(%error, "count index task stopped; range counts may be slow");
                     return;
                 }
             }

@@ -199,7 +199,7 @@ fn with_response_timeout(
                     return Some((answer, Some((answers, sent, taken))));
                 }
                 Err(_) if owes => {
-                    let status = Status::deadline_exceeded("the member takes no entries");
+                    let status = Status::deadline_exceeded("the peer stopped acknowledging log entries");
                     return Some((Err(failure(&status)), None));
                 }
                 Err(_) => {}
@@ -262,12 +262,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         match &answer {
             Ok(_) => {
                 if self.counts.heartbeat_answered(begun.elapsed()) {
-                    tracing::info!(member = format!("{:x}", self.to), "a member answers again");
+                    tracing::info!(member = format!("{:x}", self.to), "peer became active");
                 }
             }
             Err(error) => {
                 if self.counts.heartbeat_failed() {
-                    tracing::warn!(member = format!("{:x}", self.to), %error, "a member does not answer");
+                    tracing::warn!(member = format!("{:x}", self.to), %error, "peer became inactive");
                 }
             }
         }
@@ -307,7 +307,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 .inspect_ok(move |frame| sent.sent(frame.body.len()))
                 .take_while(|frame| {
                     if let Err(error) = frame {
-                        tracing::error!(%error, "cannot encode log entries");
+                        tracing::error!(%error, "failed to encode log entries");
                     }
                     std::future::ready(frame.is_ok())
                 })
@@ -352,7 +352,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             // It is later than what openraft had asked for. Whoever was replaced meanwhile has nothing to send in its old term.
             let term = snapshot.meta.last_log_id.as_ref().map_or(0, |id| position(id).term);
             if term > vote.leader_id.term {
-                return Err(ReplicationClosed::new("another member leads").into());
+                return Err(ReplicationClosed::new("leadership lost").into());
             }
             peers.tell_commit(snapshot.meta.last_log_id.as_ref());
             let sending = counts.snapshots_sent.begin();
@@ -363,7 +363,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             if let Err(status) = &taken
                 && status.code() == Code::Aborted
             {
-                tracing::warn!(member = format!("{to:x}"), %status, "a member refused this member's snapshot");
+                tracing::warn!(member = format!("{to:x}"), %status, "peer rejected the snapshot");
                 sleep(REFUSED_PAUSE).await;
             }
             reply(taken).map_err(StreamingError::from)

@@ -119,7 +119,7 @@ impl Raft for PeerService {
             .inspect_ok(move |request| node.leader_contact().note(&request.vote))
             .take_while(|request| {
                 if let Err(status) = request {
-                    tracing::debug!(%status, "a replication stream ended");
+                    tracing::debug!(%status, "replication stream closed");
                 }
                 ready(request.is_ok())
             })
@@ -200,7 +200,7 @@ impl Raft for PeerService {
         let received = snapshot::receive(request.into_inner(), dir, SNAPSHOT_WAIT_MAX).await;
         receiving.end(received.is_ok());
         let (vote, snapshot) = received.map_err(|error| {
-            tracing::warn!(%error, "a snapshot was not received");
+            tracing::warn!(%error, "failed to receive a snapshot");
             Status::aborted(error.to_string())
         })?;
         tracing::info!(meta = %snapshot.meta, "received a snapshot");
@@ -247,7 +247,7 @@ impl PeerService {
     async fn answer(&self, from: MemberId, question: Question) -> Result<Answer, Status> {
         if self.0.node.cluster_members().is_removed(from) {
             // The next line is refused with the reason.
-            return Err(Status::unavailable("the caller was removed"));
+            return Err(Status::unavailable("the calling member was removed"));
         }
         let about = match question.about {
             Some(question::About::Term(_)) => {
@@ -263,7 +263,7 @@ impl PeerService {
             Some(question::About::LeaseRemaining(request)) => {
                 self.lease_remaining(request).await.map(answer::About::LeaseRemaining)
             }
-            None => Err(Status::unimplemented("an unknown question")),
+            None => Err(Status::unimplemented("unknown peer request")),
         };
         let about = about.unwrap_or_else(|status| refusal(&status));
         Ok(Answer { number: question.number, about: Some(about) })

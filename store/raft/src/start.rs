@@ -133,8 +133,8 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
     match prepared.await {
         Ok(Ok(())) => {}
         // What comes next says better what does not work.
-        Ok(Err(error)) => tracing::warn!(%error, "no room could be made to start"),
-        Err(error) => tracing::warn!(%error, "no room could be made to start"),
+        Ok(Err(error)) => tracing::warn!(%error, "failed to free disk space for startup"),
+        Err(error) => tracing::warn!(%error, "failed to free disk space for startup"),
     }
     let storage_env = StorageEnv::on_disk(reserve.disk_bytes());
     let delete_scheduler = DeleteScheduler::start().map_err(|error| StartError::Raft(error.to_string()))?;
@@ -242,7 +242,7 @@ async fn load_metadata(
 ) -> Result<(MemberMetadata, BTreeMap<MemberId, MemberNode>), StartError> {
     let found = MemberMetadata::read(dir)?;
     match found.as_ref().map(|metadata| metadata.stage) {
-        Some(Stage::Active) => return Ok((found.expect("it was just looked at"), BTreeMap::new())),
+        Some(Stage::Active) => return Ok((found.expect("it was just matched"), BTreeMap::new())),
         Some(Stage::Removed) => return Err(StartError::Config(REMOVED.to_owned())),
         Some(Stage::Waiting) | None => {}
     }
@@ -320,7 +320,7 @@ fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
     .validate()
     .map_err(|error| {
         StartError::Config(format!(
-            "--heartbeat-interval {} and --election-timeout {} do not fit: {error}",
+            "--heartbeat-interval {} and --election-timeout {} are incompatible: {error}",
             config.heartbeat_millis, config.election_millis
         ))
     })

@@ -19,7 +19,7 @@ const FIXED_BYTES: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// Written by a version of this program that does things differently.
-    #[error("unknown format {0}, this version knows {FORMAT}")]
+    #[error("unsupported wire format {0}; this version reads format {FORMAT}")]
     Format(u8),
     /// Nothing there.
     #[error("empty value")]

@@ -62,8 +62,8 @@ pub(crate) async fn control(State(access): State<Access>, request: Request, next
     if !access.is_tls && !names(&access.hosts, &host) {
         tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
         let reason = format!(
-            "The Host header {host:?} is not among --host-whitelist. Add it there, or use TLS, with which every host is \
-             accepted: this keeps web pages from reaching the store through DNS rebinding (CVE-2018-5702)."
+            "Host header {host:?} is not in --host-whitelist. Add it, or use TLS, with which every host is \
+             accepted. This check prevents DNS rebinding attacks (CVE-2018-5702)."
         );
         return plain_error(StatusCode::MISDIRECTED_REQUEST, &reason);
     }
@@ -71,7 +71,7 @@ pub(crate) async fn control(State(access): State<Access>, request: Request, next
     let is_foreign = origin.is_some() && access.allowed(origin.as_ref()).is_none();
     if is_foreign && request.headers().contains_key(header::UPGRADE) {
         // Of a WebSocket, browsers let any page read what comes: it is the server that has to ask whose it is.
-        let reason = format!("Pages of {origin:?} may not open a WebSocket here: allow their origin with --cors.");
+        let reason = format!("WebSocket origin {origin:?} is not allowed; add it to --cors.");
         return plain_error(StatusCode::FORBIDDEN, &reason);
     }
     let mut response = match *request.method() {

@@ -140,7 +140,7 @@ impl Context {
             match timeout(CATCH_UP_MAX, &mut applied).await {
                 Ok(Ok(())) => return,
                 Ok(Err(failure)) => {
-                    return tracing::debug!(%failure, "a change is acknowledged before this member has applied it");
+                    return tracing::debug!(%failure, "change acknowledged before this member applied it");
                 }
                 Err(_) => {}
             }
@@ -249,7 +249,7 @@ impl Context {
         tracing::warn!(
             needed_bytes,
             spare_bytes,
-            "refused a deletion for want of space: delete fewer keys at a time, and compact in between"
+            "deletion rejected: not enough disk space; delete fewer keys at a time and compact in between"
         );
         Err(RequestError::NoSpace.into_status())
     }

@@ -26,43 +26,43 @@ use crate::{
 /// Pause before the discovery service is asked once more, having failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// How to find the other first members, if --initial-cluster does not name them.
+/// Flags for discovering the initial members when --initial-cluster is not given.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DiscoveryFlags {
-    /// The cluster's name at the discovery service.
+    /// Token that identifies this cluster at the discovery service.
     #[arg(long, default_value = "")]
     discovery_token: String,
-    /// Client URLs of the etcd by which the first members find each other.
+    /// Client URLs of the etcd cluster that serves as discovery service, comma-separated.
     #[arg(long, value_delimiter = ',')]
     discovery_endpoints: Vec<String>,
-    /// Time for a connection to the discovery service.
+    /// Connection timeout for the discovery service, as a duration (2s).
     #[arg(long, default_value = "2s", value_parser = parse_duration)]
     discovery_dial_timeout: Duration,
-    /// Time for a request to the discovery service.
+    /// Request timeout for the discovery service, as a duration (5s).
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     discovery_request_timeout: Duration,
     /// Do not verify the discovery service's certificate.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     discovery_insecure_skip_tls_verify: bool,
-    /// Authorities of the discovery service's certificates (PEM).
+    /// CA certificates for verifying the discovery service (PEM).
     #[arg(long)]
     discovery_cacert: Option<PathBuf>,
-    /// Certificate for the discovery service (PEM).
+    /// Client certificate for the discovery service (PEM).
     #[arg(long)]
     discovery_cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --discovery-cert (PEM).
     #[arg(long)]
     discovery_key: Option<PathBuf>,
-    /// User, or user:password, at the discovery service.
+    /// User, or user:password, for the discovery service.
     #[arg(long)]
     discovery_user: Option<String>,
-    /// The user's password.
+    /// Password for --discovery-user.
     #[arg(long)]
     discovery_password: Option<String>,
-    /// Domain whose SRV records name the first members: _etcd-server-ssl._tcp and _etcd-server._tcp.
+    /// DNS domain whose SRV records list the initial members: _etcd-server-ssl._tcp and _etcd-server._tcp.
     #[arg(long)]
     discovery_srv: Option<String>,
-    /// Is added to the names of these records: _etcd-server-NAME._tcp.
+    /// Suffix for the SRV record names of --discovery-srv: _etcd-server-NAME._tcp.
     #[arg(long)]
     discovery_srv_name: Option<String>,
 }
@@ -110,7 +110,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
     }
     if let Some(domain) = &discovery.discovery_srv {
         let cluster = dns::first_members(domain, discovery.discovery_srv_name.as_deref(), &flags).await?;
-        tracing::info!(cluster, "found the first members in DNS");
+        tracing::info!(cluster, "discovered the initial members in DNS");
         flags.initial_cluster = Some(cluster);
         return Ok(flags);
     }
@@ -128,7 +128,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
         let failed = match discovery.client().connect().await {
             Ok((_, connection)) => match meeting.register_and_wait(connection).await {
                 Ok(cluster) => {
-                    tracing::info!(cluster, "found the first members");
+                    tracing::info!(cluster, "discovered the initial members");
                     flags.initial_cluster = Some(cluster);
                     return Ok(flags);
                 }
@@ -137,7 +137,7 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
             },
             Err(error) => error.to_string(),
         };
-        tracing::warn!(error = failed, "the discovery service does not answer: asking again");
+        tracing::warn!(error = failed, "failed to reach the discovery service; retrying");
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
@@ -229,7 +229,7 @@ impl Rendezvous {
             if let Some(cluster) = self.cluster(&present, size)? {
                 return Ok(cluster);
             }
-            tracing::info!(size, present = present.keys.len(), "waiting for the other first members");
+            tracing::info!(size, present = present.keys.len(), "waiting for the other initial members to register");
             self.change(connection.clone(), present.revision).await?;
         }
     }
@@ -239,7 +239,7 @@ impl Rendezvous {
         match present.keys.get(..size) {
             None => Ok(None),
             Some(first) if first.contains(&self.own_key) => Ok(Some(present.urls[..size].join(","))),
-            Some(_) => Err(Failure::ForGood(format!("cluster is full: its {size} members are others"))),
+            Some(_) => Err(Failure::ForGood(format!("cluster is full: {size} other members have registered"))),
         }
     }
 

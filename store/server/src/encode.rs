@@ -130,7 +130,7 @@ pub(crate) fn begin_message(length: usize, capacity: usize) -> Result<BytesMut, 
 /// # Errors
 /// If a message cannot be so long.
 pub(crate) fn put_prefix(length: usize, out: &mut BytesMut) -> Result<(), Status> {
-    let too_long = |_| Status::resource_exhausted(format!("{length} bytes are more than a message may have"));
+    let too_long = |_| Status::resource_exhausted(format!("message of {length} bytes exceeds the maximum size"));
     let prefix = u32::try_from(length).map_err(too_long)?;
     out.put_u8(0);
     out.put_u32(prefix);

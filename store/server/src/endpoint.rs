@@ -222,7 +222,7 @@ impl Drop for Listener {
         if let Self::Socket(_, path) = self
             && let Err(error) = std::fs::remove_file(&*path)
         {
-            tracing::debug!(path = %path.display(), %error, "the socket is gone already");
+            tracing::debug!(path = %path.display(), %error, "socket file already removed");
         }
     }
 }

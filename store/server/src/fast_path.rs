@@ -277,7 +277,7 @@ async fn read_message<B: RequestBody>(mut body: B, context: &Context) -> Result<
         Some(length) if received.len() >= PREFIX_BYTES + length => {
             Ok(received.slice(PREFIX_BYTES..PREFIX_BYTES + length))
         }
-        Some(_) => Err(Status::internal("the request ends within its message")),
+        Some(_) => Err(Status::internal("the request body ended in the middle of a message")),
         None => Err(Status::internal("Missing request message.")),
     }
 }

@@ -50,22 +50,22 @@ const ETCDS_ELECTION_MILLIS: &str = "1000";
 /// Where clients find a member that is not told where it is.
 const CLIENT_URL_DEFAULT: &str = "http://localhost:2379";
 
-/// Flags of `xebec store`; names and meanings are etcd's.
+/// Flags of `xebec store`, with etcd's names and meanings.
 ///
-/// As with Go's flags, of one that is given twice the later counts.
+/// As with Go's flags, the last occurrence of a repeated flag wins.
 #[derive(Debug, Clone, Args)]
 #[command(args_override_self = true)]
 pub struct Flags {
-    /// Name of this member; must stand in --initial-cluster.
+    /// Name of this member; must appear in --initial-cluster.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Directory of this member's data [default: ${name}.etcd].
+    /// Data directory of this member [default: ${name}.etcd].
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
-    /// Directory of this member's log, on a disk of its own perhaps, of 1 GiB or more [default: with the data].
+    /// Directory for the Raft log, such as a dedicated disk of at least 1 GiB [default: inside --data-dir].
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
-    /// Client URLs told to the other members and to clients; required beside --listen-client-urls.
+    /// Client URLs to advertise to the cluster and to clients; required with --listen-client-urls.
     // Before the flag that takes the default away, as with the election timeout below. `check` refuses what is then empty.
     #[arg(
         long,
@@ -74,27 +74,27 @@ pub struct Flags {
         default_value_if("listen_client_urls", ArgPredicate::IsPresent, None)
     )]
     pub advertise_client_urls: Vec<String>,
-    /// URLs to listen on for clients.
+    /// URLs to listen on for client traffic, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = CLIENT_URL_DEFAULT)]
     pub listen_client_urls: Vec<String>,
-    /// URLs to listen on for other members.
+    /// URLs to listen on for peer traffic, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub listen_peer_urls: Vec<String>,
-    /// Peer URLs told to the other members.
+    /// Peer URLs to advertise to the other members, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<String>,
-    /// The cluster's first members, name=URL, comma-separated [default: this member alone].
+    /// Initial members as name=URL, comma-separated [default: this member alone].
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// `new` for the first members of a cluster, `existing` to join one.
+    /// `new` to bootstrap a cluster, `existing` to join one.
     #[arg(long, default_value = "new", value_parser = ["new", "existing"])]
     pub initial_cluster_state: String,
-    /// Distinguishes clusters of equal members.
+    /// Token that makes the cluster and member IDs unique at bootstrap.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
     #[command(flatten)]
     pub membership: MembershipFlags,
-    /// Milliseconds without a leader after which a member stands for election; 1000 if only --heartbeat-interval is given.
+    /// Election timeout, in milliseconds; 1000 if only --heartbeat-interval is given.
     // Before the heartbeats' flag: clap asks whether that is there before it has its own default.
     #[arg(
         long,
@@ -102,27 +102,26 @@ pub struct Flags {
         default_value_if("heartbeat_interval", ArgPredicate::IsPresent, ETCDS_ELECTION_MILLIS)
     )]
     pub election_timeout: u64,
-    /// Milliseconds between a leader's heartbeats.
+    /// Heartbeat interval, in milliseconds.
     #[arg(long, default_value_t = xebec_store_raft::HEARTBEAT_MILLIS_DEFAULT)]
     pub heartbeat_interval: u64,
-    /// Bytes at which the NOSPACE alarm is raised; 0 for no limit but the disk (etcd: 2 GiB).
+    /// Database size at which the NOSPACE alarm is raised, in bytes; 0 means no limit but the disk (etcd: 2 GiB).
     #[arg(long, default_value_t = 0)]
     pub quota_backend_bytes: i64,
-    /// Bytes a client's request may have.
+    /// Maximum size of a client request, in bytes.
     #[arg(long, default_value_t = MAX_REQUEST_BYTES_DEFAULT)]
     pub max_request_bytes: usize,
-    /// Bytes of responses read, encoded or being sent at a time, over all requests together; a response counts twice
-    /// while it is encoded. Who finds no room waits, and is then refused. What waits for slow watchers has a quarter as
-    /// much beside it.
+    /// Memory limit for all in-flight responses, in bytes. At the limit, requests wait and then fail. A response counts
+    /// twice while it is encoded. Responses queued for slow watchers get an additional quarter of this limit.
     #[arg(long, default_value_t = RESPONSE_BYTES_IN_FLIGHT_DEFAULT)]
     pub max_response_bytes_in_flight: usize,
-    /// Operations a transaction may have.
+    /// Maximum number of operations in a transaction.
     #[arg(long, default_value_t = MAX_TXN_OPS_DEFAULT)]
     pub max_txn_ops: usize,
-    /// Time between progress notifications of a silent watch, as Go writes durations: 100ms or more, 0 for 10m.
+    /// Interval of progress notifications on an idle watch, as a duration: at least 100ms, 0 for 10m.
     #[arg(long, default_value = "10m", value_parser = duration::parse_or_seconds)]
     pub watch_progress_notify_interval: Duration,
-    /// etcd's YAML file; if it is given, other flags and the environment do not count.
+    /// Path to an etcd YAML configuration file. If set, other flags and environment variables are ignored.
     #[arg(long)]
     pub config_file: Option<PathBuf>,
     /// Clients' connections.
@@ -134,43 +133,43 @@ pub struct Flags {
     /// Plain HTTP.
     #[command(flatten)]
     pub http: HttpFlags,
-    /// Serving certificate for clients (PEM).
+    /// Server certificate for client connections (PEM).
     #[arg(long)]
     pub cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --cert-file (PEM).
     #[arg(long)]
     pub key_file: Option<PathBuf>,
-    /// Refuse clients without a certificate.
+    /// Require a client certificate signed by --trusted-ca-file.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub client_cert_auth: bool,
-    /// Authorities of client certificates.
+    /// CA certificates for verifying clients (PEM). Setting it makes client certificates mandatory.
     #[arg(long)]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Certificate for peers, serving and client (PEM).
+    /// Certificate for peer connections, as server and as client (PEM).
     #[arg(long)]
     pub peer_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --peer-cert-file (PEM).
     #[arg(long)]
     pub peer_key_file: Option<PathBuf>,
-    /// Refuse peers without a certificate.
+    /// Require a peer certificate signed by --peer-trusted-ca-file.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub peer_client_cert_auth: bool,
-    /// Authorities of peer certificates.
+    /// CA certificates for verifying peers (PEM). Setting it makes peer certificates mandatory.
     #[arg(long)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// How clients are given tokens: `simple`, or `jwt,sign-method=M,pub-key=FILE,priv-key=FILE,ttl=10m`.
+    /// Auth token type: `simple`, or `jwt,sign-method=M,pub-key=FILE,priv-key=FILE,ttl=10m`.
     #[arg(long, default_value = "simple")]
     pub auth_token: String,
-    /// Seconds for which a simple token lives without use.
+    /// Lifetime of an unused simple token, in seconds.
     #[arg(long, default_value_t = TOKEN_TTL_SECONDS_DEFAULT)]
     pub auth_token_ttl: u64,
-    /// Cost of hashing passwords with bcrypt: 4 to 31, each twice the one before.
+    /// bcrypt cost factor for password hashes, from 4 to 31.
     #[arg(long, default_value_t = BCRYPT_COST_DEFAULT)]
     pub bcrypt_cost: u32,
     /// The log.
     #[command(flatten)]
     pub log: LogFlags,
-    /// etcd's feature gates, name=true or name=false.
+    /// etcd feature gates as name=true or name=false, comma-separated.
     #[arg(long, default_value = "")]
     pub feature_gates: FeatureGates,
     /// Compaction, and checks of the data.

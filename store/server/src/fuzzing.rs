@@ -102,7 +102,7 @@ pub fn gateway_paths() -> impl Iterator<Item = (String, String)> {
 /// If it cannot start.
 pub async fn lone_member(flags: &Flags, data_dir: PathBuf) -> Result<Member, Error> {
     let flags = Flags { data_dir: Some(data_dir), ..flags.clone() };
-    let dialer = Arc::new(|_: &[String]| Err("a member alone has no peers".to_owned()));
+    let dialer = Arc::new(|_: &[String]| Err("a single member has no peers".to_owned()));
     let member = xebec_store_raft::start(initial::member_config(&flags, dialer)?).await?;
     let leads = async {
         let led = member.leaders().wait_for(Option::is_some).await.is_ok();
@@ -111,7 +111,7 @@ pub async fn lone_member(flags: &Flags, data_dir: PathBuf) -> Result<Member, Err
         led
     };
     let led = tokio::time::timeout(Duration::from_secs(30), leads).await.unwrap_or(false);
-    if led { Ok(member) } else { Err(Error::Stopped("it does not lead".to_owned())) }
+    if led { Ok(member) } else { Err(Error::Stopped("the member did not become leader".to_owned())) }
 }
 
 /// Flags as words, checked as at the start; each word is one argument.

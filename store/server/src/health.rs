@@ -161,7 +161,7 @@ async fn report(context: &Context, probe: Probe, checks: &[Check], verbose: bool
         }
     }
     if !passed {
-        tracing::warn!(probe = probe.kind, checks = lines, "a health check failed");
+        tracing::warn!(probe = probe.kind, checks = lines, "health check failed");
         return plain_error(StatusCode::SERVICE_UNAVAILABLE, &lines);
     }
     let headers = [
@@ -194,7 +194,7 @@ impl Check {
                 let has_others =
                     context.member.cluster_members().members().iter().filter(|member| !member.is_learner).count() > 1;
                 match keyspace.damage().filter(|_| has_others) {
-                    Some(damage) => Err(format!("this member's disk is damaged: {damage}")),
+                    Some(damage) => Err(format!("data corruption detected on this member: {damage}")),
                     None => Ok(()),
                 }
             }

@@ -24,13 +24,14 @@ const CONTACT_MIN: Duration = Duration::from_secs(5);
 /// Flags about membership.
 #[derive(Debug, Clone, Args)]
 pub struct MembershipFlags {
-    /// Refuse membership changes that would cost the quorum.
+    /// Reject membership changes that would cost the quorum.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true")]
     pub strict_reconfig_check: bool,
-    /// Learners that the cluster may have at a time.
+    /// Maximum number of learners in the cluster.
     #[arg(long, default_value_t = LEARNERS_MAX_DEFAULT)]
     pub max_learners: usize,
-    /// Go on alone with this member's data: every other member is removed. For the last survivor only.
+    /// Remove all other members and continue as a single-member cluster. Only for recovery from a lost quorum; takes
+    /// effect once.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub force_new_cluster: bool,
     #[command(flatten)]
@@ -42,7 +43,7 @@ pub struct MembershipFlags {
 pub(crate) fn member_config(flags: &Flags, dialer: Dialer) -> Result<MemberConfig, Error> {
     let data_dir = flags.data_dir();
     let initial_cluster = if is_initialized(&data_dir)? {
-        tracing::info!("the data directory is initialized: flags about the cluster's beginning do not count");
+        tracing::info!("data directory is already initialized; ignoring the --initial-cluster flags");
         BTreeMap::new()
     } else {
         first_members(flags)?

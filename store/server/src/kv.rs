@@ -23,7 +23,7 @@ pub(crate) struct KvService(pub Context);
 
 /// An outcome of another kind than the command asked for is a defect of the apply path.
 fn mismatch() -> Status {
-    tracing::error!("a command got another command's response");
+    tracing::error!("response type does not match the command");
     Status::internal("etcdserver: internal error")
 }
 
@@ -31,7 +31,7 @@ fn mismatch() -> Status {
 fn not_removed(error: io::Error) -> Status {
     tracing::warn!(
         error = &error as &dyn Error,
-        "a physical compaction is applied, but its old versions are not all removed"
+        "physical compaction applied, but not all compacted versions are removed yet"
     );
     match error.kind() {
         io::ErrorKind::TimedOut => status::timed_out(),

@@ -93,7 +93,7 @@ pub(crate) fn raise_files_limit() {
         false => Ok(()),
     });
     if let Err(error) = raised {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
 
@@ -148,7 +148,7 @@ impl Slots {
         loop {
             if self.reminded.is_none_or(|at| at.elapsed() >= FULL_REMINDER) {
                 let (endpoint, connections) = (self.kind, self.max);
-                tracing::warn!(endpoint, connections, "a port has all the connections it may have: new ones wait");
+                tracing::warn!(endpoint, connections, "connection limit reached; new connections are waiting");
                 self.reminded = Some(Instant::now());
             }
             if let Ok(slot) = timeout(FULL_REMINDER, self.free.clone().acquire_owned()).await {
@@ -180,7 +180,7 @@ pub(crate) async fn serve(port: Port, service: Service, stop: CancellationToken)
     drop(port);
     connections.close();
     if timeout(DRAIN_TIMEOUT * 2, connections.wait()).await.is_err() {
-        tracing::debug!(connections = connections.len(), "connections are broken off");
+        tracing::debug!(connections = connections.len(), "closing connections that did not drain in time");
     }
 }
 
@@ -189,7 +189,7 @@ async fn accept(listener: &Listener, slots: &mut Slots) -> Option<(Wire, String,
     match listener.accept().await {
         Ok((wire, from)) => Some((wire, from, slot)),
         Err(error) => {
-            tracing::warn!(%error, "a connection could not be accepted");
+            tracing::warn!(%error, "failed to accept a connection");
             tokio::time::sleep(ACCEPT_PAUSE).await;
             None
         }
@@ -200,7 +200,7 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
     if let Either::Left(stream) = &wire
         && let Err(error) = stream.set_nodelay(true)
     {
-        tracing::debug!(%error, "a connection was gone at once");
+        tracing::debug!(%error, "connection closed before the first byte");
         return;
     }
     let tls = match security {
@@ -208,8 +208,8 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
         Security::Tls(tls) => Some(tls),
         Security::Either(tls) => match timeout(HANDSHAKE_TIMEOUT, begins_tls(&wire)).await {
             Ok(Ok(begins)) => begins.then_some(tls),
-            Ok(Err(error)) => return tracing::debug!(%error, "a connection was gone at once"),
-            Err(_) => return tracing::debug!(from, "a connection said nothing"),
+            Ok(Err(error)) => return tracing::debug!(%error, "connection closed before the first byte"),
+            Err(_) => return tracing::debug!(from, "connection sent no data in time"),
         },
     };
     let Some(tls) = tls else {
@@ -226,12 +226,14 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
             speak(stream, connection_service, service.limits, stop).await;
         }
         // Balancers look whether a port is open, and go.
-        Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => tracing::debug!(from, %error, "no handshake"),
+        Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {
+            tracing::debug!(from, %error, "TLS handshake failed")
+        }
         // In etcd's words (`client/pkg/transport/listener_tls.go`): whoever renews certificates looks for them.
         Ok(Err(error)) => {
             tracing::warn!(remote_addr = from, %error, "rejected connection on {} endpoint", service.kind);
         }
-        Err(_) => tracing::debug!(from, "TLS handshake took too long"),
+        Err(_) => tracing::debug!(from, "TLS handshake timed out"),
     }
 }
 
@@ -262,7 +264,7 @@ fn common_name(stream: &TlsStream<Wire>) -> Option<CommonName> {
     match Identity::from_der(certificate) {
         Ok(identity) => Some(CommonName(identity.common_name.into())),
         Err(error) => {
-            tracing::debug!(%error, "a client's certificate has no readable name");
+            tracing::debug!(%error, "failed to read the client certificate's common name");
             None
         }
     }
@@ -302,7 +304,7 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         }
     };
     if let Err(error) = result {
-        tracing::debug!(error, "a connection ended");
+        tracing::debug!(error, "connection closed");
     }
 }
 

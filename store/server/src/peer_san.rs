@@ -20,15 +20,21 @@ const LOOKUPS_AT_ONCE: usize = 8;
 pub(crate) enum SanMismatch {
     #[error(transparent)]
     Unreadable(#[from] xebec_pki::Error),
-    #[error("the address is gone: {0}")]
+    #[error("failed to read the peer address: {0}")]
     Gone(#[from] io::Error),
-    #[error("the certificate names other addresses only (--peer-skip-client-san-verification lets it in)")]
+    #[error(
+        "peer address does not match the certificate's IP SANs; fix the certificate or set \
+     --peer-skip-client-san-verification"
+    )]
     OtherAddresses,
-    #[error("the address is none of the certificate's {0} (--peer-skip-client-san-verification lets it in)")]
+    #[error(
+        "peer address does not match the certificate's SANs {0}; fix the certificate or set \
+     --peer-skip-client-san-verification"
+    )]
     NoneOf(String),
-    #[error("DNS did not say in {limit:?} whether the address is one of the certificate's {0}", limit = LOOKUPS_TIMEOUT)]
+    #[error("DNS lookup timed out after {limit:?} while matching the peer address to the certificate's SANs {0}", limit = LOOKUPS_TIMEOUT)]
     Unknown(String),
-    #[error("DNS cannot say whether the address is one of the certificate's {0}: {1}")]
+    #[error("DNS lookup failed while matching the peer address to the certificate's SANs {0}: {1}")]
     NoDns(String, NetError),
 }
 

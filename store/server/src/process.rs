@@ -58,6 +58,6 @@ pub(crate) fn expose(out: &mut Exposition) {
         out.gauge("process_max_fds", "Maximum number of open file descriptors.", max);
         out.gauge("os_fd_limit", "The file descriptor limit.", max);
     }
-    let help = "How often a port had all the connections it may have, so that new ones waited.";
+    let help = "The total number of times a listener reached its connection limit.";
     out.counter("xebec_server_ports_full_total", help, crate::listen::ports_full());
 }

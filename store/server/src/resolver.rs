@@ -9,7 +9,7 @@ use hickory_resolver::{
 /// Made for each use, so that it knows `/etc/hosts` and `/etc/resolv.conf` as they are now.
 pub(crate) fn resolver() -> Result<TokioResolver, NetError> {
     let builder = TokioResolver::builder_tokio().unwrap_or_else(|error| {
-        tracing::debug!(%error, "no name servers are configured: only /etc/hosts is asked");
+        tracing::debug!(%error, "no name servers are configured; using /etc/hosts only");
         let nobody = ResolverConfig::from_parts(None, Vec::new(), Vec::new());
         TokioResolver::builder_with_config(nobody, TokioRuntimeProvider::default())
     });

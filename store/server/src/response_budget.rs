@@ -130,8 +130,8 @@ impl ResponseBudget {
     pub async fn reserve(&self, bytes: usize, deadline: Instant) -> Result<Reservation, Status> {
         if units(bytes) > self.total_units {
             return Err(Status::resource_exhausted(format!(
-                "xebec: the response is larger than all responses together may be ({} bytes); ask for less with limit, or \
-                 use RangeStream",
+                "xebec: the response is larger than --max-response-bytes-in-flight ({} bytes); paginate with \
+                 limit, or use RangeStream",
                 self.bytes_max()
             )));
         }
@@ -227,7 +227,7 @@ mod tests {
         assert!(waiting.await.unwrap());
         assert_eq!(budget.reserved_bytes(), 0);
         let hopeless = budget.reserve(3 * MIB, ResponseBudget::deadline()).await.err().unwrap();
-        assert!(hopeless.message().contains("larger than all responses"), "{hopeless}");
+        assert!(hopeless.message().contains("larger than --max-response-bytes-in-flight"), "{hopeless}");
     }
 
     #[tokio::test]

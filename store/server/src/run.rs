@@ -52,7 +52,7 @@ pub enum Error {
     #[error("{0}")]
     Flag(String),
     /// A port cannot be had.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("failed to listen on {address}: {source}")]
     Listen {
         /// The address.
         address: String,
@@ -76,7 +76,7 @@ pub enum Error {
     #[error("the member has stopped: {0}")]
     Stopped(String),
     /// RocksDB refuses to write though its disk has room again. A new process gets it out of that.
-    #[error("the member has stopped, and has to start anew: {0}")]
+    #[error("the member has stopped and must be restarted: {0}")]
     Stuck(String),
 }
 

@@ -52,12 +52,12 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
         drop((view, permit));
         match sent {
             Ok(bytes) => tracing::info!(bytes, revision, "sent a snapshot"),
-            Err(SnapshotError::Gone) => tracing::debug!("a client went away before its snapshot was complete"),
+            Err(SnapshotError::Gone) => tracing::debug!("client disconnected before the snapshot was complete"),
             Err(error) => {
-                tracing::error!(%error, cause = ?std::error::Error::source(&error), "cannot make a snapshot");
+                tracing::error!(%error, cause = ?std::error::Error::source(&error), "failed to create a snapshot");
                 let status = Status::internal(format!("etcdserver: cannot make a snapshot: {error}"));
                 if tx.blocking_send(Err(status)).is_err() {
-                    tracing::debug!("nobody waits for the failed snapshot");
+                    tracing::debug!("snapshot failed with no waiter");
                 }
             }
         }
@@ -75,7 +75,7 @@ pub(crate) async fn hash(context: &Context) -> Result<(Revision, u32), Status> {
     crate::context::blocking(move || {
         let mut all = |visit: &mut VersionVisit<'_>| versions(&view, &|| false, visit);
         let hashed = xebec_store_snapshot::hash(&contents, &mut all).map_err(|error| {
-            tracing::error!(%error, "the keyspace cannot be hashed");
+            tracing::error!(%error, "failed to hash the keyspace");
             Status::internal("etcdserver: the keyspace cannot be read")
         })?;
         Ok((view.current_revision(), hashed))

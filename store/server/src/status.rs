@@ -13,7 +13,7 @@ use xebec_store_raft::{MembershipRefusal, RequestFailure};
 pub(crate) fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     if status.add_header(&mut trailers).is_err() {
-        tracing::error!(%status, "a status does not fit into trailers");
+        tracing::error!(%status, "failed to encode a status as trailers");
     }
     trailers
 }
@@ -115,7 +115,7 @@ impl IntoStatus for MembershipRefusal {
 
 impl IntoStatus for ViewError {
     fn into_status(self) -> Status {
-        tracing::error!(error = %self, cause = %self.0, "the keyspace cannot be read");
+        tracing::error!(error = %self, cause = %self.0, "failed to read the keyspace");
         Status::internal("etcdserver: the keyspace cannot be read")
     }
 }
@@ -126,14 +126,14 @@ impl IntoStatus for DiskError {
             let refusal = if revision < compacted { RequestError::Compacted } else { RequestError::FutureRevision };
             return refusal.into_status();
         }
-        tracing::error!(error = &self as &dyn Error, "the keyspace cannot be read");
+        tracing::error!(error = &self as &dyn Error, "failed to read the keyspace");
         Status::internal("etcdserver: the keyspace cannot be read")
     }
 }
 
 impl IntoStatus for tokio::task::JoinError {
     fn into_status(self) -> Status {
-        tracing::error!(error = %self, "a request's work was lost");
+        tracing::error!(error = %self, "request task panicked or was cancelled");
         Status::internal("etcdserver: internal error")
     }
 }

@@ -18,7 +18,7 @@ use std::{
 pub(crate) fn notify_ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send_ready(&socket) {
-        tracing::warn!(?socket, %error, "the service manager cannot be told that the member serves");
+        tracing::warn!(?socket, %error, "failed to notify systemd of readiness");
     }
 }
 

@@ -90,10 +90,11 @@ impl Files<'_> {
         let prefix = self.prefix;
         if self.client_ca.is_some() {
             return Err(Error::Flag(format!(
-                "--{prefix}auto-tls verifies nobody: with --{prefix}trusted-ca-file give --{prefix}cert-file, too"
+                "--{prefix}auto-tls does not verify certificates; to use --{prefix}trusted-ca-file, also set \
+                 --{prefix}cert-file"
             )));
         }
-        tracing::warn!("--{prefix}auto-tls encrypts, but nobody can tell this member from an impostor");
+        tracing::warn!("--{prefix}auto-tls encrypts connections, but does not authenticate this member");
         let hosts = urls.filter_map(|url| url.parse::<http::Uri>().ok()?.host().map(str::to_owned));
         let hosts = hosts.map(|host| host.trim_matches(['[', ']']).to_owned());
         let (addresses, dns_names): (Vec<String>, Vec<String>) = hosts.partition(|host| host.parse::<IpAddr>().is_ok());

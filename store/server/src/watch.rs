@@ -120,7 +120,7 @@ impl WatchStream {
         if let Err(End::Failed(status)) = end
             && self.responses.send(Err(status)).await.is_err()
         {
-            tracing::debug!("a watching client was gone already");
+            tracing::debug!("watch client already disconnected");
         }
     }
 

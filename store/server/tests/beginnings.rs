@@ -87,7 +87,7 @@ async fn a_wiped_first_member_that_knows_nobody_else_ends_once_it_is_called() {
     // Until the last one votes, the first is half of the quorum.
     wait_for("three voters", || async {
         let log: String = (0..3).map(|number| cluster.log(number)).collect();
-        (log.matches("a new member votes from now on").count() == 2).then_some(())
+        (log.matches("new member caught up and became a voter").count() == 2).then_some(())
     })
     .await;
     cluster.write(1, "key", b"v").await;
@@ -200,7 +200,7 @@ async fn who_joins_a_survivor_stays_though_the_flag_is_still_given() {
     cluster.kill(0);
     cluster.start_with(0, &force);
     cluster.ready(0).await;
-    assert!(cluster.log(0).contains("counts only once"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("--force-new-cluster ignored"), "{}", cluster.log(0));
     wait_for("both to be published", || async { (member_count(&cluster, 0).await == 2).then_some(()) }).await;
     // After a start without the flag it counts again.
     cluster.kill(0);

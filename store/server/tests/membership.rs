@@ -156,7 +156,7 @@ async fn a_cluster_of_one_grows_to_three_and_shrinks_again() {
     }
     wait_for("three voters", || async {
         let log = cluster.log(0) + &cluster.log(second);
-        (log.matches("a new member votes from now on").count() == 2).then_some(())
+        (log.matches("new member caught up and became a voter").count() == 2).then_some(())
     })
     .await;
     cluster.kill(0);

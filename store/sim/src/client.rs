@@ -185,7 +185,7 @@ impl Client {
         let answer = match timeout(PATIENCE, self.request(member, &ask)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => failure(&status),
-            Err(_) => Answer::Unknown("the client's own patience ended".to_owned()),
+            Err(_) => Answer::Unknown("client timeout".to_owned()),
         };
         let operation = Operation {
             client: self.number,

@@ -252,7 +252,10 @@ impl Progress {
         let elapsed = self.began.elapsed().as_secs_f64().max(0.001);
         let hours = self.total.millis as f64 / 3_600_000.0;
         format!(
-            "{} seeds ({} failed), {} operations, {} entries, {} messages, {} faults, {} elections, {} membership changes, {} removed members turned away, {} refusals, {} writes refused and {} reads answered without space, {} snapshots installed, {} states compared, {:.2} simulated hours, {:.0} times real time",
+            "{} seeds ({} failed), {} operations, {} entries, {} messages, {} faults, {} elections, {} \
+             membership changes, {} removed members rejected, {} refused starts, {} writes rejected and {} \
+             reads served on full disks, {} snapshots installed, {} states compared, {:.2} simulated hours, \
+             {:.0} times real time",
             self.seeds,
             self.failures,
             self.total.operations,

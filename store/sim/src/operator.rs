@@ -143,7 +143,7 @@ impl Operator {
                 let told = match &asked {
                     Ok(Ok(())) => "done".to_owned(),
                     Ok(Err(status)) => status.message().to_owned(),
-                    Err(_) => "no answer".to_owned(),
+                    Err(_) => "request timed out".to_owned(),
                 };
                 self.trace
                     .note(self.network.now_millis() * 1_000, format_args!("OPERATOR at m{at} {change:?}: {told}"));

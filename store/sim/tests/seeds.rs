@@ -78,12 +78,12 @@ fn a_budget_of_seeds_breaks_no_promise() {
     let summary = text.lines().last().unwrap();
     assert!(summary.starts_with(&format!("{SEEDS} seeds (0 failed), ")), "{summary}");
     // Promises are easily kept where nothing goes wrong. Scheduled faults say little, since some find nobody to strike.
-    for what in ["membership changes", "refusals", "snapshots installed"] {
+    for what in ["membership changes", "refused starts", "snapshots installed"] {
         assert!(counted(summary, what) > 0, "no {what}: {summary}");
     }
     assert!(counted(summary, "elections") > SEEDS, "every cluster has a first leader: {summary}");
     let mut more = SEEDS + 1..=SEEDS + SEEDS_FOR_SPACE_MAX;
-    let is_refused = counted(summary, "writes refused") > 0 || more.any(lacks_space);
+    let is_refused = counted(summary, "writes rejected") > 0 || more.any(lacks_space);
     assert!(is_refused, "no write was refused for want of space: {summary}");
 }
 

@@ -8,13 +8,13 @@ use crate::reader::{Bucket, Database};
 /// [`SnapshotError::Damaged`] names the first bad page.
 pub fn check(database: &Database) -> Result<(), SnapshotError> {
     let pages = usize::try_from(database.meta.high_water)
-        .map_err(|_| database.damaged_at(0, "more pages than this machine can count"))?;
+        .map_err(|_| database.damaged_at(0, "the page count overflows usize"))?;
     let mut seen = Seen { words: vec![0; pages.div_ceil(64)] };
     seen.claim(database, 0, 2)?;
     let free = database.freelist(&mut |first, span| seen.claim(database, first, span))?;
     for page in free.iter().flatten() {
         if *page >= database.meta.high_water {
-            return Err(database.damaged(database.meta.freelist, format!("page {page} of the freelist is not there")));
+            return Err(database.damaged(database.meta.freelist, format!("freelist page {page} is out of range")));
         }
         seen.claim(database, *page, 1)?;
     }

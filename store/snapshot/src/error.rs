@@ -39,7 +39,7 @@ pub enum SnapshotError {
     #[error("reading the keyspace failed")]
     Source(#[source] Box<dyn Error + Send + Sync>),
     /// The receiver went away.
-    #[error("the receiver is gone")]
+    #[error("the receiver disconnected")]
     Gone,
     /// A file operation failed.
     #[error("{}: {source}", path.display())]

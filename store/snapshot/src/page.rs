@@ -90,7 +90,7 @@ impl Meta {
             return Err("not a bbolt database");
         }
         if word(4) != VERSION {
-            return Err("another version of bbolt's format");
+            return Err("unsupported bbolt format version");
         }
         if long(56) != fnv64a(&body[..56]) {
             return Err("a meta page's checksum does not match");
@@ -103,7 +103,7 @@ impl Meta {
             transaction: long(48),
         };
         if !(1024..=65536).contains(&meta.page_bytes) || !meta.page_bytes.is_power_of_two() {
-            return Err("a meta page has an impossible page size");
+            return Err("a meta page has an invalid page size");
         }
         Ok(meta)
     }

@@ -114,7 +114,7 @@ impl Database {
         let root = self.meta.root;
         let mut visit = |flags: u32, name: &[u8], value: &[u8]| {
             if flags & BUCKET_FLAG == 0 {
-                return Err(self.damaged(root, "a key stands beside the buckets"));
+                return Err(self.damaged(root, "unexpected key in the root bucket"));
             }
             buckets.push((name.to_vec(), self.bucket(value, root)?));
             Ok(())
@@ -145,7 +145,7 @@ impl Database {
         let mut plain = |flags: u32, key: &[u8], value: &[u8]| {
             if flags & BUCKET_FLAG != 0 {
                 let at = if let Bucket::Page(page) = bucket { *page } else { self.meta.root };
-                return Err(self.damaged(at, "etcd has no buckets within buckets"));
+                return Err(self.damaged(at, "unexpected nested bucket"));
             }
             visit(key, value)
         };
@@ -179,7 +179,7 @@ impl Database {
 
     fn descend(&self, id: u64, lower: Option<&[u8]>, depth: usize, walk: &mut Walk<'_>) -> Result<(), SnapshotError> {
         if depth > DEPTH_MAX {
-            return Err(self.damaged(id, "the tree is deeper than any can be"));
+            return Err(self.damaged(id, "the tree exceeds the maximum depth"));
         }
         let (header, page) = self.page(id)?;
         (walk.pages)(id, u64::from(header.overflow) + 1)?;
@@ -191,7 +191,7 @@ impl Database {
                 if let (Some(lower), Some((_, key, _))) = (lower, first)
                     && key < lower
                 {
-                    return Err(self.damaged(id, "its first key is below what the branch above says"));
+                    return Err(self.damaged(id, "its first key is below the parent branch's key"));
                 }
                 self.visit_leaf(&page, header.count, id * self.page_bytes(), walk)
             }
@@ -213,7 +213,7 @@ impl Database {
     fn visit_leaf(&self, page: &[u8], count: u16, offset: u64, walk: &mut Walk<'_>) -> Result<(), SnapshotError> {
         for index in 0..usize::from(count) {
             let (flags, key, value) = element(page, index, count)
-                .ok_or_else(|| self.damaged_at(offset, "an element reaches beyond its page"))?;
+                .ok_or_else(|| self.damaged_at(offset, "an element extends past its page"))?;
             if walk.last.as_deref().is_some_and(|last| last >= key) {
                 return Err(self.damaged_at(offset, "its keys are out of order"));
             }
@@ -243,7 +243,7 @@ impl Database {
             let is_behind_elements = start >= HEADER_BYTES + usize::from(count) * ELEMENT_BYTES;
             Some((page.get(start..end).filter(|_| is_behind_elements)?, u64_at(page, at + 8)?))
         };
-        read().ok_or_else(|| self.damaged(id, "an element reaches beyond its page"))
+        read().ok_or_else(|| self.damaged(id, "an element extends past its page"))
     }
 
     /// The pages that the freelist names, with the freelist's own.
@@ -257,7 +257,7 @@ impl Database {
             return Err(self.damaged(id, "not a freelist"));
         }
         pages(id, u64::from(header.overflow) + 1)?;
-        let short = || self.damaged(id, "the freelist reaches beyond its page");
+        let short = || self.damaged(id, "the freelist extends past its page");
         let (first, count) = match header.count {
             FREELIST_COUNT_OVERFLOW => (HEADER_BYTES + 8, u64_at(&page, HEADER_BYTES).ok_or_else(short)?),
             count => (HEADER_BYTES, u64::from(count)),

@@ -84,10 +84,10 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
             let offset = (bytes.len() - rest.len()) as u64;
             let damaged =
                 |reason: &str| SnapshotError::Damaged { path: path.clone(), offset, reason: reason.to_owned() };
-            let record = Record::decode(record).map_err(|_| damaged("not a record"))?;
+            let record = Record::decode(record).map_err(|_| damaged("malformed WAL record"))?;
             if record.kind == CHECKSUM {
                 if sum != 0 && record.checksum != sum {
-                    return Err(damaged("does not continue the segment before it"));
+                    return Err(damaged("CRC does not continue the previous segment"));
                 }
                 sum = record.checksum;
             } else {
@@ -99,11 +99,11 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
             match record.kind {
                 METADATA => {
                     let found =
-                        Metadata::decode(record.data.as_slice()).map_err(|_| damaged("not the log's metadata"))?;
+                        Metadata::decode(record.data.as_slice()).map_err(|_| damaged("malformed WAL metadata"))?;
                     (summary.member, summary.cluster) = (found.node, found.cluster);
                 }
                 ENTRY => {
-                    let entry = Entry::decode(record.data.as_slice()).map_err(|_| damaged("not an entry"))?;
+                    let entry = Entry::decode(record.data.as_slice()).map_err(|_| damaged("malformed WAL entry"))?;
                     while requests.pop_if(|index| *index >= entry.index).is_some() {}
                     if entry.kind == NORMAL && changes_data(&entry.data) {
                         requests.push(entry.index);

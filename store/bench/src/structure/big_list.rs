@@ -41,26 +41,26 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let peak = memory.end().await?;
     found.millis("write p99 before", before.p99);
     found.mib("resident before, at most", peak.resident_bytes);
-    found.mib("of that its own, before", peak.own_bytes);
+    found.mib("anonymous, before", peak.own_bytes);
 
     let one = watched(&members, &mut steady, lists(&members, keys, 1)).await?;
     found.seconds("one list", one.time);
     found.millis("write p99 during one list", one.p99);
     found.mib("resident during one list, at most", one.resident_bytes);
-    found.mib("of that its own, during one list", one.own_bytes);
+    found.mib("anonymous, during one list", one.own_bytes);
 
     let many = watched(&members, &mut steady, lists(&members, keys, LISTERS)).await?;
     found.seconds("four lists at a time", many.time);
     found.millis("write p99 during four lists", many.p99);
     found.mib("resident during four lists, at most", many.resident_bytes);
-    found.mib("of that its own, during four lists", many.own_bytes);
+    found.mib("anonymous, during four lists", many.own_bytes);
 
     let parts = watched(&members, &mut steady, ranges(&members, keys)).await?;
     found.seconds("sixteen Ranges of a sixteenth each", parts.time);
     found.add("Ranges answered", "", parts.outcome as f64);
     found.millis("write p99 during Ranges", parts.p99);
     found.mib("resident during Ranges, at most", parts.resident_bytes);
-    found.mib("of that its own, during Ranges", parts.own_bytes);
+    found.mib("anonymous, during Ranges", parts.own_bytes);
     steady.end().await?;
     Ok(found)
 }

@@ -158,7 +158,7 @@ impl Client {
                 Err(status) => return Err(status).context("loading"),
             }
         }
-        bail!("a transaction was refused {REFUSALS_MAX} times")
+        bail!("a transaction was rejected {REFUSALS_MAX} times")
     }
 }
 

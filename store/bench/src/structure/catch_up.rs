@@ -64,7 +64,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     }
     found.add("failed writes meanwhile", "", during.failed as f64);
     found.mib("leader's resident memory at most", peak.resident_bytes);
-    found.mib("of that its own", peak.own_bytes);
+    found.mib("anonymous", peak.own_bytes);
     steady.end().await?;
     Ok(found)
 }

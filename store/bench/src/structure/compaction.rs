@@ -73,7 +73,8 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
         tokio::time::sleep(sizes.window().saturating_sub(answered)).await;
         let with = steady.window(from, Instant::now()).await?;
         eprintln!(
-            "    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with; the host took {:.1} % and {:.1} % of the processors",
+            "    compaction {number} of {compactions}: p99 {:.1?} without, {:.1?} with; CPU steal {:.1} % and \
+             {:.1} %",
             without.p99,
             with.p99,
             between.stolen_percent_since(at_first),
@@ -84,7 +85,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
             wait_until_removed(&members, number * revisions_each * OPERATIONS).await?;
             let p99 = throughout.insert(steady.window(from, Instant::now()).await?).p99;
             let stolen = ProcessorTime::now()?.stolen_percent_since(between);
-            eprintln!("      until all is removed, {:.0?}: p99 {p99:.1?}; the host took {stolen:.1} %", from.elapsed());
+            eprintln!("      until all is removed, {:.0?}: p99 {p99:.1?}; CPU steal {stolen:.1} %", from.elapsed());
             tokio::time::sleep(BETWEEN_TURNS).await;
         }
         turns.push(Turn { without, with, throughout, answered });
@@ -110,7 +111,7 @@ fn judge(turns: &[Turn]) -> Findings {
     let millis = |time: Duration| time.as_secs_f64() * 1_000.0;
     let of_turns = |figure: &dyn Fn(&Turn) -> f64| turns.iter().map(figure).collect::<Vec<_>>();
     let mut found = Findings::default();
-    found.add("answer to a compaction, median", "ms", median(of_turns(&|turn| millis(turn.answered))));
+    found.add("Compact latency, median", "ms", median(of_turns(&|turn| millis(turn.answered))));
     found.add("write p50 without, median", "ms", median(of_turns(&|turn| millis(turn.without.p50))));
     found.add("write p50 with, median", "ms", median(of_turns(&|turn| millis(turn.with.p50))));
     let without = of_turns(&|turn| millis(turn.without.p99));

@@ -61,7 +61,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Every answer of etcd's has one, which says who answers, and at which revision.
-const NO_HEADER: &str = "an answer without a header";
+const NO_HEADER: &str = "response has no header";
 
 /// Runs the trial.
 ///
@@ -113,9 +113,9 @@ async fn part(members: &mut Members) -> Result<i64> {
         if common.hides(&differing) {
             return Ok(differing.revision);
         }
-        eprintln!("    once more, since Raft would tell {differing:?} from {common:?}");
+        eprintln!("    retrying: Raft would distinguish {differing:?} from {common:?}");
     }
-    bail!("in {ATTEMPTS} attempts no two histories came about that Raft takes for the same")
+    bail!("failed to produce two histories that Raft cannot distinguish in {ATTEMPTS} attempts")
 }
 
 fn stop(members: &mut Members) -> Result<()> {
@@ -207,8 +207,8 @@ impl Seen {
 
     /// Refuses what does not show how a member behaves that differs. An alarm shows that it was found out.
     fn check(&self) -> Result<()> {
-        ensure!(self.is_named || self.serves(), "the member does not answer, and no alarm says why: it has ended");
-        ensure!(self.is_named || self.follows, "the member answers, but takes nothing that the others write");
+        ensure!(self.is_named || self.serves(), "the member is unreachable and no alarm is raised: it has exited");
+        ensure!(self.is_named || self.follows, "the member responds, but does not apply the cluster's writes");
         Ok(())
     }
 }
@@ -221,7 +221,7 @@ async fn watch(members: &Members, id: u64, parted_at: i64) -> Result<Seen> {
     while started.elapsed() < LIMIT && (seen.serves() || !seen.is_named) {
         match read(&mut line).await {
             Some((value, _)) if value != DIFFERING_VALUE => {
-                bail!("the member has the cluster's value: its log was cut, or it was sent a snapshot")
+                bail!("the member has the cluster's value: its log was truncated, or it received a snapshot")
             }
             Some((_, revision)) => {
                 seen.has_served = true;

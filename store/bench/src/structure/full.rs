@@ -39,10 +39,10 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let bulk = Bulk { operations: OPERATIONS, ..Bulk::new(PREFIX, keys, sizes.loaded_value_bytes) };
     let loaded = bulk.load(&members, &[0]).await?;
     if !loaded.is_full {
-        bail!("{} MB found room in a quota of {} MB", loaded.puts / 1_000, sizes.full_mb);
+        bail!("{} MB were accepted with a quota of {} MB", loaded.puts / 1_000, sizes.full_mb);
     }
     let loaded_bytes = loaded.puts as f64 * sizes.loaded_value_bytes as f64;
-    found.add("values that found room", "MB", loaded_bytes / 1e6);
+    found.add("values accepted", "MB", loaded_bytes / 1e6);
 
     let mut kv = KvClient::new(members.connect(0)?);
     let everything = DeleteRangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into(), prev_kv: false };
@@ -60,10 +60,10 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
         }
         steps = 2;
         if !is_writable_within(&members, RETURN_LIMIT).await? {
-            bail!("no write is taken after defragmenting and disarming");
+            bail!("writes are still rejected after defragmenting and disarming");
         }
     } else {
-        found.seconds("from the compaction until writes are taken", compacted.elapsed());
+        found.seconds("from the compaction until writes are accepted", compacted.elapsed());
     }
     found.add("steps that an operator had to take", "", f64::from(steps));
     Ok(found)

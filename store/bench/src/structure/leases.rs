@@ -75,7 +75,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let change = steady.window(asked, Instant::now()).await?;
     found.seconds("write gap when the leader is killed", change.gap);
     found.add("left of a lease before the change of leader", "s", before);
-    found.add("given by the change of leader", "s", gained);
+    found.add("added by the change of leader", "s", gained);
 
     // Puts beside leases that are not due.
     members.wait_until_writable(leader).await?;

@@ -37,7 +37,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     found.add("ended by its quota", "0 or 1", f64::from(u8::from(loaded.is_full)));
     found.mib("size", u64::try_from(members.status(0).await?.db_size)?);
     found.mib("resident while loading, at most", peak.resident_bytes);
-    found.mib("of that its own, while loading", peak.own_bytes);
+    found.mib("anonymous, while loading", peak.own_bytes);
     if !loaded.is_full {
         serve(&members, &bulk, loaded, sizes, &mut found).await?;
     }
@@ -45,7 +45,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let started = Instant::now();
     members.start_one(0)?;
     members.wait_until_answers(0).await?;
-    found.seconds("from a start until it answers", started.elapsed());
+    found.seconds("from start to first response", started.elapsed());
     Ok(found)
 }
 
@@ -88,6 +88,6 @@ async fn serve(members: &Members, bulk: &Bulk, loaded: Loaded, sizes: &Sizes, fo
     found.millis("write p99 beside reads", during.p99);
     let peak = memory.end().await?;
     found.mib("resident while serving, at most", peak.resident_bytes);
-    found.mib("of that its own, while serving", peak.own_bytes);
+    found.mib("anonymous, while serving", peak.own_bytes);
     steady.end().await
 }

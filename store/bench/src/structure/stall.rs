@@ -120,6 +120,6 @@ async fn write_elsewhere(members: &Members, paused: usize, round: usize) -> Resu
         }
         tokio::time::sleep(TRY_PAUSE).await;
     }
-    members.resume(paused).context("nobody takes over from a paused leader")?;
-    bail!("nobody takes over from a paused leader within {TAKEOVER_LIMIT:?}")
+    members.resume(paused).context("no member took over from the paused leader")?;
+    bail!("no member took over from the paused leader within {TAKEOVER_LIMIT:?}")
 }

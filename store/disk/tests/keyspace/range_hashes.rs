@@ -183,7 +183,7 @@ fn a_key_that_another_lease_knows_of_is_found_offline() {
     drop(keyspace);
     tamper(dir.path(), "lease_keys", "leased", |key, _| key[7] = 8);
     let refused = verify(dir.path()).unwrap_err().to_string();
-    assert!(refused.contains("hang on other leases"), "{refused}");
+    assert!(refused.contains("the lease index does not match"), "{refused}");
 }
 
 #[test]

@@ -10,8 +10,8 @@ pub(crate) const REMOVED: &str = "the member has been permanently removed from t
 
 pub(crate) fn already_bootstrapped(id: MemberId) -> String {
     format!(
-        "member {id:x} has already been bootstrapped: its data directory was lost or replaced, and a member that has \
-         forgotten its votes could cost acknowledged writes; remove it from the cluster and add it again"
+        "member {id:x} has already been bootstrapped: its data directory was lost or replaced, and rejoining \
+         without its Raft state could lose acknowledged writes; remove it from the cluster and add it again"
     )
 }
 

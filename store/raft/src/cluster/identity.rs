@@ -127,7 +127,7 @@ impl MemberMetadata {
             Err(error) => return Err(failed(error.to_string())),
         };
         let body = bytes.split_last_chunk::<4>();
-        let (body, crc) = body.ok_or_else(|| failed(format!("offset {}: cut short", bytes.len())))?;
+        let (body, crc) = body.ok_or_else(|| failed(format!("offset {}: truncated", bytes.len())))?;
         if crc32c::crc32c(body).to_le_bytes() != *crc {
             return Err(failed(format!("offset {}: wrong checksum", body.len())));
         }

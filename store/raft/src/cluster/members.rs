@@ -65,7 +65,7 @@ pub struct ClusterMembers {
 
 /// The replicated state cannot be understood.
 #[derive(Debug, thiserror::Error)]
-#[error("the membership cannot be read: {0}")]
+#[error("failed to read the membership: {0}")]
 pub(crate) struct ClusterMembersError(String);
 
 impl ClusterMembers {

@@ -68,7 +68,7 @@ impl FastFailover {
                 () = disconnected => {}
             }
             if let Some(leader) = self.detect_dead_leader().await {
-                tracing::info!(leader = format!("{leader:x}"), "the leader's process is gone");
+                tracing::info!(leader = format!("{leader:x}"), "leader refuses connections; starting fast failover");
                 self.campaign_after(leader).await;
             }
             // Whoever lives and hangs up all the same is not called without a pause.

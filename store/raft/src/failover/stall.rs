@@ -66,9 +66,9 @@ impl StallMonitor {
             let was_stalled = std::mem::replace(&mut is_stalled, self.is_stalled());
             if is_stalled != was_stalled {
                 if is_stalled {
-                    tracing::error!(waits = ?self.waits(), "a disk hangs or is full: others shall lead");
+                    tracing::error!(waits = ?self.waits(), "disk stalled or full; this member will not lead");
                 } else {
-                    tracing::info!("the disks are back");
+                    tracing::info!("disk recovered; this member may lead again");
                 }
             }
             if self.node.leaders().borrow().is_some() {
@@ -120,11 +120,11 @@ impl StallMonitor {
         let cluster_members = self.node.cluster_members();
         let Some(target) = self.reconfigurator.leader_view(&cluster_members).stall_successor() else {
             // That others shall lead was told already, and this comes at every look.
-            tracing::debug!("nobody else can lead");
+            tracing::debug!("no other member can take over leadership");
             return false;
         };
         if let Err(error) = transfer_leadership(&self.node, target).await {
-            tracing::warn!(%error, "leadership was not handed over");
+            tracing::warn!(%error, "failed to transfer leadership");
         }
         true
     }

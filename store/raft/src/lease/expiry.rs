@@ -65,7 +65,7 @@ pub(crate) async fn run(leases: LeaseService) {
             if let Some((now, Some(deadlines))) = lessor.with(|table, now| (now, table.checkpoint(now)))
                 && let Err(error) = leases.propose_checkpoint(now, deadlines).await
             {
-                tracing::debug!(%error, "lease deadlines could not be replicated");
+                tracing::debug!(%error, "failed to checkpoint lease deadlines");
             }
         }
     }

@@ -30,7 +30,7 @@ pub(crate) async fn run(leases: LeaseService, mut renewals: mpsc::Receiver<Renew
                 Err(failure) => Err(failure.clone()),
             };
             if renewal.reply.send(renewed).is_err() {
-                tracing::trace!("a lease's holder went away");
+                tracing::trace!("lease keep-alive was cancelled by the client");
             }
         }
     }
@@ -51,7 +51,7 @@ async fn renew(leases: &LeaseService, ids: Vec<LeaseId>) -> Result<Vec<Renewed>,
                 let request = LeaseRenewRequest { ids: ids.iter().map(|id| id.0).collect(), term };
                 let answer = leases.node.ask(leader, request).await?;
                 if leases.node.term_of_vote() != term {
-                    return Err(Status::aborted("another member may have led when the leases were renewed"));
+                    return Err(Status::aborted("the term changed while the leases were renewed"));
                 }
                 Ok(answer.ttl_seconds.into_iter().map(|seconds| Some(seconds).filter(|seconds| *seconds > 0)).collect())
             },

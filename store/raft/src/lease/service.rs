@@ -121,7 +121,7 @@ impl LeaseService {
         match self.propose_as_leader_of(self.node.lessor().term(), command).await? {
             Ok(_) => Ok(()),
             Err(refusal) => {
-                tracing::warn!(%refusal, "a lease checkpoint was refused");
+                tracing::warn!(%refusal, "lease checkpoint rejected");
                 Ok(())
             }
         }
@@ -145,7 +145,7 @@ impl LeaseService {
                     let keyspace = self.node.keyspace().clone();
                     match self.node.lessor().promote(term, || keyspace.view()) {
                         Ok(()) => served_term = Some(term),
-                        Err(error) => tracing::error!(error, "the leases cannot be read"),
+                        Err(error) => tracing::error!(error, "failed to load leases"),
                     }
                 }
                 if served_term != Some(term) {

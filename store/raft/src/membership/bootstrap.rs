@@ -75,7 +75,7 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<Response<T
     match timeout(limit, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err("no answer".to_owned()),
+        Err(_) => Err("request timed out".to_owned()),
     }
 }
 
@@ -125,7 +125,7 @@ pub(crate) async fn find_cluster(
             Err(reason) => reasons.push(reason),
         }
     }
-    let reasons = if reasons.is_empty() { "no peer is named".to_owned() } else { reasons.join("; ") };
+    let reasons = if reasons.is_empty() { "no peer URLs given".to_owned() } else { reasons.join("; ") };
     Err(StartError::Config(format!("cannot fetch cluster info from peer urls: {reasons}")))
 }
 
@@ -253,7 +253,7 @@ impl Bootstrap {
             if logged_at.elapsed() > LOG_INTERVAL {
                 logged_at = Instant::now();
                 let responded = answers.len();
-                tracing::warn!(responded, of = peers.len(), "waiting for peers: this member has no data of its own");
+                tracing::warn!(responded, of = peers.len(), "waiting for peers to bootstrap or join the cluster");
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
@@ -264,12 +264,12 @@ impl Bootstrap {
             match handshake(self.node.dialer(), urls, metadata).await {
                 Ok(answer) if answer.cluster != metadata.identity.cluster => {
                     let (theirs, ours) = (answer.cluster, metadata.identity.cluster);
-                    tracing::warn!(?urls, "cluster ID mismatch: the peer's is {theirs:x}, this member's {ours:x}");
+                    tracing::warn!(?urls, "cluster ID mismatch: peer has {theirs:x}, this member has {ours:x}");
                     None
                 }
                 Ok(answer) => Some((*id, answer)),
                 Err(error) => {
-                    tracing::debug!(?urls, error, "a peer does not answer");
+                    tracing::debug!(?urls, error, "peer handshake failed");
                     None
                 }
             }
@@ -311,7 +311,7 @@ impl Bootstrap {
             Ok(answer) if answer.incarnation == metadata.incarnation => Ok(true),
             Ok(_) => Err(StartError::Config(already_bootstrapped(self.node.id()))),
             Err(reason) => {
-                tracing::info!(reason, "the cluster has not let this member in yet");
+                tracing::info!(reason, "failed to register with the cluster; retrying");
                 Ok(false)
             }
         }
@@ -366,7 +366,7 @@ impl Bootstrap {
     pub async fn publish(&self, name: &str, client_urls: &[String]) {
         while !self.node.stopped().is_cancelled() {
             if let Err(error) = self.reads.linearizable().await {
-                tracing::debug!(%error, "cannot publish this member yet");
+                tracing::debug!(%error, "failed to publish member attributes; retrying");
                 continue;
             }
             let cluster_members = self.node.cluster_members();
@@ -386,7 +386,7 @@ impl Bootstrap {
             }
             for command in commands {
                 if let Err(error) = self.proposer.propose(command).await {
-                    tracing::debug!(%error, "cannot publish this member yet");
+                    tracing::debug!(%error, "failed to publish member attributes; retrying");
                 }
             }
         }
@@ -401,7 +401,7 @@ impl BootstrapService {
         if cluster == self.0.node.cluster_id() && self.0.metadata_file.takes_part() {
             return Ok(());
         }
-        Err(Status::failed_precondition("cluster ID mismatch, or this member does not take part yet"))
+        Err(Status::failed_precondition("cluster ID mismatch, or this member has not finished bootstrapping"))
     }
 }
 
@@ -421,7 +421,7 @@ impl RosterRpc for BootstrapService {
         self.check_cluster(self.0.node.cluster_id())?;
         // What an added member needs to see is committed; a member that cannot confirm that may still be right.
         if let Ok(Err(error)) = timeout(ANSWER_TIMEOUT / 2, self.0.reads.linearizable()).await {
-            tracing::debug!(%error, "answering about the members without a quorum");
+            tracing::debug!(%error, "serving the member list without a quorum");
         }
         let cluster_members = self.0.node.cluster_members();
         if cluster_members.members().is_empty() {

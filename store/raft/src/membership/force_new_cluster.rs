@@ -41,8 +41,8 @@ pub(crate) async fn apply_flag(
     if is_given && metadata.stage == Stage::Active {
         if metadata.is_force_spent {
             tracing::warn!(
-                "--force-new-cluster was given at the last start, too, and counts only once: members that have joined \
-                 since are kept. Leave it out. To force a new cluster again, start once without it, and then with it"
+                "--force-new-cluster ignored: it was also set at the previous start, and members added since \
+                 are kept. Remove the flag. To force a new cluster again, start once without it, then with it"
             );
         } else {
             remove_other_members(machine, metadata.identity.member).await?;
@@ -60,10 +60,12 @@ pub(crate) async fn apply_flag(
 
 /// Leaves all members but this one behind, unless it is alone already.
 async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), StartError> {
-    let failed = |error: &dyn std::error::Error| StartError::Raft(format!("forced new cluster: {error}"));
+    let failed = |error: &dyn std::error::Error| StartError::Raft(format!("failed to force a new cluster: {error}"));
     let membership = effective_membership(machine)?;
     let Some(node) = membership.membership().get_node(&own) else {
-        return Err(StartError::Config(format!("forced new cluster: {own:x} is no member of its own cluster")));
+        return Err(StartError::Config(format!(
+            "failed to force a new cluster: member {own:x} is not in the stored membership"
+        )));
     };
     let node = MemberNode { is_voter_to_be: false, ..node.clone() };
     let alone =
@@ -95,7 +97,7 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
     appended.await.map_err(|error| failed(&error))?;
     let left: Vec<String> =
         membership.membership().nodes().filter(|(id, _)| **id != own).map(|(id, _)| format!("{id:x}")).collect();
-    tracing::warn!(?left, term, index, "forced a new cluster of this member alone");
+    tracing::warn!(?left, term, index, "forced a new cluster with this member as the only one");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use crate::{
 
 /// Makes another member lead, preferably `target`, and waits until this one does not.
 pub(crate) async fn transfer_leadership(node: &RaftNode, target: MemberId) -> Result<(), RequestFailure> {
-    tracing::info!(target = format!("{target:x}"), "handing over leadership");
+    tracing::info!(target = format!("{target:x}"), "transferring leadership");
     node.raft().trigger().transfer_leader(target).await.map_err(|_| RequestFailure::Stopped)?;
     let own = node.id();
     let mut leaders = node.leaders();

@@ -135,7 +135,7 @@ impl Reconfigurator {
         let unchanged =
             [Precondition::LastMembershipLogId { last_membership_log_id: *cluster_members.membership.log_id() }];
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        tracing::info!(?step, "changing the membership");
+        tracing::info!(?step, "changing membership");
         let written = match step {
             Step::TransferLeadership(target) => {
                 transfer_leadership(&self.node, target).await?;
@@ -158,7 +158,7 @@ impl Reconfigurator {
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => Err(RequestFailure::LeaderChanged),
             Ok(Err(RaftError::APIError(error))) => {
                 // Refused before it was appended: an earlier change is not committed yet, or came in between.
-                tracing::debug!(%error, "the membership cannot change yet");
+                tracing::debug!(%error, "membership change deferred: another is in progress");
                 Ok(Taken::NotReady)
             }
         }
@@ -208,9 +208,13 @@ impl Reconfigurator {
                 continue;
             };
             match self.take_step(&cluster_members, step).await {
-                Ok(Taken::Done) => tracing::info!(member = format!("{id:x}"), "a new member votes from now on"),
+                Ok(Taken::Done) => {
+                    tracing::info!(member = format!("{id:x}"), "new member caught up and became a voter")
+                }
                 Ok(Taken::NotReady) => {}
-                Err(error) => tracing::warn!(member = format!("{id:x}"), %error, "a new member does not vote yet"),
+                Err(error) => {
+                    tracing::warn!(member = format!("{id:x}"), %error, "failed to make the new member a voter; retrying")
+                }
             }
         }
     }

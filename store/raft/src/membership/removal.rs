@@ -37,12 +37,12 @@ impl RemovalMonitor {
     pub async fn stop_on_exit_signal(self) {
         self.exit_signal.noted().await;
         let reason = self.exit_signal.reason().unwrap_or_default();
-        tracing::error!(member = format!("{:x}", self.node.id()), reason, "this member ends");
+        tracing::error!(member = format!("{:x}", self.node.id()), reason, "member is exiting");
         if reason == REMOVED {
             let metadata_file = self.metadata_file.clone();
             let kept = blocking(move || metadata_file.advance(Stage::Removed, None)).await;
             if let Ok(Err(error)) = kept {
-                tracing::warn!(%error, "the removal could not be noted in the data directory");
+                tracing::warn!(%error, "failed to record the member's removal in the data directory");
             }
             tokio::time::sleep(EXIT_GRACE).await;
         }
@@ -60,7 +60,7 @@ impl RemovalMonitor {
             }
             let own = self.metadata_file.incarnation();
             if cluster_members.incarnation(self.node.id()).is_some_and(|recorded| recorded != own) {
-                self.exit_signal.note("another data directory has taken this member's place in the cluster");
+                self.exit_signal.note("the cluster has registered another data directory for this member ID");
                 return;
             }
             if members_watch.changed().await.is_err() {
@@ -98,7 +98,7 @@ impl RemovalMonitor {
                     self.exit_signal.note(REMOVED)
                 }
                 Ok(_) => {}
-                Err(error) => tracing::debug!(?urls, %error, "a member does not answer"),
+                Err(error) => tracing::debug!(?urls, %error, "peer handshake failed"),
             }
         }
     }

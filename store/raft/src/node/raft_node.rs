@@ -201,7 +201,7 @@ impl RaftNode {
     /// # Errors
     /// What it refuses with, or that no answer came.
     pub async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
-        let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("no such member is known here"))?;
+        let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("unknown member"))?;
         self.peers().ask(other, &node, question).await
     }
 
@@ -270,7 +270,7 @@ impl RaftNode {
         self.0.stop.cancel();
         self.0.machine.log.stop_waiting();
         if let Err(error) = self.0.raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not stop cleanly");
+            tracing::warn!(%error, "failed to stop Raft cleanly");
         }
         let runtime = self.0.runtime.lock().take();
         if let Some(runtime) = runtime {

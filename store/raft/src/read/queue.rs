@@ -100,7 +100,7 @@ impl Readers {
         self.state.lock().waiting -= round.len();
         for reader in round {
             if reader.send(index.clone()).is_err() {
-                tracing::trace!("a reader went away");
+                tracing::trace!("linearizable read was cancelled by the client");
             }
         }
     }

@@ -122,7 +122,7 @@ impl Lessor {
             let mut state = self.state.lock();
             let missed = match &mut *state {
                 State::Opening { term: opening, missed } if *opening == term => missed,
-                _ => return Err(format!("the leadership of term {term} has ended")),
+                _ => return Err(format!("leadership of term {term} was lost")),
             };
             if missed.len() <= LAST_WRITES_MAX {
                 missed.iter().for_each(|write| table.follow(write, now));
@@ -136,7 +136,9 @@ impl Lessor {
             let missed = mem::take(missed);
             drop(state);
             if missed.len() > MISSED_WRITES_MAX {
-                return Err(format!("more than {MISSED_WRITES_MAX} changes of leases were applied meanwhile"));
+                return Err(format!(
+                    "more than {MISSED_WRITES_MAX} lease changes were applied while the lease table was loading"
+                ));
             }
             missed.iter().for_each(|write| table.follow(write, now));
         }
@@ -188,20 +190,20 @@ impl Lessor {
         let leases = ids.len();
         let revocation = match answer {
             Ok(Ok(_)) => {
-                tracing::debug!(leases, "expired leases were revoked");
+                tracing::debug!(leases, "revoked expired leases");
                 Revocation::Done
             }
             // Some that are missing are passed over: this is the answer if all are.
             Ok(Err(RequestError::LeaseNotFound)) => {
-                tracing::debug!(leases, "expired leases were gone already");
+                tracing::debug!(leases, "expired leases were already revoked");
                 Revocation::Done
             }
             Ok(Err(refusal)) => {
-                tracing::debug!(leases, %refusal, "expired leases may not be revoked");
+                tracing::debug!(leases, %refusal, "revocation of expired leases rejected");
                 Revocation::Refused
             }
             Err(error) => {
-                tracing::debug!(leases, %error, "expired leases could not be revoked yet");
+                tracing::debug!(leases, %error, "failed to revoke expired leases; retrying");
                 Revocation::Unknown
             }
         };

@@ -356,7 +356,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let floor = meta.last_log_id.map_or(0, |id| id.index);
         self.0.log.set_floor(floor, move |result| {
             if tx.send(result).is_err() {
-                tracing::debug!("nobody waits for the log's floor");
+                tracing::debug!("log floor update completed with no waiter");
             }
         })?;
         rx.await.map_err(io::Error::other)??;

@@ -70,7 +70,7 @@ fn remove(dir: &Path) {
     if let Err(error) = fs::remove_dir_all(dir)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(path = %dir.display(), %error, "cannot remove a snapshot");
+        tracing::warn!(path = %dir.display(), %error, "failed to remove a snapshot directory");
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn send(
         }
         // A short stream is refused by the receiver, so that an error here needs no message of its own.
         if let Err(error) = send_files(&files.dir.0, &files.checkpoint.files, &tx).await {
-            tracing::warn!(%error, "cannot send a snapshot");
+            tracing::warn!(%error, "failed to send a snapshot");
         }
     });
     Ok(ReceiverStream::new(rx))
@@ -161,7 +161,7 @@ async fn send_files(
             match timeout(TAKEN_MAX, tx.send(part)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Ok(()),
-                Err(_) => return Err(SnapshotError::Protocol("the member takes no more of it".to_owned())),
+                Err(_) => return Err(SnapshotError::Protocol("the peer stopped receiving the snapshot".to_owned())),
             }
         }
     }
@@ -176,7 +176,7 @@ pub(crate) async fn receive(
 ) -> Result<(Vote, SnapshotOf<TypeConfig, SnapshotData>), SnapshotError> {
     let protocol = |reason: &str| SnapshotError::Protocol(reason.to_owned());
     let Some(SnapshotPart { part: Some(Part::Manifest(manifest)) }) = parts.try_next().await? else {
-        return Err(protocol("a snapshot begins with its manifest"));
+        return Err(protocol("expected the snapshot manifest first"));
     };
     let vote = wire::decode(&manifest.vote)?;
     let meta = wire::decode(&manifest.meta)?;
@@ -242,7 +242,7 @@ impl FileWriter {
         while self.current.as_ref().is_none_or(|(open, _)| *open < position) {
             if let Some((open, file)) = self.current.take() {
                 if self.offset != self.files[open].size_bytes {
-                    return Err(SnapshotError::Protocol(format!("{} is cut short", self.files[open].name)));
+                    return Err(SnapshotError::Protocol(format!("{} is truncated", self.files[open].name)));
                 }
                 // Each chunk arrived as it was sent. This is about what the sender's disk has made of the file.
                 if self.sum != self.files[open].crc32c {

@@ -38,25 +38,25 @@ pub fn check_data(data_dir: &Path) -> CheckReport {
     let dir = data_dir.join("member");
     let mut report = CheckReport::default();
     if !dir.is_dir() {
-        report.problems.push(format!("{}: no member's data here", dir.display()));
+        report.problems.push(format!("{}: not a member's data directory", dir.display()));
         return report;
     }
     match check_identity(&dir.join("identity")) {
-        Ok(()) => report.sound.push("identity: sound".to_owned()),
+        Ok(()) => report.sound.push("identity: ok".to_owned()),
         Err(problem) => report.problems.push(problem),
     }
     let log = check_log(&dir.join("log"));
     let keyspace = xebec_store_disk::verify(&dir.join("keyspace"));
     match &log {
         Ok(LogFacts { first, last: Some(last), .. }) if first <= last => {
-            report.sound.push(format!("log: sound, entries {first} to {last}"));
+            report.sound.push(format!("log: ok, entries {first} to {last}"));
         }
-        Ok(LogFacts { first, .. }) => report.sound.push(format!("log: sound, no entries before {first}")),
+        Ok(LogFacts { first, .. }) => report.sound.push(format!("log: ok, no entries before {first}")),
         Err(problem) => report.problems.push(format!("log: {problem}")),
     }
     match &keyspace {
         Ok(Verified { revision, compacted, keys, versions, .. }) => report.sound.push(format!(
-            "keyspace: sound, revision {revision}, compacted {compacted}, {keys} keys, {versions} versions"
+            "keyspace: ok, revision {revision}, compacted {compacted}, {keys} keys, {versions} versions"
         )),
         Err(error) => {
             let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
@@ -79,11 +79,11 @@ fn agree(log: &LogFacts, keyspace: &Verified) -> Result<String, String> {
     let end = LogEnd { last, floor: log.floor, has_vote: log.has_vote, kept: keyspace.log_kept, applied };
     if end.is_cut() {
         return Err(format!(
-            "the log ends at entry {last}, but entry {applied} was applied: the log was cut or replaced"
+            "the log ends at entry {last}, but entry {applied} was applied: the log was truncated or replaced"
         ));
     }
     if end.lacks_vote() {
-        return Err("the log has entries, but the file with the member's vote is missing".to_owned());
+        return Err("the log has entries, but the vote file is missing".to_owned());
     }
     if log.first > applied + 1 && log.first > 0 {
         let first = log.first;
@@ -96,7 +96,7 @@ fn agree(log: &LogFacts, keyspace: &Verified) -> Result<String, String> {
 fn check_identity(path: &Path) -> Result<(), String> {
     let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let Some((body, crc)) = bytes.split_last_chunk::<4>() else {
-        return Err(format!("{}: offset {}: cut short", path.display(), bytes.len()));
+        return Err(format!("{}: offset {}: truncated", path.display(), bytes.len()));
     };
     if crc32c::crc32c(body).to_le_bytes() != *crc {
         return Err(format!("{}: offset {}: wrong checksum", path.display(), body.len()));

@@ -54,7 +54,9 @@ impl DeleteScheduler {
         match Held::open(path, Instant::now()) {
             Ok(Some(held)) => drop(self.0.try_send(held)),
             Ok(None) => {}
-            Err(error) => tracing::debug!(%error, path = %path.display(), "a file will be freed in one go"),
+            Err(error) => {
+                tracing::debug!(%error, path = %path.display(), "failed to schedule gradual deletion; the file is freed at once")
+            }
         }
     }
 }

@@ -128,18 +128,18 @@ impl SpaceWaiters {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => error,
                 outcome => {
                     if waiter.is_some() {
-                        tracing::info!(is_done = outcome.is_ok(), "the keyspace does not wait for space any more");
+                        tracing::info!(is_done = outcome.is_ok(), "keyspace writes no longer wait for disk space");
                     }
                     return outcome;
                 }
             };
             waiter.get_or_insert_with(|| Waiter::new(self));
             if reminded.is_none_or(|at| at.elapsed() > REMINDER) {
-                tracing::error!(error = &error as &dyn Error, "the disk is full: the keyspace waits for space");
+                tracing::error!(error = &error as &dyn Error, "disk full; keyspace writes are waiting for free space");
                 reminded = Some(Instant::now());
             }
             let has_room = self.room.make().unwrap_or_else(|error| {
-                tracing::error!(%error, "no room can be made");
+                tracing::error!(%error, "failed to release reserved disk space");
                 false
             });
             space_since = if has_room { space_since.or_else(|| Some(Instant::now())) } else { None };
@@ -168,7 +168,7 @@ pub(crate) async fn await_free_space(path: &Path, bytes: u64, wait_max: Duration
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let reason = format!("{bytes} bytes do not fit into {free_bytes}");
+            let reason = format!("not enough disk space: {bytes} bytes needed, {free_bytes} free");
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
         sleep(RETRY_PAUSE).await;

@@ -83,7 +83,7 @@ fn has_no_member(member_dir: &Path) -> bool {
 }
 
 fn gone(log_dir: &Path) -> StartError {
-    failed(log_dir, "the log is gone from here: is its disk mounted?")
+    failed(log_dir, "the Raft log directory is missing; check that its disk is mounted")
 }
 
 /// Whether there is anything in a directory. One that cannot be read counts as full.

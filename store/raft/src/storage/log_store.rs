@@ -110,7 +110,7 @@ pub(crate) fn flushed()
     let (tx, rx) = oneshot::channel();
     let done = move |result| {
         if tx.send(result).is_err() {
-            tracing::debug!("nobody waits for a log write");
+            tracing::debug!("log write completed with no waiter");
         }
     };
     let wait = async { Ok(rx.await.map_err(io::Error::other)??) };

@@ -19,13 +19,15 @@ pub(crate) fn restrict_permissions(data_dir: &Path) {
     for open in [member.join(LOG_DIR), member].iter().filter(|dir| is_open_to_others(dir)) {
         let dir = open.display();
         match fs::set_permissions(open, fs::Permissions::from_mode(PRIVATE_DIR_MODE)) {
-            Ok(()) => tracing::warn!(%dir, "other users of this machine could read the data: no more"),
-            Err(error) => tracing::warn!(%dir, %error, "other users of this machine can read the data: chmod 700 it"),
+            Ok(()) => tracing::warn!(%dir, "data was readable by other users; permissions set to 0700"),
+            Err(error) => {
+                tracing::warn!(%dir, %error, "failed to restrict permissions: data is readable by other users; run chmod 700 on the directory")
+            }
         }
     }
     if is_open_to_others(data_dir) {
         let dir = data_dir.display();
-        tracing::warn!(%dir, "the data directory is open to other users of this machine: chmod 700 it");
+        tracing::warn!(%dir, "data directory is accessible to other users; run chmod 700 on it");
     }
 }
 
@@ -35,7 +37,7 @@ fn is_open_to_others(dir: &Path) -> bool {
         // It will be made closed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => {
-            tracing::warn!(dir = %dir.display(), %error, "cannot see who may read the data directory");
+            tracing::warn!(dir = %dir.display(), %error, "failed to read the data directory's permissions");
             false
         }
     }

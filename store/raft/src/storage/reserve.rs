@@ -90,7 +90,7 @@ impl Reserve {
         match nix::sys::statvfs::statvfs(dir) {
             Ok(stat) => Some(stat.blocks() * stat.fragment_size()),
             Err(error) => {
-                tracing::warn!(%error, dir = %dir.display(), "the disk cannot be measured");
+                tracing::warn!(%error, dir = %dir.display(), "failed to read disk usage");
                 None
             }
         }
@@ -138,7 +138,7 @@ impl Reserve {
         if disk.free_bytes >= needed_bytes {
             return Ok(());
         }
-        tracing::warn!(free_bytes = disk.free_bytes, needed_bytes, "starting on a full disk: giving reserves up");
+        tracing::warn!(free_bytes = disk.free_bytes, needed_bytes, "starting on a full disk; releasing reserved space");
         self.give_up()?;
         if self.measure()?.free_bytes >= needed_bytes {
             return Ok(());
@@ -217,11 +217,11 @@ impl ReservedFiles {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull && !self.stops.load(Ordering::Acquire) => {
                     if reminded.is_none_or(|at| at.elapsed() > REMINDER) {
                         let reserve = self.reserve.path.display();
-                        tracing::error!(%reserve, "the disk is full: writes wait for space");
+                        tracing::error!(%reserve, "disk full; Raft log writes are waiting for free space");
                         reminded = Some(Instant::now());
                     }
                     if let Err(error) = self.reserve.give_up() {
-                        tracing::error!(%error, "the reserve cannot be given up");
+                        tracing::error!(%error, "failed to release reserved disk space");
                     }
                     thread::sleep(RETRY_PAUSE);
                 }

@@ -112,7 +112,7 @@ impl RestoredDataDir {
         self.populate(&unfinished, log_dir.as_deref(), identity, fill).inspect_err(|_| {
             if let Err(error) = discard(&unfinished) {
                 // The next attempt begins with that.
-                tracing::warn!(dir = %unfinished.display(), %error, "an unfinished member cannot be removed");
+                tracing::warn!(dir = %unfinished.display(), %error, "failed to remove an incomplete data directory");
             }
         })?;
         let member = member_dir(&self.data_dir);
@@ -228,7 +228,7 @@ fn create_log(dir: &Path, log_id: &LogId) -> Result<(), RestoreError> {
     log.purge(log_id.index, wire::encode(log_id)?)?;
     log.set_floor(log_id.index, move |result| {
         if tx.send(result).is_err() {
-            tracing::debug!("nobody waits for the log's floor");
+            tracing::debug!("log floor update completed with no waiter");
         }
     })?;
     rx.recv().map_err(|error| LogError::Closed { reason: error.to_string() })??;

@@ -156,7 +156,7 @@ impl Interceptor for CheckHeaders {
             return Err(status);
         }
         if !self.metadata_file.takes_part() {
-            return Err(Status::failed_precondition("this member does not take part yet"));
+            return Err(Status::failed_precondition("this member has not finished bootstrapping"));
         }
         Ok(request)
     }

@@ -109,7 +109,7 @@ impl ResponseReader {
 impl Drop for ResponseReader {
     fn drop(&mut self) {
         if matches!(*self.0.lock(), Pending::Open { .. }) {
-            self.end(Status::unavailable("this member stops"));
+            self.end(Status::unavailable("this member is stopping"));
         }
     }
 }
@@ -145,7 +145,7 @@ impl RpcStream {
 
 fn send_reply(reply: Reply, answer: Result<answer::About, Status>) {
     if reply.send(answer).is_err() {
-        tracing::trace!("nobody waits for a member's answer any more");
+        tracing::trace!("peer response arrived with no waiter");
     }
 }
 
@@ -171,10 +171,10 @@ async fn read_responses(
                     Pending::Closed(_) => None,
                 };
                 if let Some(reply) = reply {
-                    send_reply(reply, about.ok_or_else(|| Status::internal("an empty answer")));
+                    send_reply(reply, about.ok_or_else(|| Status::internal("empty peer response")));
                 }
             }
-            Ok(None) => return Status::unavailable("the member ended the line"),
+            Ok(None) => return Status::unavailable("the peer closed the RPC stream"),
             // Whatever it was, it must not be taken for a refusal: some questions may have been answered.
             Err(status) => return Status::unavailable(status.message()),
         }
@@ -216,11 +216,13 @@ impl RpcStreams {
         };
         // Fails only when the line is over, and then the reply says why.
         if questions.send(Question { number, about: Some(about) }).await.is_err() {
-            tracing::trace!("a question came after the end of its line");
+            tracing::trace!("peer request sent on a closed RPC stream");
         }
-        match answer.await.unwrap_or_else(|_| Err(Status::unavailable("the line to the member was dropped")))? {
+        match answer.await.unwrap_or_else(|_| Err(Status::unavailable("the RPC stream to the peer was dropped")))? {
             answer::About::Refusal(refusal) => Err(Status::new(Code::from_i32(refusal.code), refusal.message)),
-            answer => Q::answer(answer).ok_or_else(|| Status::internal("the answer to another question")),
+            answer => {
+                Q::answer(answer).ok_or_else(|| Status::internal("peer response does not match the request type"))
+            }
         }
     }
 }

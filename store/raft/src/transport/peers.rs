@@ -145,7 +145,7 @@ impl Peers {
         match self.channel(to, node, Purpose::Forward) {
             Ok(channel) => Some(LeaderClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)),
             Err(reason) => {
-                tracing::warn!(member = format!("{to:x}"), reason, "cannot dial the leader");
+                tracing::warn!(member = format!("{to:x}"), reason, "failed to dial the leader");
                 None
             }
         }

@@ -141,7 +141,7 @@ async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Inst
             Err(Failure::Untouched(RequestFailure::NoLeader))
         }
         Ok(Err(RaftError::APIError(error))) => {
-            tracing::debug!(%error, "a proposal was lost");
+            tracing::debug!(%error, "proposal dropped");
             Err(Failure::Final(RequestFailure::LeaderChanged))
         }
         Ok(Err(RaftError::Fatal(fatal))) => {
@@ -214,7 +214,7 @@ fn classify(status: &Status) -> Failure {
         Code::ResourceExhausted => Failure::Final(RequestFailure::TooManyRequests),
         Code::DeadlineExceeded => Failure::Final(RequestFailure::Timeout),
         _ => {
-            tracing::debug!(%status, "the leader's answer was lost");
+            tracing::debug!(%status, "no response from the leader to a forwarded proposal");
             Failure::Final(RequestFailure::LeaderChanged)
         }
     }

@@ -49,7 +49,7 @@ impl Reply {
             (Self::Many(_, reply), Err(failure)) => reply.send(Err(failure.clone())).is_err(),
         };
         if is_gone {
-            tracing::trace!("a client went away before its proposal was applied");
+            tracing::trace!("proposal was cancelled by the client before it was applied");
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct TokenChecker {
 
 impl TokenChecker {
     pub fn new(secret: &[u8]) -> Self {
-        let signer = || Signer::new("HS256", None, Some(secret)).expect("any secret but an empty one is one of HMAC's");
+        let signer = || Signer::new("HS256", None, Some(secret)).expect("HMAC accepts any non-empty secret");
         Self { jwt: Jwt { signer: signer(), ttl: Duration::from_secs(60) }, signer: signer() }
     }
 

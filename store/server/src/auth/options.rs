@@ -37,7 +37,7 @@ impl AuthOptions {
         for part in parts {
             let (name, value) = part.split_once('=').ok_or_else(|| invalid(&format!("{part} is not name=value")))?;
             if options.insert(name, value).is_some() {
-                return Err(invalid(&format!("{name} comes twice")));
+                return Err(invalid(&format!("duplicate option {name}")));
             }
         }
         match kind {
@@ -48,7 +48,8 @@ impl AuthOptions {
                 let sign_method = take("sign-method").ok_or_else(|| invalid("jwt needs a sign-method"))?.to_owned();
                 let (public_key, private_key) =
                     (take("pub-key").map(PathBuf::from), take("priv-key").map(PathBuf::from));
-                let ttl = take("ttl").map(|ttl| duration(ttl).ok_or_else(|| invalid(&format!("{ttl} is no duration"))));
+                let ttl =
+                    take("ttl").map(|ttl| duration(ttl).ok_or_else(|| invalid(&format!("invalid duration {ttl}"))));
                 let ttl = ttl.transpose()?.unwrap_or(JWT_TTL_DEFAULT);
                 if !options.is_empty() {
                     let names: Vec<&str> = options.into_keys().collect();
@@ -56,7 +57,7 @@ impl AuthOptions {
                 }
                 Ok(Self::Jwt(JwtOptions { sign_method, public_key, private_key, ttl }))
             }
-            _ => Err(invalid(&format!("{kind} is neither simple nor jwt"))),
+            _ => Err(invalid(&format!("unknown token type {kind}; use simple or jwt"))),
         }
     }
 }

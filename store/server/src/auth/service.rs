@@ -68,7 +68,7 @@ impl AuthService {
         if self.0.authenticator.passwords.verify(password.to_owned(), hash).await? {
             return Ok(revision);
         }
-        tracing::info!(user = name, "a password was wrong");
+        tracing::info!(user = name, "authentication failed: invalid password");
         Err(refusal(AuthError::AuthFailed))
     }
 
@@ -126,7 +126,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
         let header = self.change(&Credentials::of(&request), AuthCommand::Enable).await?;
-        tracing::info!("authentication is on");
+        tracing::info!("authentication enabled");
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
@@ -135,7 +135,7 @@ impl Auth for AuthService {
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
         let header = self.change(&Credentials::of(&request), AuthCommand::Disable).await?;
-        tracing::info!("authentication is off");
+        tracing::info!("authentication disabled");
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
@@ -158,7 +158,7 @@ impl Auth for AuthService {
             if let Some((token, revision)) = self.try_authenticate(&request.name, &request.password).await? {
                 return Ok(Response::new(pb::AuthenticateResponse { header: Some(self.0.header(revision)), token }));
             }
-            tracing::info!(user = request.name, "users or roles changed while a password was checked");
+            tracing::info!(user = request.name, "users or roles changed during a password check");
         }
         Err(refusal(AuthError::OldRevision))
     }

@@ -116,7 +116,7 @@ impl fmt::Debug for Signer {
 impl Signer {
     /// From the contents of key files: PEM, for HMAC any bytes.
     pub fn new(name: &str, public: Option<&[u8]>, private: Option<&[u8]>) -> Result<Self, String> {
-        let method = Method::named(name).ok_or_else(|| format!("{name} is not a signing method that is known here"))?;
+        let method = Method::named(name).ok_or_else(|| format!("unsupported signing method {name}"))?;
         if let Method::Hmac(algorithm) = method {
             let secret = private.filter(|secret| !secret.is_empty()).ok_or("a priv-key is missing")?;
             let keys = Keys::Secret(hmac::Key::new(algorithm, secret));
@@ -173,12 +173,12 @@ impl Signer {
 }
 
 fn section(text: &[u8]) -> Result<(SectionKind, Vec<u8>), String> {
-    <(SectionKind, Vec<u8>)>::from_pem_slice(text).map_err(|error| format!("no key in it: {error}"))
+    <(SectionKind, Vec<u8>)>::from_pem_slice(text).map_err(|error| format!("no key found: {error}"))
 }
 
 fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
     let (kind, der) = section(text)?;
-    let rejected = |error: ring::error::KeyRejected| format!("the private key cannot be used: {error}");
+    let rejected = |error: ring::error::KeyRejected| format!("invalid private key: {error}");
     match method {
         Method::Rsa { encoding, .. } => {
             let pair = match kind {
@@ -191,7 +191,8 @@ fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
             let random = SystemRandom::new();
             let pair = match kind {
                 SectionKind::EcPrivateKey => {
-                    let (secret, public) = sec1(&der, *secret_bytes).ok_or("not a key of the method's curve")?;
+                    let (secret, public) =
+                        sec1(&der, *secret_bytes).ok_or("the key's curve does not match the signing method")?;
                     EcdsaKeyPair::from_private_key_and_public_key(algorithm, secret, public, &random)
                 }
                 _ => EcdsaKeyPair::from_pkcs8(algorithm, &der, &random),
@@ -199,7 +200,7 @@ fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
             Ok(Pair::Ecdsa(Box::new(pair.map_err(rejected)?)))
         }
         Method::P521 => {
-            let rejected = |error: &dyn fmt::Display| format!("the private key cannot be used: {error}");
+            let rejected = |error: &dyn fmt::Display| format!("invalid private key: {error}");
             let secret = match kind {
                 SectionKind::EcPrivateKey => SecretKey::from_sec1_der(&der).map_err(|error| rejected(&error))?,
                 _ => SecretKey::from_pkcs8_der(&der).map_err(|error| rejected(&error))?,
@@ -218,7 +219,7 @@ fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
 /// The public key inside a SubjectPublicKeyInfo or a certificate, as ring wants it.
 fn read_public(text: &[u8]) -> Result<Vec<u8>, String> {
     let (kind, der) = section(text)?;
-    let malformed = |error: x509_parser::nom::Err<_>| format!("the public key cannot be read: {error}");
+    let malformed = |error: x509_parser::nom::Err<_>| format!("invalid public key: {error}");
     match kind {
         SectionKind::Certificate => {
             let (_, certificate) = X509Certificate::from_der(&der).map_err(malformed)?;
@@ -228,7 +229,7 @@ fn read_public(text: &[u8]) -> Result<Vec<u8>, String> {
             let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(malformed)?;
             Ok(info.subject_public_key.data.to_vec())
         }
-        other => Err(format!("{other:?} is no public key")),
+        other => Err(format!("{other:?} is not a public key")),
     }
 }
 

@@ -79,7 +79,7 @@ impl SimpleTokens {
             let member = context.member.clone();
             tokio::spawn(async move {
                 if let Err(error) = member.propose(Command::Auth(renewal)).await {
-                    tracing::debug!(%error, ?hash, "a token could not be renewed");
+                    tracing::debug!(%error, ?hash, "failed to renew an auth token");
                 }
             });
         }
@@ -142,7 +142,7 @@ pub(crate) async fn expire_tokens(member: Member) {
         }
         // The leader stamps the time, which is later than `now`.
         if let Err(error) = member.propose(Command::Auth(AuthCommand::ExpireTokens { now })).await {
-            tracing::debug!(%error, "expired tokens could not be ended yet");
+            tracing::debug!(%error, "failed to remove expired auth tokens; retrying");
         }
     }
 }

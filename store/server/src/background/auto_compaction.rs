@@ -110,15 +110,15 @@ async fn by_revisions(context: &Context, kept: i64) {
 async fn compact(context: &Context, revision: Revision) -> bool {
     match context.member.propose(Command::Compact { revision }.by(caller(context))).await {
         Ok(Ok(_) | Err(RequestError::Compacted)) => {
-            tracing::info!(revision = revision.0, "compacted by itself");
+            tracing::info!(revision = revision.0, "auto-compaction completed");
             true
         }
         Ok(Err(refusal)) => {
-            tracing::warn!(revision = revision.0, %refusal, "compaction was refused");
+            tracing::warn!(revision = revision.0, %refusal, "auto-compaction rejected");
             false
         }
         Err(error) => {
-            tracing::warn!(revision = revision.0, %error, "compaction has to wait");
+            tracing::warn!(revision = revision.0, %error, "failed to propose auto-compaction; retrying");
             false
         }
     }

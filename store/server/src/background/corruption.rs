@@ -42,7 +42,7 @@ const PREFIX: &str = "digest/member/";
 /// What a pass has found.
 pub(super) fn explain(scrub: &Scrub) -> String {
     format!(
-        "this member's data is corrupt: at revision {} the living data adds up to {:016x}, not to {:016x}",
+        "this member's data is corrupt: at revision {} the digest of the live keys is {:016x}, expected {:016x}",
         scrub.revision, scrub.found, scrub.kept
     )
 }
@@ -60,7 +60,10 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut was_raised = was_corrupt_before_start(&context, own, &mut looks).await;
     if was_raised {
-        mark_corrupt(&context, "this member's data was found corrupt before it was restarted, and its alarm stands");
+        mark_corrupt(
+            &context,
+            "this member's data was found corrupt before the restart, and its CORRUPT alarm is still active",
+        );
     }
     let (mut last_pass, mut last_choice, mut last_offer) = (Instant::now(), Instant::now(), None);
     let mut passed_over = 0;
@@ -94,7 +97,7 @@ async fn pass(context: &Context) {
     let keyspace = context.member.keyspace().clone();
     match log_read_error(blocking(move || keyspace.scrub()).await) {
         Some(scrub) if scrub.kept == scrub.found => {
-            tracing::info!(revision = scrub.revision.0, "the living data is what was written");
+            tracing::info!(revision = scrub.revision.0, "corruption check of the live keys passed");
         }
         Some(scrub) => mark_corrupt(context, &explain(&scrub)),
         None => {}
@@ -112,7 +115,7 @@ pub(super) async fn step_down(context: &Context) {
         && let Some(successor) = context.member.successor_with_free_space(is_sound)
         && let Err(error) = context.member.move_leader(successor).await
     {
-        tracing::warn!(%error, "this member's data is corrupt or damaged, and it still leads");
+        tracing::warn!(%error, "failed to transfer leadership away from this corrupt member");
     }
 }
 
@@ -138,8 +141,8 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
 fn log_read_error<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>) -> Option<T> {
     match read {
         Ok(Ok(read)) => return Some(read),
-        Ok(Err(error)) => tracing::warn!(%error, "this member's state could not be read, and is not compared"),
-        Err(error) => tracing::warn!(%error, "this member's state could not be read, and is not compared"),
+        Ok(Err(error)) => tracing::warn!(%error, "failed to read local state; skipping the consistency check"),
+        Err(error) => tracing::warn!(%error, "failed to read local state; skipping the consistency check"),
     }
     None
 }
@@ -192,13 +195,13 @@ impl ConsistencyChecker {
             voters.iter().filter_map(|id| Some((*id, read(&view, &member_name(*id))?))).collect();
         let agreeing = act_on(context, &compare_digests(own, &published, voters.len()));
         if agreeing > self.agreeing && agreeing > 1 {
-            tracing::info!(revision = own.revision, members = agreeing, "the members hold the same");
+            tracing::info!(revision = own.revision, members = agreeing, "consistency check passed: digests match");
         }
         self.agreeing = self.agreeing.max(agreeing);
         let Some(reading) = &own.reading else { return };
         let agreeing = act_on(context, &compare_readings(reading, &published, voters.len()));
         if agreeing > self.agreeing_readings && agreeing > 1 {
-            tracing::info!(index = reading.index, members = agreeing, "the members have read the same");
+            tracing::info!(index = reading.index, members = agreeing, "consistency check passed: range hashes match");
         }
         self.agreeing_readings = self.agreeing_readings.max(agreeing);
     }
@@ -213,7 +216,7 @@ async fn read_through(marked: Arc<View>) -> Option<Reading> {
     match program.and_then(|name| name.map_err(ToString::to_string)) {
         Ok(program) => Some(Reading { index, version: program.to_owned(), sums }),
         Err(reason) => {
-            tracing::debug!(reason, "which build this is cannot be told: what it has read is not compared");
+            tracing::debug!(reason, "failed to identify this build; range hashes are not compared");
             None
         }
     }
@@ -224,7 +227,10 @@ fn act_on(context: &Context, comparison: &Comparison) -> usize {
     match comparison.verdict {
         Verdict::Sound => {}
         Verdict::OthersDiffer => {
-            tracing::error!(found = comparison.found, "another member's data differs from the majority's");
+            tracing::error!(
+                found = comparison.found,
+                "consistency check failed: another member's data differs from the majority"
+            );
         }
         Verdict::Differs => mark_corrupt(context, &format!("this member's data is corrupt: {}", comparison.found)),
     }
@@ -241,7 +247,8 @@ fn mark_corrupt(context: &Context, reason: &str) {
     tracing::error!(
         member,
         reason,
-        "stops serving: let it join anew with an empty data directory, or restore the only member from a snapshot; then take its CORRUPT alarm back"
+        "data corruption detected, no longer serving clients; remove this member, empty its data directory and \
+         add it again (restore a single-member cluster from a snapshot), then disarm its CORRUPT alarm"
     );
     context.health.corrupt().cancel();
 }
@@ -265,7 +272,7 @@ async fn was_corrupt_before_start(context: &Context, own: Alarm, looks: &mut Int
 async fn raise(context: &Context, own: Alarm) -> bool {
     let raised = context.member.propose(Command::AlarmActivate(own)).await;
     if let Err(error) = &raised {
-        tracing::warn!(%error, "the CORRUPT alarm cannot be raised yet");
+        tracing::warn!(%error, "failed to raise the CORRUPT alarm; retrying");
     }
     matches!(raised, Ok(Ok(_)))
 }
@@ -280,7 +287,7 @@ async fn record(context: &Context, name: String, value: &impl Serialize) -> bool
     let command = Command::SetClusterRecord { name, value: Some(value.into()) };
     let recorded = context.member.propose(command).await;
     if let Err(error) = &recorded {
-        tracing::debug!(%error, "what members hold cannot be compared yet");
+        tracing::debug!(%error, "failed to publish a consistency check record; retrying");
     }
     matches!(recorded, Ok(Ok(_)))
 }

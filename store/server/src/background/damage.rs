@@ -52,9 +52,12 @@ async fn watch(context: &Context) {
 fn tell(damage: Option<&str>) {
     match damage {
         Some(damage) => {
-            tracing::error!(damage, "this member's disk is damaged: let it join anew with an empty data directory");
+            tracing::error!(
+                damage,
+                "data corruption detected; remove this member, empty its data directory and add it again"
+            );
         }
-        None => tracing::info!("another member's snapshot has taken the place of what was damaged"),
+        None => tracing::info!("corrupt keyspace replaced by a snapshot from the leader"),
     }
 }
 
@@ -76,10 +79,10 @@ async fn read_through(context: &Context) {
         match read {
             Ok(true) => {}
             Ok(false) => {
-                tracing::info!("all tables that were there at the start have been read through");
+                tracing::info!("verified all SST files present at startup");
                 return;
             }
-            Err(error) => tracing::warn!(%error, "a table is not what was written, or cannot be read"),
+            Err(error) => tracing::warn!(%error, "failed to verify an SST file"),
         }
     }
 }

@@ -158,7 +158,7 @@ pub(crate) fn reclaim(context: &Context) {
     let (keyspace, health) = (context.member.keyspace().clone(), context.health.clone());
     tokio::task::spawn_blocking(move || {
         keyspace.reclaim();
-        tracing::info!("gave space back to the file system");
+        tracing::info!("reclaimed disk space");
         health.reclaiming.store(false, Ordering::Release);
     });
 }

@@ -95,20 +95,20 @@ impl NoSpaceMonitor {
             Order::Raise(id) => {
                 if propose(context, Command::AlarmActivate(alarm(id))).await {
                     let member = format!("{id:x}");
-                    tracing::warn!(member, "raised NOSPACE: too many members' disks are nearly full");
+                    tracing::warn!(member, "NOSPACE alarm raised: no quorum has free disk space");
                 }
             }
             Order::TakeBack(id) => {
                 if propose(context, Command::AlarmDeactivate(alarm(id))).await {
-                    tracing::info!(member = format!("{id:x}"), "took NOSPACE back: enough members have room");
+                    tracing::info!(member = format!("{id:x}"), "NOSPACE alarm cleared: a quorum has free disk space");
                 }
             }
             Order::HandOver(_) if leads_since.elapsed() < LEADS_MIN => {}
             Order::HandOver(id) => {
                 self.leads_since = Some(Instant::now());
-                tracing::warn!(successor = format!("{id:x}"), "the disk is nearly full: another member shall lead");
+                tracing::warn!(successor = format!("{id:x}"), "disk nearly full; transferring leadership");
                 if let Err(error) = context.member.move_leader(id).await {
-                    tracing::warn!(%error, "leadership was not handed over");
+                    tracing::warn!(%error, "failed to transfer leadership");
                 }
             }
         }

@@ -117,11 +117,11 @@ pub(super) async fn propose(context: &Context, command: Command) -> bool {
     match context.member.propose(command).await {
         Ok(Ok(_)) => true,
         Ok(Err(refusal)) => {
-            tracing::warn!(%refusal, "the cluster cannot be told about space");
+            tracing::warn!(%refusal, "disk space update rejected");
             false
         }
         Err(error) => {
-            tracing::debug!(%error, "the cluster cannot be told about space yet");
+            tracing::debug!(%error, "failed to publish the disk space state; retrying");
             false
         }
     }
@@ -179,7 +179,7 @@ impl Space {
         let disk = match self.measure().await {
             Ok(disk) => disk,
             Err(error) => {
-                tracing::warn!(%error, "the disk cannot be measured");
+                tracing::warn!(%error, "failed to read disk usage");
                 return;
             }
         };
@@ -202,7 +202,7 @@ impl Space {
         };
         self.reclaim(&facts);
         if let Err(error) = self.act(decide(&facts), &disk).await {
-            tracing::warn!(%error, "the disk's reserve cannot be changed");
+            tracing::warn!(%error, "failed to update the disk reserve");
         }
     }
 
@@ -236,7 +236,7 @@ impl Space {
                 self.context.health.note_no_space();
                 if self.tell(true).await {
                     self.told_short_at = Some(Instant::now());
-                    tracing::warn!(free_bytes, "the disk is nearly full: free some space; most members must have room");
+                    tracing::warn!(free_bytes, "disk nearly full; free disk space, writes stop when no quorum has any");
                 }
                 Ok(())
             }
@@ -244,14 +244,14 @@ impl Space {
                 if self.tell(false).await {
                     // The same, if the others were told before a restart.
                     self.context.health.note_no_space();
-                    tracing::info!(free_bytes, "the disk has room again");
+                    tracing::info!(free_bytes, "disk has free space again");
                 }
                 Ok(())
             }
             Step::Clear => {
                 if propose(&self.context, Command::AlarmDeactivate(self.own)).await {
                     self.context.health.no_space_raised.store(false, Ordering::Relaxed);
-                    tracing::info!(free_bytes, "took NOSPACE back: there is space again");
+                    tracing::info!(free_bytes, "NOSPACE alarm cleared: space is available again");
                 }
                 Ok(())
             }

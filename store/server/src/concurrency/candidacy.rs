@@ -118,7 +118,7 @@ impl Waiting {
 
 async fn leave(candidacy: Candidacy) {
     if let Err(status) = candidacy.withdraw().await {
-        tracing::debug!(%status, "a candidate's key is left to its lease");
+        tracing::debug!(%status, "failed to delete a candidate's key; it expires with its lease");
     }
 }
 

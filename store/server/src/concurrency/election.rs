@@ -144,7 +144,7 @@ impl Observer {
             && status.message() != crate::status::COMPACTED
             && leaders.send(Err(status)).await.is_err()
         {
-            tracing::debug!("an observer was gone already");
+            tracing::debug!("election observer already disconnected");
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) async fn first_members(domain: &str, service_name: Option<&str>, flag
 
 async fn peer_urls(domain: &str, service_name: Option<&str>) -> Result<Vec<String>, Error> {
     let suffix = service_name.map(|name| format!("-{name}")).unwrap_or_default();
-    let resolver = resolver().map_err(|error| Error::Discovery(format!("DNS cannot be asked: {error}")))?;
+    let resolver = resolver().map_err(|error| Error::Discovery(format!("failed to create a DNS resolver: {error}")))?;
     let (mut urls, mut failures) = (Vec::new(), Vec::new());
     for (service, scheme) in SERVICES {
         let name = format!("_{service}{suffix}._tcp.{}.", domain.trim_end_matches('.'));
@@ -40,7 +40,7 @@ async fn peer_urls(domain: &str, service_name: Option<&str>) -> Result<Vec<Strin
         }
     }
     match urls.is_empty() {
-        true => Err(Error::Discovery(format!("--discovery-srv: DNS knows no members: {}", failures.join("; ")))),
+        true => Err(Error::Discovery(format!("--discovery-srv: no members found in DNS: {}", failures.join("; ")))),
         false => Ok(urls),
     }
 }
@@ -59,7 +59,7 @@ fn cluster(urls: &[String], name: &str, is_own: impl Fn(&str) -> bool) -> Result
     match found {
         true => Ok(cluster),
         false => Err(Error::Discovery(format!(
-            "--discovery-srv: none of the members in DNS is at --initial-advertise-peer-urls: {}",
+            "--discovery-srv: no SRV record matches --initial-advertise-peer-urls: {}",
             urls.join(",")
         ))),
     }
@@ -75,6 +75,6 @@ mod tests {
         let found = cluster(&urls, "m1", |url| url.contains("m1")).unwrap();
         assert_eq!(found, "m0.example:2380=https://m0.example:2380,m1=https://m1.example:2380");
         assert!(crate::initial::parse_cluster(&found).is_ok());
-        assert!(cluster(&urls, "m2", |_| false).unwrap_err().to_string().contains("none of the members"));
+        assert!(cluster(&urls, "m2", |_| false).unwrap_err().to_string().contains("no SRV record matches"));
     }
 }

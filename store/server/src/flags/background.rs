@@ -10,18 +10,17 @@ use crate::background::Compaction;
 /// etcd's flags for upkeep (etcd `server/embed/config.go`).
 #[derive(Debug, Clone, Args)]
 pub struct BackgroundTaskFlags {
-    /// How --auto-compaction-retention is meant: a time, or a number of revisions.
+    /// Unit of --auto-compaction-retention: `periodic` for time, `revision` for a number of revisions.
     #[arg(long, default_value = "periodic", value_parser = ["periodic", "revision"])]
     pub auto_compaction_mode: String,
-    /// How much history the leader keeps when it compacts by itself: hours or a duration (5m), or revisions; 0 turns
-    /// that off.
+    /// History that auto-compaction keeps: hours, a duration (5m), or revisions; 0 disables auto-compaction.
     #[arg(long, default_value = "0", value_parser = retention)]
     pub auto_compaction_retention: Retention,
-    /// Reads all living data through at start, and refuses to serve if it is not what was written.
+    /// Verify all live keys against their digest at startup, and exit on a mismatch.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub initial_corrupt_check: bool,
-    /// Time between two passes that read all living data through (1h); 0 for none. Members compare all that they hold in any
-    /// case, a part every few seconds.
+    /// Interval of full corruption checks of the live keys, as a duration (1h); 0 disables them. The incremental
+    /// consistency check between members always runs.
     #[arg(long, default_value = "0s", value_parser = duration::parse)]
     pub corrupt_check_time: Duration,
 }

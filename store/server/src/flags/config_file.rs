@@ -74,9 +74,9 @@ fn argument(flag: &str, value: &Value) -> Result<Option<String>, String> {
         Value::Number(number) => number.to_string(),
         Value::Array(items) => {
             let items: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-            items.ok_or_else(|| format!("{flag}: not a list of texts"))?.join(",")
+            items.ok_or_else(|| format!("{flag}: expected a list of strings"))?.join(",")
         }
-        Value::Object(_) => return Err(format!("{flag}: a mapping has no place here")),
+        Value::Object(_) => return Err(format!("{flag}: unexpected mapping")),
     };
     Ok(Some(format!("--{flag}={text}")))
 }

@@ -12,13 +12,13 @@ pub const CONCURRENT_STREAMS_DEFAULT: u32 = 100_000;
 /// What a client's connection may do, and when it counts as dead.
 #[derive(Debug, Clone, Args)]
 pub struct ConnectionFlags {
-    /// Streams that each connection may have open.
+    /// Maximum number of concurrent HTTP/2 streams per client connection.
     #[arg(long, default_value_t = CONCURRENT_STREAMS_DEFAULT)]
     pub max_concurrent_streams: u32,
-    /// Silence after which a client is probed, as Go writes durations; 0s for never (etcd: 2h).
+    /// Idle time after which a client is pinged, as a duration; 0s disables pings (etcd: 2h).
     #[arg(long, default_value = "10s", value_parser = duration::parse)]
     pub grpc_keepalive_interval: Duration,
-    /// How long a probed client may take to answer (etcd: 20s).
+    /// Time to wait for a ping response before closing the connection, as a duration (etcd: 20s).
     #[arg(long, default_value = "10s", value_parser = duration::parse)]
     pub grpc_keepalive_timeout: Duration,
 }

@@ -11,7 +11,7 @@ const UNITS: [(&str, f64); 8] =
 /// # Errors
 /// What is no duration, in a sentence.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no duration like 10s, 300ms or 1h30m");
+    let wrong = || format!("invalid duration {text:?}; use a value like 10s, 300ms or 1h30m");
     if text == "0" {
         return Ok(Duration::ZERO);
     }

@@ -16,19 +16,19 @@ enum Handling {
 
 use Handling::{NoEffect, Only, RenamedTo};
 
-const LOG_BY_BYTES: &str = "the log is shortened by its size, as soon as the keyspace is on disk";
-const NO_BBOLT: &str = "the keyspace is no bbolt file: it commits and frees space by itself";
-const NO_SLOWNESS: &str = "slow requests are not logged: --metrics=extensive tells how long calls take";
-const NO_TRACING: &str = "there is no OpenTelemetry exporter, spans go to the log: leave it out";
-const BACKGROUND: &str = "old versions are removed in the background, in bounded steps without pauses";
-const DIGESTS: &str = "members compare digests of their data every few seconds, always";
-const LEASES: &str = "deadlines of leases are replicated, always";
-const NO_PROXY: &str = "there is no v2 proxy: clients reach any member, or `xebec balancer` before them";
-const NO_V2: &str = "there is no v2 API: leave it out, once no client needs that";
-const V2_DISCOVERY: &str = "there is no v2 discovery: name all first members in --initial-cluster, or let them find each other through \
-                            another etcd with --discovery-endpoints and --discovery-token";
+const LOG_BY_BYTES: &str = "the Raft log is purged by size, once the keyspace is flushed";
+const NO_BBOLT: &str = "the keyspace is RocksDB, not bbolt; it batches commits and frees space automatically";
+const NO_SLOWNESS: &str = "slow requests are not logged; --metrics=extensive exposes RPC latencies";
+const NO_TRACING: &str = "there is no OpenTelemetry exporter, spans go to the log; remove the flag";
+const BACKGROUND: &str = "compacted versions are removed in the background at an automatic pace";
+const DIGESTS: &str = "members always compare digests of their data every few seconds";
+const LEASES: &str = "lease deadlines are always replicated";
+const NO_PROXY: &str = "there is no v2 proxy; connect clients to any member, or through `xebec balancer`";
+const NO_V2: &str = "there is no v2 API; remove the flag once no client needs v2";
+const V2_DISCOVERY: &str = "there is no v2 discovery; list the members in --initial-cluster, or use v3 discovery with \
+ --discovery-endpoints and --discovery-token";
 /// Flags that etcd itself passes over since its third version.
-const LONG_GONE: &str = "etcd does not read it any more, either";
+const LONG_GONE: &str = "etcd ignores this flag too";
 const OFF: &[&str] = &["false"];
 
 /// Name, whether it may come without a value, and what becomes of it.
@@ -41,45 +41,41 @@ const TABLE: &[(&str, bool, Handling)] = &[
     ("backend-batch-interval", false, NoEffect(NO_BBOLT)),
     ("backend-batch-limit", false, NoEffect(NO_BBOLT)),
     ("bootstrap-defrag-threshold-megabytes", false, NoEffect(NO_BBOLT)),
-    ("memory-mlock", true, NoEffect("the keyspace is not mapped into memory: what is read often is cached there")),
-    ("unsafe-no-fsync", true, NoEffect("an acknowledged write is on disk, always")),
-    (
-        "initial-election-tick-advance",
-        true,
-        NoEffect("a member that starts asks its peers before it stands for election"),
-    ),
-    ("pre-vote", true, NoEffect("pre-votes keep a returning member from disturbing the others, always")),
+    ("memory-mlock", true, NoEffect("the keyspace is not memory-mapped; it has a block cache")),
+    ("unsafe-no-fsync", true, NoEffect("acknowledged writes are always fsynced")),
+    ("initial-election-tick-advance", true, NoEffect("a starting member always runs a pre-vote before it campaigns")),
+    ("pre-vote", true, NoEffect("pre-vote is always enabled")),
     ("compaction-batch-limit", false, NoEffect(BACKGROUND)),
     ("compaction-sleep-interval", false, NoEffect(BACKGROUND)),
     ("compact-hash-check-time", false, NoEffect(DIGESTS)),
-    ("downgrade-check-time", false, NoEffect("a downgrade is judged when it is asked for")),
+    ("downgrade-check-time", false, NoEffect("a downgrade is validated when it is requested")),
     ("warning-apply-duration", false, NoEffect(NO_SLOWNESS)),
     ("warning-unary-request-duration", false, NoEffect(NO_SLOWNESS)),
     (
         "enable-log-rotation",
         true,
-        Only(OFF, "files are appended to: leave it out, and let logrotate copy and truncate them (copytruncate)"),
+        Only(OFF, "log files are appended to; remove the flag and use logrotate with copytruncate"),
     ),
     ("log-rotation-config-json", false, NoEffect("--enable-log-rotation is off")),
-    ("enable-pprof", true, NoEffect("pprof is Go's: profile with perf")),
+    ("enable-pprof", true, NoEffect("pprof is specific to Go; profile with perf")),
     ("enable-distributed-tracing", true, Only(OFF, NO_TRACING)),
     ("distributed-tracing-address", false, NoEffect(NO_TRACING)),
     ("distributed-tracing-service-name", false, NoEffect(NO_TRACING)),
     ("distributed-tracing-instance-id", false, NoEffect(NO_TRACING)),
     ("distributed-tracing-sampling-rate", false, NoEffect(NO_TRACING)),
-    ("client-cert-file", false, NoEffect("the gateway reaches the services without a connection")),
-    ("client-key-file", false, NoEffect("the gateway reaches the services without a connection")),
-    ("grpc-keepalive-min-time", false, NoEffect("clients are not sent away for probing often")),
-    ("socket-reuse-port", true, NoEffect("a port is one process's: the next one starts when that has ended")),
-    ("socket-reuse-address", true, NoEffect("addresses are always reused")),
-    ("raft-read-timeout", false, NoEffect("peers are probed every second")),
-    ("raft-write-timeout", false, NoEffect("peers are probed every second")),
-    ("discovery-keepalive-time", false, NoEffect("the first members are found in one sitting")),
-    ("discovery-keepalive-timeout", false, NoEffect("the first members are found in one sitting")),
-    ("discovery-insecure-transport", true, NoEffect("--discovery-endpoints say http:// or https://")),
+    ("client-cert-file", false, NoEffect("the gateway calls the services in process")),
+    ("client-key-file", false, NoEffect("the gateway calls the services in process")),
+    ("grpc-keepalive-min-time", false, NoEffect("clients are never disconnected for frequent pings")),
+    ("socket-reuse-port", true, NoEffect("SO_REUSEPORT is not set; stop the old process before starting the new one")),
+    ("socket-reuse-address", true, NoEffect("SO_REUSEADDR is always set")),
+    ("raft-read-timeout", false, NoEffect("peers are pinged every second")),
+    ("raft-write-timeout", false, NoEffect("peers are pinged every second")),
+    ("discovery-keepalive-time", false, NoEffect("discovery connections are short-lived")),
+    ("discovery-keepalive-timeout", false, NoEffect("discovery connections are short-lived")),
+    ("discovery-insecure-transport", true, NoEffect("the scheme of --discovery-endpoints selects TLS")),
     ("discovery", false, Only(&[], V2_DISCOVERY)),
     ("discovery-proxy", false, Only(&[], V2_DISCOVERY)),
-    ("discovery-fallback", false, NoEffect("there is no v2 discovery, and nothing to fall back to")),
+    ("discovery-fallback", false, NoEffect("there is no v2 discovery to fall back from")),
     ("proxy", false, Only(&["off"], NO_PROXY)),
     ("proxy-failure-wait", false, NoEffect(NO_PROXY)),
     ("proxy-refresh-interval", false, NoEffect(NO_PROXY)),
@@ -88,19 +84,19 @@ const TABLE: &[(&str, bool, Handling)] = &[
     ("proxy-read-timeout", false, NoEffect(NO_PROXY)),
     ("enable-v2", true, Only(OFF, NO_V2)),
     ("v2-deprecation", false, NoEffect("there is no v2 API")),
-    ("next-cluster-version-compatible", true, NoEffect("a member joins no cluster of etcd's")),
-    ("debug", true, NoEffect("it is --log-level=debug now")),
-    ("log-package-levels", false, NoEffect("XEBEC_LOG chooses by module")),
+    ("next-cluster-version-compatible", true, NoEffect("a member cannot join a cluster of etcd members")),
+    ("debug", true, NoEffect("use --log-level=debug")),
+    ("log-package-levels", false, NoEffect("use XEBEC_LOG for per-module levels")),
     ("log-output", false, RenamedTo("log-outputs")),
     ("experimental-enable-v2v3", false, Only(&[], NO_V2)),
     ("experimental-enable-lease-checkpoint", true, NoEffect(LEASES)),
     ("experimental-enable-lease-checkpoint-persist", true, NoEffect(LEASES)),
     ("experimental-compact-hash-check-enabled", true, NoEffect(DIGESTS)),
-    ("experimental-stop-grpc-service-on-defrag", true, NoEffect("no service stops while space is reclaimed")),
+    ("experimental-stop-grpc-service-on-defrag", true, NoEffect("requests are served during defragmentation")),
     ("experimental-txn-mode-write-with-shared-buffer", true, NoEffect(NO_BBOLT)),
     ("experimental-wait-cluster-ready-timeout", false, NoEffect("clients are served from the start")),
     // In configuration files only, the second as a misspelling.
-    ("skip-client-san-verification", true, NoEffect("clients may call from anywhere")),
+    ("skip-client-san-verification", true, NoEffect("client addresses are not checked against SANs")),
     ("experimental-snapshot-catch-up-entries", false, NoEffect(LOG_BY_BYTES)),
     ("experimental-snapshot-catchup-entries", false, RenamedTo("snapshot-catchup-entries")),
     ("experimental-backend-bbolt-freelist-type", false, RenamedTo("backend-bbolt-freelist-type")),
@@ -170,7 +166,7 @@ impl EtcdCompatFlags {
                 Some(Only(allowed, reason)) if !allowed.contains(&value.as_str()) => {
                     return Err(format!("--{name}={value} is not supported: {reason}"));
                 }
-                Some(NoEffect(reason)) => tracing::info!(flag = name, value, reason, "a flag has no effect"),
+                Some(NoEffect(reason)) => tracing::info!(flag = name, value, reason, "flag has no effect"),
                 Some(Only(..) | RenamedTo(_)) | None => {}
             }
         }

@@ -21,20 +21,19 @@ const TABLE: &[(&str, Meaning)] = &[
     ("InitialCorruptCheck", Meaning::InitialCorruptCheck),
     // The only gate in alpha that does anything here.
     ("AllAlpha", Meaning::InitialCorruptCheck),
-    ("AllBeta", Meaning::Settled("what is in beta there is settled here")),
-    ("CompactHashCheck", Meaning::Shown("ALPHA", true, "members compare digests of their data always")),
-    ("StopGRPCServiceOnDefrag", Meaning::Shown("ALPHA", false, "no service stops while space is reclaimed")),
-    ("TxnModeWriteWithSharedBuffer", Meaning::Settled("the keyspace is no bbolt file")),
-    ("LeaseCheckpoint", Meaning::Shown("ALPHA", true, "deadlines of leases are replicated always")),
-    ("LeaseCheckpointPersist", Meaning::Shown("ALPHA", true, "deadlines of leases are replicated always")),
+    ("AllBeta", Meaning::Settled("etcd's beta features are not configurable here")),
+    ("CompactHashCheck", Meaning::Shown("ALPHA", true, "members always compare digests of their data")),
+    ("StopGRPCServiceOnDefrag", Meaning::Shown("ALPHA", false, "requests are served during defragmentation")),
+    ("TxnModeWriteWithSharedBuffer", Meaning::Settled("the keyspace is RocksDB, not bbolt")),
+    ("LeaseCheckpoint", Meaning::Shown("ALPHA", true, "lease deadlines are always replicated")),
+    ("LeaseCheckpointPersist", Meaning::Shown("ALPHA", true, "lease deadlines are always replicated")),
     ("FastLeaseKeepAlive", Meaning::Shown("BETA", true, "keep-alives are answered from the leader's memory")),
-    (
-        "PriorityRequest",
-        Meaning::Shown("ALPHA", true, "leases end by commands of the leader's own, which are never refused"),
-    ),
+    ("PriorityRequest", Meaning::Shown("ALPHA", true, "the leader's lease revocations are never rate-limited")),
     (
         "SetMemberLocalAddr",
-        Meaning::Never("the system chooses the address that peers are called from: name each in the certificate"),
+        Meaning::Never(
+            "the kernel chooses the source address of peer connections; list every address in the peer certificate",
+        ),
     ),
 ];
 
@@ -84,7 +83,7 @@ impl FeatureGates {
             if let Some((_, Meaning::Settled(reason) | Meaning::Shown(_, _, reason))) =
                 TABLE.iter().find(|row| row.0 == *name)
             {
-                tracing::info!(gate = name, on, reason, "a feature gate has no effect");
+                tracing::info!(gate = name, on, reason, "feature gate has no effect");
             }
         }
     }

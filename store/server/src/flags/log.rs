@@ -5,16 +5,16 @@ use clap::{Args, ValueEnum};
 /// What is logged, how, and where to.
 #[derive(Debug, Clone, Args)]
 pub struct LogFlags {
-    /// The least that is logged. `XEBEC_LOG`, where it is set, says it more finely.
+    /// Minimum log level. The variable `XEBEC_LOG` sets levels per module.
     #[arg(long, default_value = "info", ignore_case = true)]
     pub log_level: LogLevel,
-    /// `json` has the fields that etcd's log has (level, ts, caller, msg); `console` is for people.
+    /// Log format: `json` with etcd's fields (level, ts, caller, msg), or human-readable `console`.
     #[arg(long, default_value = "json")]
     pub log_format: LogFormat,
-    /// `stderr` (which is `default`), `stdout`, or files, which are appended to.
+    /// Log destinations, comma-separated: `stderr` (same as `default`), `stdout`, or files to append to.
     #[arg(long, value_delimiter = ',', default_value = "default")]
     pub log_outputs: Vec<String>,
-    /// etcd 3.4 knew two; lines look the same here with either.
+    /// Logger of etcd 3.4; both values give the same output.
     #[arg(long, hide = true, default_value = "zap", value_parser = ["zap", "capnslog"])]
     pub logger: String,
 }
@@ -22,14 +22,14 @@ pub struct LogFlags {
 /// etcd's levels; those above `error` exist for its own crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogLevel {
-    /// Everything that Xebec's own code says.
+    /// Debug messages of Xebec's own code.
     Debug,
-    /// What an operator may want to know.
+    /// Normal operation.
     Info,
-    /// What may need somebody.
+    /// Conditions that may need attention.
     #[value(alias = "warning")]
     Warn,
-    /// What needs somebody.
+    /// Failures that need attention.
     #[value(alias = "dpanic", alias = "panic", alias = "fatal")]
     Error,
 }
@@ -37,8 +37,8 @@ pub enum LogLevel {
 /// How a line of the log looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// An object a line.
+    /// One JSON object per line.
     Json,
-    /// Words.
+    /// Human-readable text.
     Console,
 }

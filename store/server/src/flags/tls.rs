@@ -8,50 +8,52 @@ use xebec_pki::{TlsPolicy, TlsVersion};
 /// Who may connect with TLS, and how.
 #[derive(Debug, Clone, Args)]
 pub struct TlsFlags {
-    /// Serve clients with a certificate that the member makes for itself: encrypted, but nobody can verify the server.
+    /// Serve clients with a generated self-signed certificate. Connections are encrypted, but the server is not
+    /// authenticated.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub auto_tls: bool,
-    /// Speak with peers under certificates that each member makes for itself: encrypted, but nobody verifies anybody, as without
-    /// TLS.
+    /// Use generated self-signed certificates between peers. Connections are encrypted, but peers are not
+    /// authenticated.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub peer_auto_tls: bool,
-    /// Years for which certificates are valid that a member makes for itself, from each start on.
+    /// Validity of the certificates of --auto-tls and --peer-auto-tls, in years from each start.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub self_signed_cert_validity: u32,
-    /// Revoked client certificates (PEM or DER); read again when it changes.
+    /// Certificate revocation list for clients (PEM or DER); reloaded when it changes.
     #[arg(long)]
     pub client_crl_file: Option<PathBuf>,
-    /// Common names of which a client's certificate must have one. etcd has that in its configuration file only.
+    /// Allowed common names of client certificates, comma-separated.
     #[arg(long, value_delimiter = ',', conflicts_with = "client_cert_allowed_hostname")]
     pub client_cert_allowed_cn: Vec<String>,
-    /// Host names of which a client's certificate must have one.
+    /// Allowed SAN host names of client certificates, comma-separated.
     #[arg(long, value_delimiter = ',')]
     pub client_cert_allowed_hostname: Vec<String>,
-    /// Revoked peer certificates (PEM or DER); read again when it changes.
+    /// Certificate revocation list for peers (PEM or DER); reloaded when it changes.
     #[arg(long)]
     pub peer_crl_file: Option<PathBuf>,
-    /// Common names of which a peer's certificate must have one.
+    /// Allowed common names of peer certificates, comma-separated.
     #[arg(long, value_delimiter = ',', conflicts_with = "peer_cert_allowed_hostname")]
     pub peer_cert_allowed_cn: Vec<String>,
-    /// Host names of which a peer's certificate must have one.
+    /// Allowed SAN host names of peer certificates, comma-separated.
     #[arg(long, value_delimiter = ',')]
     pub peer_cert_allowed_hostname: Vec<String>,
-    /// Let peers in that call from elsewhere than their certificate says.
+    /// Do not check that a peer's address matches its certificate's SANs.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub peer_skip_client_san_verification: bool,
-    /// Certificate to show to peers when calling them [default: --peer-cert-file].
+    /// Client certificate for outgoing peer connections (PEM) [default: --peer-cert-file].
     #[arg(long, requires = "peer_client_key_file")]
     pub peer_client_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --peer-client-cert-file (PEM).
     #[arg(long, requires = "peer_client_cert_file")]
     pub peer_client_key_file: Option<PathBuf>,
-    /// Cipher suites of TLS 1.2, by IANA's names [default: all that are safe].
+    /// TLS 1.2 cipher suites by IANA name, comma-separated. Unsupported ones are skipped with a warning [default: all
+    /// secure suites].
     #[arg(long, value_delimiter = ',')]
     pub cipher_suites: Vec<String>,
-    /// The lowest version of TLS.
+    /// Minimum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, default_value = "TLS1.2", value_parser = version)]
     pub tls_min_version: TlsVersion,
-    /// The highest version of TLS [default: the highest there is].
+    /// Maximum TLS version: TLS1.2 or TLS1.3 [default: the highest supported].
     #[arg(long, value_parser = version)]
     pub tls_max_version: Option<TlsVersion>,
 }

@@ -95,7 +95,7 @@ pub(super) async fn unary(gateway: &Gateway, method: &MethodDescriptor, request:
     let message = gateway.read_message(method, body).await?;
     let framed = codec::frame(&message)?;
     let mut frames = gateway.call(method, &head.headers, Body::from(framed)).await?;
-    let message = frames.next().await?.ok_or_else(|| Failure(Status::internal("the call had no response")))?;
+    let message = frames.next().await?.ok_or_else(|| Failure(Status::internal("the RPC returned no response")))?;
     let mut text = Vec::new();
     codec::print(&message, &mut text)?;
     // The status comes behind the message.

@@ -28,7 +28,7 @@ pub(super) fn print(message: &DynamicMessage, into: &mut Vec<u8>) -> Result<(), 
     let mut writer = serde_json::Serializer::new(into);
     message
         .serialize_with_options(&mut writer, &options)
-        .map_err(|error| Failure(Status::internal(format!("cannot write JSON: {error}"))))
+        .map_err(|error| Failure(Status::internal(format!("failed to write JSON: {error}"))))
 }
 
 /// A message in a gRPC frame.
@@ -79,7 +79,7 @@ impl Frames {
                     }
                 },
                 Some(Err(error)) => self.status = Some(Status::unavailable(error.to_string())),
-                None => self.status = Some(Status::internal("the call ended without a status")),
+                None => self.status = Some(Status::internal("the RPC ended without a status")),
             }
         }
     }

@@ -82,7 +82,7 @@ fn requests(first: Bytes, values: Values) -> Body {
         match framed {
             Ok(framed) => Some((framed, values)),
             Err(failure) => {
-                tracing::debug!(status = %failure.0, "a stream of JSON requests ends early");
+                tracing::debug!(status = %failure.0, "JSON request stream ended early");
                 None
             }
         }

@@ -68,7 +68,7 @@ pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request
         Err(error) => return Failure(Status::invalid_argument(error.to_string())).into_response(),
     };
     let Ok(slot) = gateway.websockets.clone().try_acquire_owned() else {
-        tracing::warn!(open = WEBSOCKETS_MAX, "refused a WebSocket: too many are open");
+        tracing::warn!(open = WEBSOCKETS_MAX, "WebSocket rejected: too many are open");
         return Failure(Status::resource_exhausted("too many WebSockets are open")).into_response();
     };
     let headers = request.headers_mut();
@@ -81,7 +81,7 @@ pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request
     tokio::spawn(async move {
         match upgrade.await {
             Ok(connection) => converse(&gateway, &method, head, TokioIo::new(connection)).await,
-            Err(error) => tracing::debug!(%error, "a connection did not become a WebSocket"),
+            Err(error) => tracing::debug!(%error, "WebSocket upgrade failed"),
         }
         drop(slot);
     });
@@ -111,7 +111,7 @@ where
         // The answer to a client that has closed may be on its way still.
         let mut socket = to_client.reunite(from_client).expect("these are the halves of one socket");
         if !matches!(timeout(CLOSING_MAX, socket.get_mut().shutdown()).await, Ok(Ok(()))) {
-            tracing::debug!("a WebSocket's client was gone before its end");
+            tracing::debug!("WebSocket client disconnected before the close frame");
         }
         return;
     };
@@ -123,8 +123,8 @@ where
     };
     match timeout(CLOSING_MAX, closing).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "a WebSocket's client was gone before its end"),
-        Err(_) => tracing::debug!("a WebSocket's client did not agree to its end"),
+        Ok(Err(error)) => tracing::debug!(%error, "WebSocket client disconnected before the close frame"),
+        Err(_) => tracing::debug!("WebSocket client did not complete the close handshake"),
     }
 }
 
@@ -139,7 +139,7 @@ async fn hear(
         let message = match timeout(SILENCE_MAX, messages.next()).await {
             Ok(Some(Ok(message))) => message,
             Ok(Some(Err(error))) => {
-                tracing::debug!(%error, "a WebSocket breaks");
+                tracing::debug!(%error, "WebSocket read failed");
                 return code_of(&error);
             }
             // Closed by the client, whose wish was answered while reading; or gone.
@@ -192,7 +192,7 @@ async fn tell(
         match timeout(SILENCE_MAX, client.send(message)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a WebSocket's client is gone");
+                tracing::debug!(%error, "WebSocket client disconnected");
                 return None;
             }
             Err(_) => return None,

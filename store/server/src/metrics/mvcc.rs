@@ -30,7 +30,7 @@ pub(super) async fn expose(context: &Context, out: &mut Exposition) {
     out.counter("etcd_mvcc_txn_total", "Total number of txns seen by this member.", totals.txns);
     out.counter("etcd_mvcc_range_total", "Total number of ranges seen by this member.", metrics.ranges.get());
     let name = "etcd_server_range_duration_seconds";
-    out.family(name, "histogram", "How long ranges are read.");
+    out.family(name, "histogram", "The latency distributions of range reads.");
     for (success, times) in [("false", &metrics.ranges_failed), ("true", &metrics.ranges_read)] {
         out.histogram(name, &[("success", success)], times, NANOS_PER_SECOND);
     }
@@ -39,18 +39,18 @@ pub(super) async fn expose(context: &Context, out: &mut Exposition) {
     out.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", help, put_bytes);
     match DatabaseSize::measure(context).await {
         Ok(size) => sizes(&size, out),
-        Err(status) => tracing::warn!(%status, "the keyspace cannot be measured"),
+        Err(status) => tracing::warn!(%status, "failed to measure the keyspace size"),
     }
 }
 
 fn sizes(size: &DatabaseSize, out: &mut Exposition) {
     out.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", size.keys);
-    let help = "Bytes that the store takes, of what etcd_server_quota_backend_bytes allows.";
+    let help = "Size of the database in bytes, as counted against etcd_server_quota_backend_bytes.";
     out.gauge("etcd_mvcc_db_total_size_in_bytes", help, size.total_bytes);
     let name = "etcd_mvcc_db_total_size_in_use_in_bytes";
-    out.gauge(name, "Those of them that are not about to be given back.", size.in_use_bytes);
+    out.gauge(name, "Size of the database in bytes, excluding space that is about to be freed.", size.in_use_bytes);
     if let Some(limit_bytes) = size.limit_bytes {
-        let help = "Bytes at which writes are refused: the quota, or else what the disk can hold.";
+        let help = "Size in bytes at which writes are rejected: the quota, or the disk's capacity without one.";
         out.gauge("etcd_server_quota_backend_bytes", help, limit_bytes);
     }
 }

@@ -32,14 +32,18 @@ fn members(context: &Context, out: &mut Exposition) {
         out.sample(name, &[("Local", &local), ("Remote", &format!("{remote:x}"))], value);
     };
     let name = "etcd_network_known_peers";
-    out.family(name, "gauge", "Whether a member is known: 0 once it was removed.");
+    out.family(name, "gauge", "Whether a peer is a known member. 0 once it was removed.");
     let peers = context.member.peer_counts();
     // As in etcd, only of those that were met since the start: the others that ever were are remembered for good.
     let removed = peers.iter().map(|(id, _)| *id).filter(|id| cluster_members.is_removed(*id));
     let known = cluster_members.members().iter().map(|member| (member.id, 1)).chain(removed.map(|id| (id, 0)));
     known.for_each(|(id, value)| sample(out, name, id, value));
     let name = "etcd_network_active_peers";
-    out.family(name, "gauge", "Whether a member answers its leader, seen by the leader, or the leader is heard.");
+    out.family(
+        name,
+        "gauge",
+        "Whether a peer is active: on the leader, it answers heartbeats; on a follower, it is the reachable leader.",
+    );
     let leader = *context.member.leaders().borrow();
     for member in cluster_members.members().iter().filter(|member| member.id != own) {
         let answers = peers.iter().any(|(id, counts)| *id == member.id && counts.is_in_contact());
@@ -48,7 +52,11 @@ fn members(context: &Context, out: &mut Exposition) {
         }
     }
     let name = "etcd_network_disconnected_peers_total";
-    out.family(name, "counter", "How often a member has stopped answering its leader, counted by the leader.");
+    out.family(
+        name,
+        "counter",
+        "The total number of times a peer stopped answering heartbeats, counted by the leader.",
+    );
     peers.iter().for_each(|(id, counts)| sample(out, name, *id, counts.contacts_ended()));
 }
 
@@ -68,12 +76,12 @@ fn peers(context: &Context, out: &mut Exposition) {
     let failed = "etcd_network_peer_sent_failures_total";
     each(failed, "counter", "The total number of send failures from peers.", "To", PeerCounts::heartbeats_failed);
     let name = "etcd_network_peer_round_trip_time_seconds";
-    out.family(name, "histogram", "Round-trip time between peers, of heartbeats.");
+    out.family(name, "histogram", "Round-trip time of heartbeats between peers.");
     for (id, counts) in &peers {
         out.duration_counts(name, &[("To", id)], &counts.round_trips().counts());
     }
     let failed: u64 = peers.iter().map(|(_, counts)| counts.heartbeats_failed()).sum();
-    out.counter("etcd_server_heartbeat_send_failures_total", "Heartbeats that were not answered.", failed);
+    out.counter("etcd_server_heartbeat_send_failures_total", "The total number of unanswered heartbeats.", failed);
 }
 
 fn snapshots(context: &Context, out: &mut Exposition) {

@@ -23,7 +23,7 @@ pub(super) fn expose(context: &Context, out: &mut Exposition) {
     let is_full = u8::from(context.health.is_disk_full());
     out.gauge("xebec_server_disk_nearly_full", "1 if this member's disk is nearly full. 0 if not.", is_full);
     let reserved = context.responses.reserved_bytes() + context.watch_responses.reserved_bytes();
-    out.gauge("xebec_server_response_bytes_in_flight", "Bytes reserved for responses under way.", reserved);
+    out.gauge("xebec_server_response_bytes_in_flight", "Bytes reserved for in-flight responses.", reserved);
 }
 
 fn identity(context: &Context, out: &mut Exposition) {
@@ -37,7 +37,7 @@ fn identity(context: &Context, out: &mut Exposition) {
         ("etcd_server_id", "server_id", id.as_str()),
         ("xebec_build_info", "version", env!("CARGO_PKG_VERSION")),
     ] {
-        out.family(name, "gauge", "Always 1; the label tells.");
+        out.family(name, "gauge", "Always 1; the value is in the label.");
         out.sample(name, &[(label, value)], 1);
     }
 }
@@ -62,14 +62,26 @@ fn raft(context: &Context, out: &mut Exposition) {
     let committed = status.committed_index.max(status.applied_index);
     out.gauge("etcd_server_proposals_committed_total", "Index of the last committed log entry.", committed);
     out.gauge("etcd_server_proposals_applied_total", "Index of the last applied log entry.", status.applied_index);
-    out.gauge("etcd_server_proposals_pending", "Proposals that wait to be applied.", metrics.proposals_pending.get());
-    out.counter("etcd_server_proposals_failed_total", "Proposals that failed.", metrics.proposals_failed.get());
+    out.gauge(
+        "etcd_server_proposals_pending",
+        "The current number of pending proposals.",
+        metrics.proposals_pending.get(),
+    );
+    out.counter(
+        "etcd_server_proposals_failed_total",
+        "The total number of failed proposals.",
+        metrics.proposals_failed.get(),
+    );
     let slow = counts.slow_applies.get();
     out.counter("etcd_server_slow_apply_total", "Commands that took longer than 100 ms to apply.", slow);
     let failed = metrics.read_indexes_failed.get();
     out.counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", failed);
     let slow = metrics.read_indexes_slow.get();
-    out.counter("etcd_server_slow_read_indexes_total", "Linearizable reads that waited in vain for an index.", slow);
+    out.counter(
+        "etcd_server_slow_read_indexes_total",
+        "The total number of linearizable reads that timed out waiting for a read index.",
+        slow,
+    );
     let installing = counts.snapshots_installing.get();
     let name = "etcd_server_snapshot_apply_in_progress_total";
     out.gauge(name, "1 if the server is applying the incoming snapshot. 0 if none.", installing);
@@ -95,13 +107,17 @@ fn disk(context: &Context, out: &mut Exposition) {
     let name = "etcd_disk_wal_write_duration_seconds";
     out.family(name, "histogram", "The latency distributions of write called by WAL.");
     out.duration_counts(name, &[], &member.log_writes());
-    out.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", member.log_written_bytes());
+    out.gauge(
+        "etcd_disk_wal_write_bytes_total",
+        "The total number of bytes written to the Raft log.",
+        member.log_written_bytes(),
+    );
     let name = "etcd_disk_backend_commit_duration_seconds";
     out.family(name, "histogram", "The latency distributions of commits to the keyspace, which are not synced.");
     let commits = member.commits();
     out.duration_counts(name, &[], &commits);
     let name = "etcd_server_apply_duration_seconds";
-    out.family(name, "histogram", "How long it takes to apply what is committed together.");
+    out.family(name, "histogram", "The latency distributions of applying a batch of committed entries.");
     out.duration_counts(name, &[("op", "Batch"), ("success", "true"), ("version", "v3")], &commits);
 }
 
@@ -124,13 +140,13 @@ fn leases(context: &Context, out: &mut Exposition) {
         out.counter(name, help, count.get());
     }
     let name = "etcd_debugging_lease_ttl_total";
-    out.family(name, "histogram", "Seconds that leases were granted for by this member.");
+    out.family(name, "histogram", "The TTLs in seconds of leases granted through this member.");
     out.histogram(name, &[], &context.metrics.lease_ttls, 1.0);
 }
 
 fn alarms(context: &Context, out: &mut Exposition) {
     let name = "etcd_debugging_server_alarms";
-    out.family(name, "gauge", "Alarms that are raised, by member and type.");
+    out.family(name, "gauge", "Active alarms, by member and type.");
     for alarm in context.member.keyspace().view().alarms() {
         let kind = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",

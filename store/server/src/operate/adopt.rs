@@ -25,8 +25,8 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     if moving.exists() && member.exists() {
         if !is_initialized(data_dir).map_err(crate::Error::from)? {
             return Err(OperateError::Plain(format!(
-                "an etcd was started while its data directory was being taken over, and has begun an empty cluster in {}: move that \
-                 away; its data is in {}",
+                "etcd was started during the conversion of its data directory and created an empty cluster in \
+                 {}; move that directory away. The original data is in {}",
                 member.display(),
                 moving.display()
             )));
@@ -39,7 +39,8 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
             // It found no log of its own and began an empty cluster, within our directory.
             tracing::warn!(
                 dir = %member.display(),
-                "an etcd was started on this member's data directory; what it made there (snap, wal) is not used, and can be removed"
+                "etcd was started on this member's data directory; the files it created (snap, wal) are unused \
+                 and can be removed"
             );
         }
         return Ok(());
@@ -56,7 +57,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             return Err(OperateError::Plain(format!(
-                "{} belongs to an etcd that runs: stop it first",
+                "{} is in use by a running etcd; stop it first",
                 data_dir.display()
             )));
         }
@@ -69,8 +70,8 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     let wal = read_wal(wal_dir.filter(|_| !beside.exists()).unwrap_or(&beside))?;
     if let Some(reason) = refusal(&contents, wal, alone) {
         return Err(OperateError::Plain(format!(
-            "{} is a data directory of etcd's, and {reason}; or make a new cluster from what it has, with `xebec store snapshot \
-             restore --skip-hash-check {}`",
+            "{} is an etcd data directory, and {reason}; or create a new cluster from its database with `xebec \
+             store snapshot restore --skip-hash-check {}`",
             data_dir.display(),
             path.display()
         )));
@@ -79,7 +80,8 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     let own = own.ok_or_else(|| {
         // etcdctl 3.4 restores without them.
         OperateError::Plain(format!(
-            "{}: member {:x} is not among the cluster's members: restore the snapshot with `xebec store snapshot restore`",
+            "{}: member {:x} is not in the stored membership; restore the snapshot with `xebec store snapshot \
+             restore`",
             path.display(),
             wal.member
         ))
@@ -105,7 +107,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         versions = restored.versions,
         revision = restored.revision.0,
         etcds_files = %kept.display(),
-        "took over a data directory of etcd's; its own files are kept, and can be removed"
+        "converted an etcd data directory; etcd's files are kept and can be removed"
     );
     Ok(())
 }
@@ -114,14 +116,15 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
 fn refusal(contents: &Contents, wal: WalSummary, alone: bool) -> Option<String> {
     if wal.last_request > contents.consistent_index {
         return Some(
-            "its last requests are in the log only: it was killed. Start etcd on it once more, and stop it in good order"
+            "its WAL has entries that are not in the database, as after etcd was killed. Start etcd on it again \
+             and stop it cleanly"
                 .to_owned(),
         );
     }
     let is_new = wal.last_request == 0;
     if !is_new && contents.members.len() > 1 && !alone {
         return Some(format!(
-            "{} members have used it: take the cluster over while it runs, with `xebec store migrate`",
+            "it belongs to a cluster of {} members: migrate the running cluster with `xebec store migrate`",
             contents.members.len()
         ));
     }

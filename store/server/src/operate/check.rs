@@ -8,7 +8,7 @@ use super::OperateError;
 /// `xebec store check`.
 #[derive(Debug, Clone, Args)]
 pub struct CheckFlags {
-    /// The member's data directory. The member must not be running.
+    /// Data directory to verify. The member must be stopped.
     #[arg(long)]
     pub data_dir: PathBuf,
 }

@@ -19,37 +19,37 @@ use crate::{
 /// How to reach running members; etcdctl's flags.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClientFlags {
-    /// Members' client URLs, comma-separated; the first that answers is asked.
+    /// Client URLs of the members, comma-separated; the first reachable one is used.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub endpoints: Vec<String>,
-    /// Authorities that the members' certificates must come from (PEM) [default: this machine's].
+    /// CA certificates for verifying the members (PEM) [default: the system's].
     #[arg(long)]
     pub cacert: Option<PathBuf>,
     /// Client certificate (PEM).
     #[arg(long)]
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --cert (PEM).
     #[arg(long)]
     pub key: Option<PathBuf>,
-    /// Do not verify the members' certificates, as where they run with --auto-tls.
+    /// Do not verify the members' certificates, as needed with --auto-tls.
     #[arg(long)]
     pub insecure_skip_tls_verify: bool,
-    /// `false`: with TLS even where an endpoint does not say https:// and no certificate is named.
+    /// Set to `false` to use TLS for endpoints without a scheme even if no certificate flag is given.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub insecure_transport: Option<bool>,
-    /// User, or user:password, where authentication is on.
+    /// User, or user:password, if authentication is enabled.
     #[arg(long)]
     pub user: Option<String>,
-    /// The user's password.
+    /// Password for --user.
     #[arg(long)]
     pub password: Option<String>,
-    /// A signed token, in place of a user.
+    /// JWT to authenticate with, in place of --user.
     #[arg(long)]
     pub auth_jwt_token: Option<String>,
-    /// Time for a connection, as Go writes durations.
+    /// Connection timeout, as a duration.
     #[arg(long, default_value = "5s", value_parser = parse_duration_or_seconds)]
     pub dial_timeout: Duration,
-    /// Time for the whole command [default: as long as it takes].
+    /// Timeout for the whole command, as a duration [default: none].
     #[arg(long, value_parser = parse_duration_or_seconds)]
     pub command_timeout: Option<Duration>,
 }
@@ -128,7 +128,7 @@ impl ClientFlags {
     }
 
     async fn token(&self, url: &str, channel: &Channel) -> Result<Option<MetadataValue<Ascii>>, OperateError> {
-        let no_text = |_| OperateError::Plain(format!("{url}: the token is not text"));
+        let no_text = |_| OperateError::Plain(format!("{url}: the auth token is not valid ASCII"));
         if let Some(token) = &self.auth_jwt_token {
             return token.parse().map(Some).map_err(no_text);
         }

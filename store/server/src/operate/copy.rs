@@ -105,7 +105,7 @@ pub(super) async fn copy(
             Err(error) => (Err(error), Totals::default()),
         };
         if parts.send(end).await.is_err() {
-            tracing::debug!("nobody waits for the end of the copy");
+            tracing::debug!("copy finished with no waiter");
         }
         drop(parts);
         totals
@@ -126,7 +126,8 @@ fn tell(endpoint: &str, data_dir: &std::path::Path, revision: i64, totals: &Tota
     println!("Not copied: versions before revision {revision}, users and roles. Watches from before it are cancelled.");
     if totals.keys_without_lease > 0 {
         println!(
-            "{} keys had a lease that is gone or could not be asked for: they will not expire by themselves",
+            "{} keys had a lease that has expired or could not be read; they were copied without a lease and \
+             will not expire",
             totals.keys_without_lease
         );
     }
@@ -185,7 +186,7 @@ impl Source {
         revision: i64,
         parts: &mpsc::Sender<Result<Option<Part>, OperateError>>,
     ) -> Result<Totals, OperateError> {
-        let gone = |_| OperateError::Plain("the copy has ended early".to_owned());
+        let gone = |_| OperateError::Plain("the copy was aborted".to_owned());
         let mut totals = Totals::default();
         let mut page = first;
         loop {
@@ -219,7 +220,7 @@ impl Source {
             let found = match self.leases.lease_time_to_live(request).await {
                 Ok(response) => Some(response.into_inner()).filter(|life| life.ttl > 0),
                 Err(status) => {
-                    tracing::warn!(lease = format!("{id:x}"), %status, "the lease cannot be asked for");
+                    tracing::warn!(lease = format!("{id:x}"), %status, "failed to read a lease's TTL");
                     None
                 }
             };

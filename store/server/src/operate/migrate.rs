@@ -24,18 +24,17 @@ use source::Source;
 /// `xebec store migrate`.
 #[derive(Debug, Clone, Args)]
 pub struct MigrateFlags {
-    /// Client URLs of the etcd or Xebec to take over from, comma-separated.
+    /// Client URLs of the source etcd or Xebec cluster, comma-separated.
     #[arg(long, value_delimiter = ',', required = true)]
     pub from: Vec<String>,
-    /// Copies what a client can read, key by key, in place of a snapshot: for sources that give none away. Keys keep their
-    /// revisions and leases; history, users and roles are left behind.
+    /// Copy key by key, for sources that do not serve snapshots. Keys keep their revisions and leases; history, users
+    /// and roles are not copied.
     #[arg(long)]
     pub without_history: bool,
-    /// With --without-history, copies only keys that begin so.
+    /// With --without-history, copy only keys with this prefix.
     #[arg(long, default_value = "", requires = "without_history")]
     pub prefix: String,
-    /// Makes the member though somebody goes on writing to the source, which is otherwise refused: to try things out, since what
-    /// is written there from now on is not here.
+    /// Do not fail if the source is written to during the copy. For trial runs only: those writes are not migrated.
     #[arg(long)]
     pub allow_source_writes: bool,
     #[command(flatten)]
@@ -47,25 +46,25 @@ pub struct MigrateFlags {
 /// How to reach the source.
 #[derive(Debug, Clone, Args)]
 pub struct SourceFlags {
-    /// Authorities that the source's certificates must come from (PEM).
+    /// CA certificates for verifying the source (PEM).
     #[arg(long)]
     pub cacert: Option<std::path::PathBuf>,
     /// Client certificate (PEM).
     #[arg(long)]
     pub cert: Option<std::path::PathBuf>,
-    /// Its key.
+    /// Private key for --cert (PEM).
     #[arg(long)]
     pub key: Option<std::path::PathBuf>,
-    /// Do not verify the source's certificates, as where it runs with --auto-tls.
+    /// Do not verify the source's certificates, as needed with --auto-tls.
     #[arg(long)]
     pub insecure_skip_tls_verify: bool,
-    /// User, or user:password, where authentication is on.
+    /// User, or user:password, if the source has authentication enabled.
     #[arg(long)]
     pub user: Option<String>,
-    /// The user's password.
+    /// Password for --user.
     #[arg(long)]
     pub password: Option<String>,
-    /// Time for a connection, as Go writes durations.
+    /// Connection timeout, as a duration.
     #[arg(long, default_value = "5s", value_parser = parse_duration_or_seconds)]
     pub dial_timeout: Duration,
 }
@@ -103,7 +102,7 @@ pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
         false => restore_from(&client, member, source.as_mut()).await?,
     }
     if source.is_none() {
-        println!("Nobody has looked whether the source is written to: what comes after this copy is not in it.");
+        println!("The source was not checked for writes: changes made after this copy are not included.");
     }
     println!("{steps}");
     Ok(())
@@ -134,7 +133,7 @@ async fn restore_from(
     let restoring = blocking(move || restore_unless_refused(&restore, final_check));
     let looking = async {
         if is_loaded.await.is_ok() && answer.send(final_source_check(source).await).is_err() {
-            tracing::debug!("nobody waits for the last look at the source");
+            tracing::debug!("final source check finished with no waiter");
         }
     };
     let (restored, ()) = tokio::join!(restoring, looking);
@@ -152,8 +151,9 @@ fn require_one_member(member: &NewMemberFlags) -> Result<(), OperateError> {
         return Ok(());
     }
     Err(OperateError::Plain(format!(
-        "--initial-cluster has {} members, but members that are each made from the source are each of another moment, and never find \
-         together: migrate {} alone, without --initial-cluster, and let the others join it; how is said in the end",
+        "--initial-cluster has {} members, but members migrated separately hold different data and cannot form \
+         a cluster; migrate {} alone, without --initial-cluster, then add the others as the command's output \
+         describes",
         members.len(),
         member.name
     )))
@@ -172,8 +172,8 @@ async fn require_no_writes(source: Option<&mut Source>) -> Result<(), OperateErr
     let Some(source) = source else { return Ok(()) };
     let Some(write) = source.first_write().await? else { return Ok(()) };
     Err(OperateError::Plain(format!(
-        "somebody writes to the source: {write}. Whatever came after the copy would be lost: stop all writers (of a Kubernetes cluster \
-         every kube-apiserver) and begin again; or, to try things out, add --allow-source-writes"
+        "the source is still being written to: {write}. Later changes would be lost; stop all writers (for \
+         Kubernetes, every kube-apiserver) and retry, or add --allow-source-writes for a trial run"
     )))
 }
 
@@ -182,10 +182,10 @@ fn next_steps(member: &NewMemberFlags, source: &str) -> String {
     let (name, data_dir) = (&member.name, data_dir(member));
     let known: Vec<String> = member.initial_advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
     format!(
-        "What comes next, in this order:
-1. Start this member, with the flags that etcd would have: xebec store --name={name} --data-dir={} ...
-2. Let the clients use it in place of {source}, where nobody must write any more.
-3. Let every further member join this one, with an empty data directory. Do not migrate it: that would make a cluster of its own.
+        "Next steps, in this order:
+1. Start this member with your etcd flags: xebec store --name={name} --data-dir={} ...
+2. Point the clients at it in place of {source}, which must receive no more writes.
+3. Add each further member with an empty data directory. Do not migrate it: that would create a separate cluster.
      etcdctl member add NAME --peer-urls=https://HOST:2380
      xebec store --name=NAME --initial-cluster={},NAME=https://HOST:2380 --initial-cluster-state=existing ...",
         data_dir.display(),

@@ -28,16 +28,16 @@ pub use restore::RestoreFlags;
 pub(crate) use restore::{NewMemberFlags, restore};
 
 /// What is said below `--help`.
-const ENVIRONMENT_HELP: &str = "Each flag may stand in the environment: --data-dir as ETCD_DATA_DIR; those of `snapshot` and `migrate` as ETCDCTL_USER \
-     and so on. Flags and variables of etcd 3.4 to 3.7 are understood.";
+const ENVIRONMENT_HELP: &str = "Every flag can be set in the environment: --data-dir as ETCD_DATA_DIR, and the flags of `snapshot` and \
+ `migrate` as ETCDCTL_USER and so on. The flags and variables of etcd 3.4 to 3.7 are accepted.";
 
-/// `xebec store`: runs a member with etcd's flags, or does one of the operator's commands.
+/// `xebec store`: runs a member with etcd's flags, or an operator command.
 #[derive(Debug, Clone, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = ENVIRONMENT_HELP)]
 pub struct StoreCommand {
     #[command(subcommand)]
     operation: Option<Operation>,
-    /// Prints the version of etcd whose API this is, and Xebec's, and ends.
+    /// Print the etcd API version and the Xebec version, and exit.
     #[arg(long)]
     version: bool,
     #[command(flatten)]
@@ -57,37 +57,37 @@ impl StoreCommand {
     }
 }
 
-/// What an operator does with a store, or with its data.
+/// Operator commands.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Operation {
-    /// Saves, inspects and restores snapshots; files are those of etcdctl and etcdutl, in both directions
+    /// Save, inspect and restore snapshots, in the file format of etcdctl and etcdutl
     #[command(subcommand)]
     Snapshot(SnapshotOperation),
-    /// Makes a member's data directory from a live etcd or Xebec
+    /// Create a member's data directory from a running etcd or Xebec cluster
     Migrate(MigrateFlags),
-    /// Verifies the data directory of a member that is not running
+    /// Verify the data directory of a stopped member
     Check(CheckFlags),
 }
 
 /// `xebec store snapshot`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum SnapshotOperation {
-    /// Saves a snapshot of a running member
+    /// Save a snapshot of a running member
     Save {
-        /// Where to.
+        /// Path of the snapshot file to write.
         file: PathBuf,
         #[command(flatten)]
         client: ClientFlags,
     },
-    /// Checks a snapshot's file, every page of it, and says what is in it
+    /// Verify a snapshot file and print its hash, revision, key count and size
     Status {
-        /// The snapshot.
+        /// Path of the snapshot file.
         file: PathBuf,
-        /// How to say it.
+        /// Output format.
         #[arg(short = 'w', long, default_value = "simple")]
         write_out: WriteOut,
     },
-    /// Makes a new cluster's member from a snapshot of Xebec or of etcd
+    /// Create the data directory of a new cluster's member from a Xebec or etcd snapshot
     Restore(RestoreFlags),
 }
 
@@ -96,11 +96,11 @@ pub enum SnapshotOperation {
 pub enum WriteOut {
     /// One line, comma-separated.
     Simple,
-    /// A line for each, as `"Name" : value`.
+    /// One `"Name" : value` line per field.
     Fields,
-    /// etcd's field names.
+    /// JSON with etcd's field names.
     Json,
-    /// For people.
+    /// A human-readable table.
     Table,
 }
 
@@ -129,7 +129,8 @@ pub enum OperateError {
     },
     /// A source gives no snapshot away.
     #[error(
-        "{endpoint} gives no snapshot away: {} (an administrator may ask for one; with --without-history, what can be read is copied key by key: revisions and leases of living keys are kept, history, users and roles are not)",
+        "{endpoint} rejected the snapshot request: {} (a snapshot needs the root role; --without-history copies \
+         key by key instead, keeping revisions and leases of live keys, but not history, users and roles)",
         status.message()
     )]
     NoSnapshot {
@@ -182,7 +183,7 @@ async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), 
         let names: Vec<OsString> = env::vars_os().map(|(name, _)| name).collect();
         let unrecognized = unrecognized(&StoreCommand::augment_args(Command::new("store")), &names);
         if !unrecognized.is_empty() {
-            tracing::warn!(variables = ?unrecognized, "variables of the environment that name no flag are passed over");
+            tracing::warn!(variables = ?unrecognized, "ignoring unrecognized environment variables");
         }
         return Ok(crate::run(command.flags, stop).await?);
     };

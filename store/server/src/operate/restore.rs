@@ -20,20 +20,20 @@ const BUMP_DEFAULT: u64 = 1_000_000_000;
 /// `xebec store snapshot restore`; etcdutl's flags.
 #[derive(Debug, Clone, Args)]
 pub struct RestoreFlags {
-    /// The snapshot, of Xebec or of etcd; the database file of a stopped etcd too, with --skip-hash-check.
+    /// Path of a Xebec or etcd snapshot. With --skip-hash-check, also the database file of a stopped etcd.
     pub file: PathBuf,
     #[command(flatten)]
     pub member: NewMemberFlags,
-    /// Raises the revision by so much and marks everything up to there as compacted, so that no revision is given out
-    /// twice, and whoever watches from one of the lost cluster is sent to read anew (a kube-apiserver's caches would
-    /// stay wrong). 0 keeps revisions and history: for a copy that nobody takes for the lost cluster. Whoever restores the lost cluster
-    /// again, from this file or another, raises it higher than the last time.
+    /// Number of revisions to add; everything below is marked as compacted. No revision is then reused, and clients of
+    /// the lost cluster, such as kube-apiserver, list again instead of keeping stale caches. A second restore of the
+    /// same cluster needs a higher value. 0 keeps revisions and history, for a copy that no client mistakes for the
+    /// original.
     #[arg(long, default_value_t = BUMP_DEFAULT)]
     pub bump_revision: u64,
-    /// As etcdutl has it; with a raised revision it is done in any case.
+    /// Mark the restored revision as compacted, as in etcdutl. Implied by a non-zero --bump-revision.
     #[arg(long, hide = true)]
     pub mark_compacted: bool,
-    /// Accepts a file without checksum, or with a wrong one; its pages are checked in any case.
+    /// Accept a file with a missing or wrong checksum. Its pages are still verified.
     #[arg(long)]
     pub skip_hash_check: bool,
 }
@@ -41,25 +41,24 @@ pub struct RestoreFlags {
 /// The new cluster, and which of its members is made.
 #[derive(Debug, Clone, Args)]
 pub struct NewMemberFlags {
-    /// The member's data directory, missing or empty [default: ${name}.etcd].
+    /// Data directory to create; must be missing or empty [default: ${name}.etcd].
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
-    /// Directory of the member's log, which is then apart from its data: the member goes on using it.
+    /// Separate directory for the member's Raft log [default: inside --data-dir].
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
-    /// The member's name.
+    /// Name of the new member.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// The new cluster's members, name=URL, comma-separated: the same at every member, each restored from the same
-    /// file with the same revisions [default: this member alone].
+    /// Members of the new cluster as name=URL, comma-separated. Must be the same on every member, as must the snapshot
+    /// and --bump-revision [default: this member alone].
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// This member's peer URLs.
+    /// Peer URLs of the new member, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<String>,
-    /// Distinguishes the new cluster; the snapshot's contents do so too, so that members of the old cluster, or of
-    /// another snapshot of it, can never be taken for members of this one. Choose another for each restore of the same
-    /// file.
+    /// Token that makes the new cluster's IDs unique, together with the snapshot's checksum. Use a different one for
+    /// each restore of the same file.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
 }
@@ -95,8 +94,8 @@ pub(super) fn restore_unless_refused(
     );
     if bump > 0 {
         println!(
-            "Should this or another snapshot of the lost cluster be restored after clients have used the new one: \
-             --bump-revision {}, so that they read anew again",
+            "To restore the lost cluster again after clients have used this one, from any snapshot, pass \
+             --bump-revision {}, so that no revision is reused",
             bump.saturating_add(BUMP_DEFAULT as i64)
         );
     }
@@ -154,7 +153,7 @@ impl NewMemberFlags {
         let data_dir = self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)));
         let mut token = self.initial_cluster_token.clone();
         for byte in origin {
-            write!(token, "{byte:02x}").expect("a String takes any text");
+            write!(token, "{byte:02x}").expect("writing to a String cannot fail");
         }
         let (name, wal_dir) = (self.name.clone(), self.wal_dir.clone());
         Ok(RestoredDataDir { data_dir, name, initial_cluster, token, wal_dir, takes_over: false })
@@ -191,7 +190,7 @@ pub(super) fn load_contents(contents: &Contents, path: &Path, loader: &mut Loade
         match alarm.alarm {
             2 => loader.add(Write::AlarmSet(Alarm { member: alarm.member, kind: AlarmKind::Corrupt }))?,
             // The member that had no space is not one of the new cluster's.
-            _ => println!("Left out: a NOSPACE alarm of member {:x}", alarm.member),
+            _ => println!("Skipped the NOSPACE alarm of member {:x}", alarm.member),
         }
     }
     let changes = auth_records::changes(&contents.auth)

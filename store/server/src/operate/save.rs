@@ -19,7 +19,7 @@ pub(super) async fn save(path: &Path, client: &ClientFlags) -> Result<(), Operat
     let saving = download(path, client);
     let version = match client.command_timeout {
         Some(limit) => timeout(limit, saving).await.map_err(|_| {
-            OperateError::Plain(format!("the snapshot has not arrived in {limit:?}: raise --command-timeout"))
+            OperateError::Plain(format!("the snapshot did not complete within {limit:?}; raise --command-timeout"))
         })??,
         None => saving.await?,
     };
@@ -60,7 +60,7 @@ pub(super) struct Unfinished(pub PathBuf);
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.0) {
-            tracing::warn!(path = %self.0.display(), %error, "cannot remove an unfinished snapshot");
+            tracing::warn!(path = %self.0.display(), %error, "failed to remove an incomplete snapshot");
         }
     }
 }

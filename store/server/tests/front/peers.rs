@@ -128,7 +128,7 @@ async fn a_peer_is_let_in_from_where_its_certificate_says() {
         assert_eq!(site.lets_in(*port, "elsewhere").await.is_some(), skips);
     }
     let log = fs::read_to_string(site.file("log")).unwrap();
-    assert!(log.contains("the certificate names other addresses only"), "{log}");
+    assert!(log.contains("does not match the certificate's IP SANs"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -218,7 +218,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     }
     let refused = kv.range(all()).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);
-    assert!(refused.message().contains("larger than all responses together"), "{refused}");
+    assert!(refused.message().contains("larger than --max-response-bytes-in-flight"), "{refused}");
     let streamed = chunks(&mut kv, all()).await.unwrap();
     let largest = streamed.iter().map(|chunk| chunk.kvs.len() * VALUE_BYTES).max().unwrap();
     assert!(largest <= 3 << 20, "{largest}");
@@ -263,7 +263,7 @@ async fn transactions_and_deletions_answer_within_the_budget_too() {
     ];
     for refused in refusals {
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-        assert!(refused.message().contains("larger than all responses together"), "{refused}");
+        assert!(refused.message().contains("larger than --max-response-bytes-in-flight"), "{refused}");
     }
     // Whoever was refused has done nothing.
     assert!(kv.range(get(b"written")).await.unwrap().into_inner().kvs.is_empty());

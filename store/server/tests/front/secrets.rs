@@ -29,5 +29,5 @@ async fn a_data_directory_is_made_for_its_owner_only_and_closed_if_it_was_not() 
     cluster.ready(0).await;
     // The directory above may be a mount point: it is left to whoever made it.
     assert_eq!((mode(&data_dir), mode(&member)), (0o755, 0o700));
-    assert!(cluster.log(0).contains("the data directory is open to other users of this machine"));
+    assert!(cluster.log(0).contains("data directory is accessible to other users"));
 }

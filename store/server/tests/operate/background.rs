@@ -291,7 +291,7 @@ async fn a_member_whose_data_was_changed_is_found_out_and_stops_serving() {
     cluster.kill(2);
     tamper(&cluster.data_dir(2), b"k7");
     let report = xebec_store_raft::check_data(&cluster.data_dir(2));
-    assert!(report.problems.iter().any(|problem| problem.contains("k7 is not what was put")), "{report:?}");
+    assert!(report.problems.iter().any(|problem| problem.contains("k7 does not match the put")), "{report:?}");
     // With the flag it does not even start.
     let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
     cluster.start_with(2, &[initial, "--initial-corrupt-check".to_owned()]);
@@ -330,10 +330,7 @@ async fn a_member_whose_data_was_changed_is_found_out_and_stops_serving() {
 /// Has member 0 write to its keyspace's files what it has applied, for the first time since the cluster began.
 async fn bring_to_disk(cluster: &Cluster) {
     MaintenanceClient::new(cluster.channel(0)).defragment(DefragmentRequest {}).await.unwrap();
-    wait_for("files to be written", || async {
-        cluster.log(0).contains("gave space back to the file system").then_some(())
-    })
-    .await;
+    wait_for("files to be written", || async { cluster.log(0).contains("reclaimed disk space").then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -390,7 +387,7 @@ async fn a_watch_waits_until_a_member_knows_whether_its_data_is_corrupt() {
 /// Waits until a member has found, so many times since its first start, that `members` voters hold the same, and that they have
 /// read the same.
 async fn agrees(cluster: &Cluster, number: usize, members: usize, times: usize) {
-    let texts = ["the members hold the same", "the members have read the same"];
+    let texts = ["consistency check passed: digests match", "consistency check passed: range hashes match"];
     let count = format!("members={members}");
     wait_for("members that hold the same", || async {
         KvClient::new(cluster.channel(1)).put(put(b"tick", b"tock")).await.ok();
@@ -453,7 +450,7 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
     for number in 0..4 {
         let log = cluster.log(number);
         assert!(!log.contains("data is corrupt") && !log.contains("differs from the majority"), "{log}");
-        assert!(log.contains("the living data is what was written"), "{log}");
+        assert!(log.contains("corruption check of the live keys passed"), "{log}");
     }
 }
 
@@ -496,10 +493,10 @@ async fn the_leader_compacts_by_itself_while_authentication_is_on() {
     let compacted = format!("revision={last}");
     wait_for("a compaction", || async {
         let log = cluster.log(0);
-        log.lines().any(|line| line.contains("compacted by itself") && line.contains(&compacted)).then_some(())
+        log.lines().any(|line| line.contains("auto-compaction completed") && line.contains(&compacted)).then_some(())
     })
     .await;
-    assert!(!cluster.log(0).contains("compaction was refused"), "{}", cluster.log(0));
+    assert!(!cluster.log(0).contains("auto-compaction rejected"), "{}", cluster.log(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -110,7 +110,8 @@ async fn first_members_that_know_each_other_by_other_names_hold_the_same() {
     for number in 0..3 {
         cluster.ready(number).await;
     }
-    let is_agreed = |line: &str| line.contains("the members have read the same") && line.contains("members=3");
+    let is_agreed =
+        |line: &str| line.contains("consistency check passed: range hashes match") && line.contains("members=3");
     wait_for("all to have read the same", || async { cluster.log(0).lines().any(is_agreed).then_some(()) }).await;
 }
 

@@ -23,7 +23,7 @@ use crate::{
 /// Bytes of a value by which it is found in a table.
 const SAMPLE_BYTES: usize = 32;
 /// What the member says in its log, once.
-const TOLD: &str = "this member's disk is damaged: let it join anew";
+const TOLD: &str = "data corruption detected; remove this member";
 
 /// The tables that have the sample, and where.
 fn find(database: &Path, sample: &[u8]) -> Vec<(PathBuf, usize)> {
@@ -60,10 +60,8 @@ async fn a_leader_whose_disk_is_damaged_says_so_and_lets_others_lead() {
     cluster.write(victim, "whole", b"value").await;
     cluster.ready(victim).await;
     MaintenanceClient::new(channel.clone()).defragment(DefragmentRequest {}).await.unwrap();
-    wait_for("tables to be merged", || async {
-        cluster.log(victim).contains("gave space back to the file system").then_some(())
-    })
-    .await;
+    wait_for("tables to be merged", || async { cluster.log(victim).contains("reclaimed disk space").then_some(()) })
+        .await;
     let database = cluster.data_dir(victim).join("member/keyspace/db-1");
     let sample = &value[value.len() / 2..][..SAMPLE_BYTES];
     let [(table, at)] = wait_for("those that were merged to go", || async {
@@ -78,7 +76,7 @@ async fn a_leader_whose_disk_is_damaged_says_so_and_lets_others_lead() {
     assert_eq!(kv.range(all).await.unwrap_err().code(), Code::Internal);
     let name = table.file_name().unwrap().to_str().unwrap();
     let (code, text) = fetch(&format!("{url}/readyz")).await;
-    let failed = "[-]data_corruption failed: this member's disk is damaged: ";
+    let failed = "[-]data_corruption failed: data corruption detected on this member: ";
     assert!(code == 503 && text.starts_with(failed) && text.contains(name), "{code} {text}");
     for probe in ["health", "livez"] {
         assert_eq!(fetch(&format!("{url}/{probe}")).await.0, 200, "a restart would not help: {probe}");

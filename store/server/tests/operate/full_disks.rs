@@ -146,7 +146,7 @@ async fn a_physical_compaction_waits_for_room_when_the_disk_runs_full_under_it()
             // Also what the member gives up of its reserve. Defragment begins a flush, which is what fails first.
             fill_up(&filler);
             MaintenanceClient::new(channel.clone()).defragment(DefragmentRequest {}).await.unwrap();
-            (is_answered.get() || cluster.log(0).contains("the keyspace waits for space")).then_some(())
+            (is_answered.get() || cluster.log(0).contains("keyspace writes are waiting for free space")).then_some(())
         })
         .await;
         fs::remove_file(&filler).unwrap();

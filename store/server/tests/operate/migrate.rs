@@ -43,7 +43,7 @@ async fn one_member_is_migrated_and_the_others_join_it() {
     // What one is used to from restoring a snapshot would make three clusters of one member.
     let all = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
     let refused = migrate(&arguments, &[&all]).await.unwrap_err().to_string();
-    assert!(refused.contains("let the others join it"), "{refused}");
+    assert!(refused.contains("then add the others"), "{refused}");
     assert!(!cluster.data_dir(0).exists());
     migrate(&arguments, &[]).await.unwrap();
     cluster.start_with(0, &[]);

@@ -196,7 +196,7 @@ async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_l
     take(etcd.end(false), &cluster, 1);
     cluster.start(1);
     assert!(!cluster.ended(1).await.success());
-    assert!(cluster.log(1).contains("it was killed"), "{}", cluster.log(1));
+    assert!(cluster.log(1).contains("etcd was killed"), "{}", cluster.log(1));
 }
 
 /// Turns authentication on: ann may read every key, and is no administrator.
@@ -306,8 +306,8 @@ async fn check_names_the_first_bad_file_of_log_and_keyspace() {
     fs::write(&segment, &sound).unwrap();
     fs::remove_file(member.join("log/state")).unwrap();
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));
-    assert!(report.problems.len() == 1 && report.problems[0].contains("vote is missing"), "{report:?}");
+    assert!(report.problems.len() == 1 && report.problems[0].contains("vote file is missing"), "{report:?}");
     cluster.start(0);
     assert!(!cluster.ended(0).await.success());
-    assert!(cluster.log(0).contains("it could vote twice"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("could vote twice"), "{}", cluster.log(0));
 }

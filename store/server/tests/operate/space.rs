@@ -116,7 +116,7 @@ async fn writes_go_on_while_a_member_is_defragmented() {
     }
     MaintenanceClient::new(channel).defragment(DefragmentRequest {}).await.unwrap();
     let mut writes = 0;
-    while !cluster.log(0).contains("gave space back to the file system") {
+    while !cluster.log(0).contains("reclaimed disk space") {
         kv.put(put(b"meanwhile", b"value")).await.unwrap();
         writes += 1;
         assert!(writes < WRITES_MAX, "the defragmentation does not end");

@@ -67,7 +67,7 @@ async fn member_process() {
             eprintln!("member: {error}");
             // As `xebec` does.
             if xebec_store::is_stuck(&error) {
-                eprintln!("member: cannot start anew: {}", xebec_store::reexec());
+                eprintln!("member: failed to re-execute: {}", xebec_store::reexec());
             }
             1
         }

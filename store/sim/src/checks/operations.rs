@@ -60,7 +60,7 @@ fn range(truth: &Truth, key: &str, range_end: &str, at: i64) -> Result<Vec<KeyVa
             found.push(kv);
             ControlFlow::Continue(())
         })
-        .map_err(|error| Violation::new("the model can be read", error.to_string()))?;
+        .map_err(|error| Violation::new("the model is readable", error.to_string()))?;
     Ok(found)
 }
 
@@ -168,7 +168,7 @@ fn other_answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Viol
         }
         _ => false,
     };
-    if is_true { Ok(()) } else { Err(wrong(operation, "the log says otherwise")) }
+    if is_true { Ok(()) } else { Err(wrong(operation, "the result contradicts the log")) }
 }
 
 /// The point in the order at which an operation shows or makes the state, and whether it made it.
@@ -254,7 +254,10 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
         let written = written(truth, *revision);
         let value = written.first().copied().and_then(|(_, value, _)| std::str::from_utf8(value).ok()).unwrap_or("?");
         let Some(operation) = asked.get(value) else {
-            return Err(Violation::new("no effect without a cause", format!("nobody asked for {value} at {revision}")));
+            return Err(Violation::new(
+                "no effect without a cause",
+                format!("no client requested {value} at {revision}"),
+            ));
         };
         if written != wanted(&operation.ask) {
             return Err(wrong(operation, format!("took effect otherwise at revision {revision}: {:?}", change.events)));
@@ -263,10 +266,10 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
             return Err(wrong(operation, format!("took effect twice, again at revision {revision}")));
         }
         if let Answer::Refused(_) = operation.answer {
-            return Err(wrong(operation, format!("was refused, but took effect at revision {revision}")));
+            return Err(wrong(operation, format!("was rejected, but took effect at revision {revision}")));
         }
         if change.seen_millis < operation.began_millis {
-            return Err(wrong(operation, "took effect before it was asked for"));
+            return Err(wrong(operation, "took effect before it was requested"));
         }
     }
     Ok(())
@@ -297,7 +300,8 @@ fn deletions_are_explained(truth: &Truth, operations: &[Operation]) -> Result<()
         let explains =
             |(began_millis, range): &(u64, KeyRange)| *began_millis <= change.seen_millis && *range == deletion.range;
         let Some(cause) = unknown.iter().position(explains) else {
-            let detail = format!("nobody asked to delete {:?} at {revision}, or it was refused", deletion.range);
+            let detail =
+                format!("no client requested the deletion of {:?} at {revision}, or it was rejected", deletion.range);
             return Err(Violation::new("no effect without a cause", detail));
         };
         unknown.remove(cause);

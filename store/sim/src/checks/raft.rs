@@ -218,7 +218,7 @@ impl RaftChecks {
     /// refused at the start.
     fn equal_sums(&mut self, host: HostId, view: &View, index: u64) -> Result<(), Violation> {
         if let Some(alarm) = view.alarms().iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
-            return Err(Violation::new("nobody is found corrupt who is not", format!("{alarm:?}")));
+            return Err(Violation::new("no false corruption alarms", format!("{alarm:?}")));
         }
         if !index.is_multiple_of(INDEXES_PER_READING) {
             return Ok(());
@@ -231,7 +231,7 @@ impl RaftChecks {
         let differing = known.differing(&sums);
         if !differing.is_empty() {
             let detail = format!("at index {index} m{host} has other {} than m{other}", differing.join(", other "));
-            return Err(Violation::new("equal sums", detail));
+            return Err(Violation::new("equal range hashes", detail));
         }
         Ok(())
     }

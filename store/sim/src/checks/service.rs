@@ -17,7 +17,7 @@ pub fn check(operations: &[Operation], millis: u64) -> Result<(), Violation> {
     let puts = operations.iter().filter(|operation| matches!(operation.answer, Answer::Put { .. })).count() as u64;
     if puts < millis / PUT_INTERVAL_MILLIS_MAX {
         let detail = format!("{puts} puts were acknowledged in {millis} ms, of {} requests", operations.len());
-        return Err(Violation::new("the store serves", detail));
+        return Err(Violation::new("availability", detail));
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ fn operation(began_millis: u64, ask: Ask, answer: Answer) -> Operation {
 }
 
 fn unknown() -> Answer {
-    Answer::Unknown("no answer".to_owned())
+    Answer::Unknown("request timed out".to_owned())
 }
 
 fn refused() -> Answer {

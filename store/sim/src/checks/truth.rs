@@ -57,7 +57,7 @@ impl Truth {
         let mut expected = None;
         for (index, entry) in committed {
             if expected.is_some_and(|expected| expected != *index) {
-                let detail = format!("nobody was seen to apply entry {expected:?}, but entry {index} was");
+                let detail = format!("no member was seen to apply entry {expected:?}, but entry {index} was applied");
                 return Err(Violation::new("the log has no gaps", detail));
             }
             expected = Some(index + 1);
@@ -93,7 +93,7 @@ impl Truth {
 
     fn take(&mut self, command: &Command, seen_millis: u64) -> Result<(), Violation> {
         let applied =
-            apply(&self.store, command).map_err(|error| Violation::new("the model can be read", error.to_string()))?;
+            apply(&self.store, command).map_err(|error| Violation::new("the model is readable", error.to_string()))?;
         self.store.commit(&applied);
         if let Ok(Response::LeaseGrant(granted)) = &applied.result {
             self.leases.insert(granted.id.0, granted.ttl_seconds);
@@ -131,6 +131,6 @@ impl Truth {
     /// # Errors
     /// If the model cannot be read.
     pub fn get(&self, key: &[u8], at: i64) -> Result<Option<xebec_store_core::KeyValue>, Violation> {
-        self.store.get(key, Revision(at)).map_err(|error| Violation::new("the model can be read", error.to_string()))
+        self.store.get(key, Revision(at)).map_err(|error| Violation::new("the model is readable", error.to_string()))
     }
 }

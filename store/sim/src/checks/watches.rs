@@ -22,18 +22,18 @@ pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i6
         match seen {
             Seen::Started { from: 0, header } => next = header + 1,
             Seen::Started { from, .. } if *from > next => {
-                return fail(format!("resumed at {from}, but is owed {next}"));
+                return fail(format!("resumed at {from}, but the next expected revision is {next}"));
             }
             Seen::Started { .. } | Seen::Broken => {}
             Seen::Compacted(revision) => {
                 if !truth.compactions.contains(revision) {
-                    return fail(format!("cancelled by a compaction at {revision} that never was"));
+                    return fail(format!("cancelled by a compaction at {revision} that never happened"));
                 }
                 next = next.max(*revision);
             }
             Seen::Progress(revision) => {
                 if let Some(missed) = owed(truth, watched, next, *revision).next() {
-                    return fail(format!("a bookmark says {revision}, but {missed:?} did not come"));
+                    return fail(format!("progress notification at {revision}, but {missed:?} was not delivered"));
                 }
                 next = next.max(revision + 1);
             }
@@ -42,11 +42,11 @@ pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i6
                 let last = last.unwrap_or(0);
                 let expected: Vec<(i64, &Expected)> = owed(truth, watched, next, last).collect();
                 if expected.len() != events.len() {
-                    return fail(format!("from {next} to {last} came {events:?}, not {expected:?}"));
+                    return fail(format!("from {next} to {last} got {events:?}, expected {expected:?}"));
                 }
                 for (event, (revision, expected)) in events.iter().zip(expected) {
                     if !same(truth, event, expected, (revision, *compacting))? {
-                        return fail(format!("came {event:?}, not {expected:?}"));
+                        return fail(format!("got {event:?}, expected {expected:?}"));
                     }
                 }
                 next = last + 1;
@@ -54,7 +54,7 @@ pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i6
         }
     }
     match owed(truth, watched, next, final_revision).next() {
-        Some(missed) if next > 0 => fail(format!("{missed:?} never came")),
+        Some(missed) if next > 0 => fail(format!("{missed:?} was never delivered")),
         _ => Ok(()),
     }
 }

@@ -55,7 +55,7 @@ impl Source {
         }
         let untold = |reason: &str| {
             let since = self.unchanged_until;
-            OperateError::Plain(format!("{endpoint} does not tell what was written since revision {since}: {reason}"))
+            OperateError::Plain(format!("failed to read the changes of {endpoint} since revision {since}: {reason}"))
         };
         let create = WatchCreateRequest {
             key: Bytes::from_static(EVERYTHING),
@@ -72,12 +72,12 @@ impl Source {
         let mut answers = answers.map_err(|status| refused(&endpoint, status))?.into_inner();
         let mut seen = self.unchanged_until;
         while seen < now {
-            let answer = timeout(PATIENCE, answers.message()).await.map_err(|_| untold("no answer in time"))?;
+            let answer = timeout(PATIENCE, answers.message()).await.map_err(|_| untold("timed out"))?;
             let answer =
-                answer.map_err(|status| refused(&endpoint, status))?.ok_or_else(|| untold("the watch ended"))?;
+                answer.map_err(|status| refused(&endpoint, status))?.ok_or_else(|| untold("the watch was closed"))?;
             if answer.canceled {
                 let is_compacted = answer.compact_revision > 0;
-                return Err(untold(if is_compacted { "it was compacted" } else { &answer.cancel_reason }));
+                return Err(untold(if is_compacted { "the revision was compacted" } else { &answer.cancel_reason }));
             }
             if let Some(write) = answer.events.iter().find_map(write) {
                 return Ok(Some(write));
