@@ -148,6 +148,9 @@ async fn play<'p>(pair: &'p Pair, seeds: &Seeds) -> Result<(), Found<'p>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn xebec_answers_any_sequence_as_etcd_does() {
+    if !crate::server::has_etcd() {
+        return;
+    }
     let replayed = number_from("XEBEC_DIFFERENTIAL_SEED");
     let seconds = number_from("XEBEC_DIFFERENTIAL_SECONDS").unwrap_or(SECONDS_DEFAULT);
     let (first, sequences, seconds, pairs) = match replayed {

@@ -128,6 +128,9 @@ async fn a_lease_that_runs_out(server: &Server) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_stores_large_requests_and_leases_that_run_out_are_as_etcds() {
+    if !crate::server::has_etcd() {
+        return;
+    }
     let Pair { etcd, xebec, .. } = Pair::start(&[]).await;
     let (theirs, ours) = tokio::join!(a_new_store(&etcd), a_new_store(&xebec));
     assert_eq!(ours, theirs, "a new store");

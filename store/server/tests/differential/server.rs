@@ -23,6 +23,12 @@ pub struct Server {
     cluster: Cluster,
 }
 
+/// Whether there is an etcd to compare with. If not, the calling test is reported as skipped and must return.
+#[track_caller]
+pub fn has_etcd() -> bool {
+    env::var_os("ETCD_BIN").is_some() || xebec_machine::skip::program("etcd").is_some()
+}
+
 /// The real etcd: `$ETCD_BIN`, or the one in the path.
 ///
 /// # Panics

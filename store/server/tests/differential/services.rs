@@ -35,6 +35,9 @@ impl Pair {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_service_answers_as_etcds_does() {
+    if !crate::server::has_etcd() {
+        return;
+    }
     let pair = Pair::start(&["--bcrypt-cost=4"]).await;
     let found = [
         pair.differences(range_stream::ranges).await,
@@ -53,6 +56,9 @@ async fn every_service_answers_as_etcds_does() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signed_tokens_that_are_old_are_refused_where_etcd_refuses_them() {
+    if !crate::server::has_etcd() {
+        return;
+    }
     let dir = TempDir::new().unwrap();
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "a secret that both servers share").unwrap();

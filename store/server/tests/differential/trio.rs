@@ -260,6 +260,9 @@ impl Trio {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_answer_as_three_etcds_do() {
+    if !crate::server::has_etcd() {
+        return;
+    }
     let (mut theirs, mut ours) = tokio::join!(
         Trio::start(etcds(VOTERS + 1, &TIMINGS), start_etcd),
         Trio::start(Cluster::prepared(VOTERS + 1, &TIMINGS), Cluster::start_with)

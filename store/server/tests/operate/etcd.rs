@@ -1,5 +1,5 @@
-//! etcd itself, and its tools: `ETCD_BIN`, `ETCDCTL_BIN` and `ETCDUTL_BIN`, or what is installed. Without them the tests that need
-//! them fail: what nobody has judged was not tested.
+//! etcd itself, and its tools: `ETCD_BIN`, `ETCDCTL_BIN` and `ETCDUTL_BIN`, or what is installed. Without them, the tests that need
+//! them are reported as skipped.
 
 use std::{
     env,
@@ -10,9 +10,17 @@ use std::{
 
 use tempfile::TempDir;
 use tonic::transport::Channel;
+use xebec_machine::skip;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 
 use crate::processes::{PATIENCE, free_ports, get};
+
+/// Whether etcd and etcdctl are available. If not, the calling test is reported as skipped and must return.
+#[track_caller]
+pub fn is_installed() -> bool {
+    (env::var_os("ETCD_BIN").is_some() || skip::program("etcd").is_some())
+        && (env::var_os("ETCDCTL_BIN").is_some() || skip::program("etcdctl").is_some())
+}
 
 /// A program of etcd's, and the Debian package that has it.
 ///

@@ -13,6 +13,9 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hash_of_a_history_is_the_one_etcd_gives_at_every_revision() {
+    if !crate::etcd::is_installed() {
+        return;
+    }
     let etcd = Etcd::start().await;
     let cluster = Cluster::new(1);
     cluster.ready(0).await;

@@ -131,6 +131,9 @@ fn snapshot_path(cluster: &Cluster) -> std::path::PathBuf {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcds_own_snapshot_and_a_live_etcd_become_xebecs() {
+    if !crate::etcd::is_installed() {
+        return;
+    }
     let etcd = Etcd::start().await;
     play(&etcd.channel()).await;
     compact(&etcd.channel(), 43).await;
@@ -162,6 +165,9 @@ async fn etcds_own_snapshot_and_a_live_etcd_become_xebecs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_lack_something() {
+    if !crate::etcd::is_installed() {
+        return;
+    }
     let etcd = Etcd::start().await;
     play(&etcd.channel()).await;
     let (before, hash) = (revision(&etcd.channel()).await, hash_kv(&etcd.channel(), 0).await);

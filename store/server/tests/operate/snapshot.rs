@@ -27,6 +27,9 @@ async fn etcd_from(snapshot: &Path) -> Etcd {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stock_tools_save_check_and_restore_a_snapshot_and_etcd_serves_the_same_from_it() {
+    if !crate::etcd::is_installed() {
+        return;
+    }
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let ours = cluster.channel(0);
