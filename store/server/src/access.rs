@@ -1,4 +1,4 @@
-//! Who may use plain HTTP, by host and origin (etcd `server/embed/serve.go`, `accessController`).
+//! Host and CORS checks for HTTP requests (etcd `server/embed/serve.go`, `accessController`).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::health::plain_error;
 pub(crate) struct Access {
     origins: Arc<[String]>,
     hosts: Arc<[String]>,
-    /// With TLS the host is not looked at: a certificate has proved it.
+    /// With TLS the Host header is not checked: the certificate already proves the name.
     is_tls: bool,
 }
 
@@ -37,7 +37,7 @@ impl Access {
         Self { origins: origins.into(), hosts: hosts.into(), is_tls }
     }
 
-    /// Whose pages may read an answer to this origin's; `None`: nobody's.
+    /// The `Access-Control-Allow-Origin` value for this origin; `None` if it is not allowed.
     fn allowed(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
         if names(&self.origins, "*") {
             return Some(HeaderValue::from_static("*"));
@@ -55,7 +55,7 @@ impl Access {
     }
 }
 
-/// Around every plain HTTP request.
+/// Middleware for every HTTP request.
 pub(crate) async fn control(State(access): State<Access>, request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| request.uri().host()).map(host_name).unwrap_or_default().to_owned();
@@ -70,7 +70,7 @@ pub(crate) async fn control(State(access): State<Access>, request: Request, next
     let origin = request.headers().get(header::ORIGIN).cloned();
     let is_foreign = origin.is_some() && access.allowed(origin.as_ref()).is_none();
     if is_foreign && request.headers().contains_key(header::UPGRADE) {
-        // Of a WebSocket, browsers let any page read what comes: it is the server that has to ask whose it is.
+        // Browsers do not apply CORS to WebSockets, so the server must check the origin.
         let reason = format!("WebSocket origin {origin:?} is not allowed; add it to --cors.");
         return plain_error(StatusCode::FORBIDDEN, &reason);
     }

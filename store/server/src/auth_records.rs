@@ -1,4 +1,4 @@
-//! Users and roles as etcd's snapshots have them (`authpb`), and back.
+//! Conversion of users and roles to and from etcd's snapshot records (`authpb`).
 
 use bytes::Bytes;
 use prost::Message;
@@ -6,7 +6,7 @@ use xebec_proto::authpb::{self, permission::Type};
 use xebec_store_core::auth::{AuthChange, AuthState, PasswordHash, Permission, PermissionKind, Role, User};
 use xebec_store_snapshot::AuthRecords;
 
-/// Everything but tokens, which end with the cluster.
+/// The auth state without tokens, which are not part of a snapshot.
 pub(crate) fn records(state: &AuthState) -> AuthRecords {
     let user = |user: &User| authpb::User {
         name: Bytes::copy_from_slice(user.name.as_bytes()),
@@ -36,7 +36,7 @@ fn permission(permission: &Permission) -> authpb::Permission {
     authpb::Permission { perm_type: kind.into(), key: permission.key.clone(), range_end: permission.range_end.clone() }
 }
 
-/// The changes that make an empty state what the records say; `None` if a record is malformed.
+/// The changes that rebuild the auth state from these records; `None` if a record is malformed.
 pub(crate) fn changes(records: &AuthRecords) -> Option<Vec<AuthChange>> {
     let mut changes = Vec::new();
     for (_, bytes) in &records.roles {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_and_roles_come_back_from_etcds_encoding() {
+    fn users_and_roles_round_trip_through_etcds_encoding() {
         let permission = |kind, key: &'static [u8]| Permission {
             kind,
             key: Bytes::from_static(key),

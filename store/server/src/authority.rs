@@ -1,11 +1,11 @@
-//! HTTP/2 requests whose `:authority` is none.
+//! Rewrites an invalid HTTP/2 `:authority` before the HTTP/2 library sees it.
 //!
-//! etcd's own clients have sent whole URLs there (etcdctl 3.4, in `endpoint status --cluster` and the like) and lists of endpoints (client
-//! 3.5.0, etcd-io/etcd issue 13192). Go's servers do not look at it. The HTTP/2 library here resets such a stream before any service sees it
-//! (RFC 3986, 3.2; hyperium/h2 issue 525), so it is mended in the bytes that the library reads.
+//! etcd's own clients have sent whole URLs there (etcdctl 3.4, in `endpoint status --cluster` and similar) and lists of
+//! endpoints (client 3.5.0, etcd-io/etcd issue 13192). Go servers ignore the value, but h2 resets such a stream before
+//! any service sees it (RFC 3986, 3.2; hyperium/h2 issue 525).
 //!
-//! A client names the same authority in all requests of a connection. If the first is sound, or the connection is not HTTP/2, nothing more
-//! of it is looked at or copied.
+//! A client sends the same authority in all requests of a connection. If the first is valid, or the connection is not
+//! HTTP/2, the rest passes through without inspection or copying.
 
 mod hpack;
 
@@ -19,21 +19,21 @@ use bytes::{BufMut as _, BytesMut};
 use http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What a client of HTTP/2 begins with (RFC 9113, 3.4).
+/// The HTTP/2 client preface (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes of a frame's head: three for the payload's length, type, flags, stream (RFC 9113, 4.1).
+/// Size of a frame header: length (three bytes), type, flags and stream ID (RFC 9113, 4.1).
 const HEAD_BYTES: usize = 9;
 const LENGTH_BYTES: usize = 3;
-/// Bytes of the longest payload that the server takes, and so the most that is held back (`SETTINGS_MAX_FRAME_SIZE`).
+/// Largest frame payload that the server accepts, and so the most that is buffered (`SETTINGS_MAX_FRAME_SIZE`).
 const PAYLOAD_BYTES_MAX: usize = 16_384;
-/// The type of frame that begins a request; its flags that put something before the header fields, and how many bytes (RFC 9113, 6.2).
+/// The HEADERS frame type, and its flags that add bytes before the header block, with their sizes (RFC 9113, 6.2).
 const HEADERS: u8 = 1;
 const BEFORE_FIELDS: [(u8, usize); 2] = [(0x08, 1), (0x20, 5)];
 
-/// A client's connection, whose requests are read with an `:authority` that is one. Writes pass through.
+/// A client connection whose reads have a valid `:authority`. Writes pass through.
 pub(crate) struct Rewriting<S> {
     stream: S,
-    /// `None` once there is nothing to mend.
+    /// `None` once no more rewriting is needed.
     rewriter: Option<AuthorityRewriter>,
 }
 
@@ -81,25 +81,25 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Rewriting<S> {
     }
 }
 
-/// How far a connection has come.
+/// The parser's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// It may be HTTP/2.
+    /// The connection may be HTTP/2.
     #[default]
     Preface,
-    /// It is, and has not made a request.
+    /// HTTP/2, before the first request.
     BeforeRequests,
-    /// Its first request was mended. Later ones refer to that, or spell the authority out again.
+    /// The first request was rewritten. Later ones refer to its table entry or repeat the literal.
     Rewriting,
-    /// Everything passes.
+    /// Pass-through.
     Over,
 }
 
-/// Turns what a client sends into what the server reads.
+/// Transforms the client's bytes into the bytes that the server reads.
 #[derive(Default)]
 struct AuthorityRewriter {
     stage: Stage,
-    /// The beginning of the preface or of a frame, of which the server could make nothing either.
+    /// An incomplete preface or frame, which the server could not process yet either.
     held: BytesMut,
     ready: BytesMut,
 }
@@ -120,7 +120,7 @@ impl AuthorityRewriter {
         {
             let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
             match HEAD_BYTES + payload_bytes {
-                // The server ends the connection for that.
+                // The server will close the connection for this frame.
                 _ if payload_bytes > PAYLOAD_BYTES_MAX => self.stage = Stage::Over,
                 frame_bytes if frame_bytes > self.held.len() => break,
                 frame_bytes if kind == HEADERS => self.pass_request(frame_bytes),
@@ -132,7 +132,7 @@ impl AuthorityRewriter {
         }
     }
 
-    /// Holds nothing back any more.
+    /// Switches to pass-through and releases the buffered bytes.
     fn end(&mut self) {
         self.stage = Stage::Over;
         self.pass(self.held.len());
@@ -152,9 +152,10 @@ impl AuthorityRewriter {
     }
 }
 
-/// A whole HEADERS frame with a host's name in place of an authority that is none; `None` if it spells out no such thing.
+/// The HEADERS frame with an invalid authority replaced by a valid host name; `None` if it has no invalid authority
+/// literal.
 ///
-/// The name is as long as what it replaces: by the lengths of fields, both ends work out which of them they still know (RFC 7541, 4.4).
+/// The replacement has the same length, because both ends evict HPACK table entries by size (RFC 7541, 4.4).
 fn rewrite(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = frame[LENGTH_BYTES + 1];
     let before: usize = BEFORE_FIELDS.iter().filter(|(flag, _)| flags & flag != 0).map(|(_, bytes)| bytes).sum();
@@ -171,7 +172,7 @@ fn rewrite(frame: &[u8]) -> Option<Vec<u8>> {
     Some(rewritten)
 }
 
-/// What the server reads of a connection that brings these pieces and ends.
+/// The bytes that the server reads from a connection that sends these pieces and closes.
 pub fn mend_authorities<'p>(pieces: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut rewriter = AuthorityRewriter::default();
     pieces.into_iter().for_each(|piece| rewriter.feed(piece));
@@ -199,7 +200,7 @@ mod tests {
     const URL: &str = "http://127.0.0.1:2379";
     const URL_REWRITTEN: &str = "http---127-0-0-1-2379";
 
-    /// Header fields with an authority that both ends are to remember.
+    /// A header block whose authority is added to the dynamic table.
     fn fields(authority: &str) -> Vec<u8> {
         let mut fields = [&REQUEST[..], &[0x41]].concat();
         hpack::put_literal(&mut fields, authority.as_bytes());
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_library_takes_a_mended_request_and_those_that_refer_to_it() {
+    async fn h2_accepts_a_rewritten_request_and_later_references_to_it() {
         let endpoints = format!("#initially=[{}]", [URL; 8].join(";"));
         for authority in [URL, "/run/etcd.sock", &endpoints] {
             let as_before = frame(HEADERS, END_HEADERS, 3, &[&REQUEST[..], &[0xbe]].concat());
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_authorities_change_wherever_the_bytes_are_cut() {
+    fn only_authorities_change_however_the_stream_is_split() {
         let with = |authority| {
             // A message that looks like a request, and a request with padding and a priority.
             let message = frame(DATA, 0, 1, &request(7, URL));
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_as_long_as_it_says_when_its_authority_was_packed() {
+    fn the_frame_length_is_updated_for_a_huffman_coded_authority() {
         // `https://www.example.com` (RFC 7541, C.6.1).
         let packed = b"\x41\x91\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3";
         let sent = connection(&[frame(HEADERS, END_HEADERS, 1, &[&REQUEST[..], packed].concat())]);
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_held_back_of_a_sound_client_or_of_what_the_server_will_refuse() {
+    fn valid_and_oversized_input_is_not_buffered() {
         let too_long = connection(&[frame(DATA, 0, 1, &[0; PAYLOAD_BYTES_MAX + 1])]);
         let sound = connection(&[request(1, "[::1]:2379"), request(3, URL)]);
         for sent in [b"PUT / HTTP/1.0\r\n\r\n", &sound[..sound.len() - 1], &too_long[..100]] {
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_breaks_off_is_read_to_its_last_byte() {
+    async fn a_truncated_connection_is_read_to_its_last_byte() {
         let whole = connection(&[request(1, URL)]);
         for sent in [&whole[..5], &whole[..whole.len() - 1]] {
             let mut read = Vec::new();

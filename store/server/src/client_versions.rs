@@ -1,8 +1,6 @@
-//! Calls by the version that their client says it has (etcd `server/etcdserver/api/v3rpc/interceptor.go`,
-//! `clientRequests`).
+//! Request counts by client API version (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `clientRequests`).
 //!
-//! etcd makes a counter for every text that a client sends. Here so many are told apart: the text is the client's to
-//! choose.
+//! etcd creates a counter for every distinct value. Here their number is bounded, because clients control the value.
 
 use std::sync::OnceLock;
 
@@ -12,20 +10,20 @@ use crate::exposition::{Counter, Exposition};
 
 /// Metadata in which etcd's clients name their version (etcd `rpctypes.MetadataClientAPIVersionKey`).
 const VERSION_KEY: &str = "client-api-version";
-/// Versions told apart: the first that come. Later ones count as [`OTHERS`].
+/// Maximum distinct versions. Further ones count as [`OTHERS`].
 const VERSIONS_MAX: usize = 14;
-/// Bytes of a version. What is longer is none.
+/// Maximum length of a version.
 const VERSION_BYTES_MAX: usize = 32;
-/// Clients that name no version, in etcd's word, and those beyond the bounds above: their places follow the versions'.
+/// Labels for a missing version (as in etcd) and for one beyond the limits. Their slots follow those of the versions.
 const OTHERS: [&str; 2] = ["unknown", "other"];
 const UNKNOWN: usize = VERSIONS_MAX;
 const OTHER: usize = VERSIONS_MAX + 1;
 
-/// The versions that came. Each has a place for good.
+/// The versions seen. Each keeps its slot permanently.
 #[derive(Debug, Default)]
 pub(crate) struct ClientVersions([OnceLock<Box<str>>; VERSIONS_MAX]);
 
-/// A count for each version. A call changes one number of it, as it would change a single counter.
+/// One counter per version slot, so that a request costs a single increment.
 #[derive(Debug, Default)]
 pub(crate) struct CallsByVersion([Counter; VERSIONS_MAX + OTHERS.len()]);
 
@@ -46,7 +44,7 @@ impl ClientVersions {
         versions.chain((UNKNOWN..).zip(OTHERS))
     }
 
-    /// Shows how many calls came of each version; `methods` have whether they are streams, and their counts.
+    /// Writes the counts per version. `methods` yields whether each method is a stream, and its counts.
     pub fn expose<'m>(
         &self,
         methods: impl Iterator<Item = (bool, &'m CallsByVersion)> + Clone,
@@ -67,12 +65,12 @@ impl ClientVersions {
 }
 
 impl CallsByVersion {
-    /// Counts a call with these headers.
+    /// Counts a request with these headers.
     pub fn note(&self, versions: &ClientVersions, headers: &HeaderMap) {
         self.0[versions.place(headers)].inc();
     }
 
-    /// All calls.
+    /// The total over all versions.
     pub fn total(&self) -> u64 {
         self.0.iter().map(Counter::get).sum()
     }
@@ -85,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_told_apart_by_version_as_far_as_there_is_room() {
+    fn requests_are_counted_by_version_up_to_the_limit() {
         let (versions, unary, streams) =
             (ClientVersions::default(), CallsByVersion::default(), CallsByVersion::default());
         let headers = |version: &str| -> HeaderMap {

@@ -33,7 +33,7 @@ impl ClusterService {
         Some(self.0.header(Revision(0)))
     }
 
-    /// Makes a change; the members are listed as they are then.
+    /// Applies a membership change and lists the resulting members.
     async fn change(&self, change: MembershipChange) -> Result<MemberId, Status> {
         let outcome = self.0.member.change_membership(change).await.map_err(IntoStatus::into_status)?;
         outcome.map_err(IntoStatus::into_status)
@@ -75,7 +75,7 @@ impl Cluster for ClusterService {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
         let id = request.get_ref().id;
         self.change(MembershipChange::Remove(id)).await?;
-        // A member that removed itself is sent no entries any more, its own removal included.
+        // A member that removed itself receives no more entries, not even its own removal.
         let members = self.members().into_iter().filter(|member| member.id != id).collect();
         Ok(Response::new(pb::MemberRemoveResponse { header: self.header(), members }))
     }
@@ -86,7 +86,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
         let pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls } = request.into_inner();
-        // An unknown member is the first thing that is wrong.
+        // An unknown member is reported before any other error.
         if self.0.member.cluster_members().members().iter().any(|member| member.id == id) {
             check_urls(&peer_urls)?;
         }

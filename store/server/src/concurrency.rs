@@ -1,8 +1,8 @@
-//! Locks and elections on top of keys and leases, in the layout of etcd's recipes: candidate `name/<lease in hex>`, the
-//! oldest one holds (etcd `client/v3/concurrency`, `server/etcdserver/api/v3lock`, `.../v3election`).
+//! The Lock and Election services, with the key layout of etcd's recipes: each candidate writes `name/<lease in hex>`,
+//! and the oldest key holds (etcd `client/v3/concurrency`, `server/etcdserver/api/v3lock`, `.../v3election`).
 //!
-//! The services are clients of this member's own KV and Lease services, so that authorization, quota and limits apply to
-//! the caller as if it had sent those requests itself. They wait on the member's events, not by asking again.
+//! They call this member's KV and Lease services, so authorization, quota and limits apply as if the client had sent
+//! those requests. They wait on events and do not poll.
 
 mod caller;
 mod candidacy;

@@ -1,4 +1,4 @@
-//! What all services share.
+//! State and request helpers shared by all services.
 
 use std::{
     pin::pin,
@@ -31,13 +31,13 @@ use crate::{
     watch_wire::Deliveries,
 };
 
-/// Metadata with which a client refuses members that see no leader (etcd `rpctypes.MetadataRequireLeaderKey`).
+/// Metadata by which a client requires a leader (etcd `rpctypes.MetadataRequireLeaderKey`).
 const REQUIRE_LEADER_KEY: &str = "hasleader";
-/// Ranges read at the same time, for each core. More threads read no faster, and each keeps memory of its own.
+/// Concurrent range reads per core. More threads are no faster, and each retains memory.
 const RANGE_TURNS_PER_CORE: usize = 4;
-/// Bytes that the end of a key takes on disk, roughly and for a long one: four small records with the key.
+/// Approximate disk bytes of deleting a long key: four small records that contain it.
 const KEY_END_BYTES: u64 = 1024;
-/// Longest wait for this member to apply what its clients were told: some round trips on a slow network.
+/// Maximum wait for this member to apply an acknowledged revision: a few round trips on a slow network.
 const CATCH_UP_MAX: Duration = Duration::from_millis(300);
 
 /// Limits a server enforces.
@@ -45,14 +45,14 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(300);
 pub(crate) struct Limits {
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
-    /// 0: none.
+    /// 0 means no quota.
     pub quota_bytes: i64,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
     pub progress_interval: Duration,
-    /// Bytes of responses in flight, all requests together.
+    /// Limit on the bytes of all in-flight responses.
     pub response_bytes_max: usize,
-    /// Whether `/metrics` tells how long calls take.
+    /// Whether `/metrics` has RPC latency histograms.
     pub extensive_metrics: bool,
 }
 
@@ -62,20 +62,20 @@ pub(crate) struct Context {
     pub member: Member,
     pub limits: Limits,
     pub metrics: Arc<Metrics>,
-    /// Finds out who sends a request; see `auth`.
+    /// Authenticates requests.
     pub authenticator: Arc<Authenticator>,
     pub responses: ResponseBudget,
-    /// What waits for slow watchers.
+    /// The budget for responses queued for slow watchers.
     pub watch_responses: ResponseBudget,
-    /// Lists that are asked for often.
+    /// Cache of frequently requested lists.
     pub lists: Arc<ListCache>,
-    /// What watchers were told a moment ago.
+    /// Cache of recently encoded watch events.
     pub deliveries: Arc<Deliveries>,
-    /// What the member's upkeep has found.
+    /// The findings of the background tasks.
     pub health: Arc<Health>,
-    /// Turns for reading a range from disk.
+    /// Limits concurrent range reads from disk.
     pub range_turns: Arc<Semaphore>,
-    /// The highest revision that clients were told here.
+    /// The highest revision that this member has reported to a client.
     told: Arc<AtomicI64>,
 }
 
@@ -109,12 +109,12 @@ impl Context {
         }
     }
 
-    /// Proposes a command and answers with its response.
+    /// Proposes a command and returns its response.
     pub async fn propose(&self, proposal: impl Into<Proposal>) -> Result<Response, Status> {
         self.outcome(proposal).await?.map_err(IntoStatus::into_status)
     }
 
-    /// As [`Context::propose`]; a refusal by whoever applies the command is told apart.
+    /// Like [`Context::propose`], but returns a rejection by the state machine separately.
     pub async fn outcome(&self, proposal: impl Into<Proposal>) -> Result<Result<Response, RequestError>, Status> {
         self.check_health()?;
         let command = proposal.into().within(self.limits.request_bytes_max)?;
@@ -130,12 +130,12 @@ impl Context {
         Ok(outcome)
     }
 
-    /// Waits until this member has applied what the leader has acknowledged, as etcd does before it answers. Reads wait for revisions
-    /// that clients were told, but compactions and changes of users and alarms have none. They have happened, whatever becomes of the wait; a member
-    /// without room applies nothing.
+    /// Waits until this member has applied what the leader acknowledged, as etcd does before it responds. Needed for
+    /// compactions, auth changes and alarms, which have no revision for later reads to wait on. The change stands even
+    /// if the wait fails; a member without disk space applies nothing.
     pub async fn apply_here(&self) {
         let mut applied = pin!(self.member.linearizable());
-        // It may be this very change for which room is lacking.
+        // This very change may be what is waiting for disk space.
         while !self.member.is_out_of_space() {
             match timeout(CATCH_UP_MAX, &mut applied).await {
                 Ok(Ok(())) => return,
@@ -147,18 +147,18 @@ impl Context {
         }
     }
 
-    /// The keyspace; with everything acknowledged so far, unless `serializable`.
+    /// A view of the keyspace: linearizable unless `serializable` is set.
     pub async fn view(&self, serializable: bool) -> Result<Arc<View>, Status> {
         self.check_health()?;
         self.any_view(serializable).await
     }
 
-    /// As [`Context::view`], whatever is known of this member's data: for what tells about the member, not about keys.
+    /// Like [`Context::view`], but also on a corrupt member. For status requests, not for keys.
     pub async fn any_view(&self, serializable: bool) -> Result<Arc<View>, Status> {
         if serializable {
             self.catch_up().await;
         } else {
-            // With everything that was acknowledged before. What others are told meanwhile is nobody's to wait for.
+            // This covers all earlier acknowledgements; concurrent ones need not be awaited.
             self.member.linearizable().await.map_err(|failure| {
                 self.metrics.note_failed_read(&failure);
                 failure.into_status()
@@ -167,39 +167,38 @@ impl Context {
         Ok(self.member.keyspace().view())
     }
 
-    /// Waits until this member has applied what its clients were told, but not for long: a leader answers for its
-    /// followers, which hear of the commit a little later. etcd answers when it has applied the write itself, so that a
-    /// client finds its own writes without asking for the latest ones, and a watch from "now" on does not begin with
-    /// them.
+    /// Waits briefly until this member has applied the revisions it reported to clients. A follower gets the leader's
+    /// response before it learns of the commit. etcd responds only after the local apply, so clients expect
+    /// serializable reads to see their own writes, and a watch from "now" not to replay them.
     pub async fn catch_up(&self) {
         let told = self.told.load(Ordering::Relaxed);
         let applied = || self.member.keyspace().view().current_revision().0;
         if applied() >= told {
             return;
         }
-        // It is committed, and the news of that is on its way.
+        // The revision is committed, and the commit index will arrive shortly.
         let mut revisions = self.member.feed().revisions();
         if !matches!(timeout(CATCH_UP_MAX, revisions.wait_for(|revision| revision.0 >= told)).await, Ok(Ok(_))) {
-            // Without a leader nobody knows for how long: those who come next do not wait for it again.
+            // Without a leader the wait is unbounded, so later requests do not repeat it.
             self.told.compare_exchange(told, applied(), Ordering::Relaxed, Ordering::Relaxed).ok();
         }
     }
 
-    /// Refuses everything once this member's data is known to be corrupt, and while it may be.
+    /// Rejects requests while this member's data is corrupt or suspect.
     pub fn check_health(&self) -> Result<(), Status> {
         if self.health.is_corrupt() {
             return Err(RequestError::Corrupt.into_status());
         }
-        // Until a leader answers: clients try again, or elsewhere.
+        // A retryable error, until a leader confirms the alarm's state.
         if self.health.is_suspect() { Err(status::no_leader()) } else { Ok(()) }
     }
 
-    /// Whether the client wants a member that sees a leader.
+    /// Whether the client requires a leader.
     pub fn requires_leader(metadata: &MetadataMap) -> bool {
         metadata.get(REQUIRE_LEADER_KEY).is_some_and(|value| value == "true")
     }
 
-    /// Refuses a client that asked for a leader while there is none.
+    /// Rejects a request that requires a leader while there is none.
     pub fn check_leader(&self, metadata: &MetadataMap) -> Result<(), Status> {
         if Self::requires_leader(metadata) && self.member.leaders().borrow().is_none() {
             return Err(status::no_leader());
@@ -207,17 +206,17 @@ impl Context {
         Ok(())
     }
 
-    /// Refuses what makes the store grow beyond its quota by `added_bytes`, and raises the alarm.
+    /// Rejects a write whose `added_bytes` would exceed the quota, and raises NOSPACE.
     pub async fn check_quota(&self, added_bytes: usize) -> Result<(), Status> {
         let is_raised = || self.member.keyspace().view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
-        // It may have been taken back at another member, which this one has not heard of.
+        // The alarm may have been cleared through another member, and not be applied here yet.
         if is_raised() && (self.member.is_out_of_space() || self.member.linearizable().await.is_err() || is_raised()) {
-            // What would be refused when it is applied need not fill the log.
+            // Reject early, so that the command does not fill the log.
             return Err(RequestError::NoSpace.into_status());
         }
         if self.member.is_out_of_space() && self.member.leads() {
-            // The disk was filled by somebody else, faster than an alarm can be raised or another member lead. A follower
-            // that is full passes on what the others have room for.
+            // Another process filled the disk faster than an alarm or a leader transfer could react. A full follower
+            // still forwards writes.
             return Err(RequestError::NoSpace.into_status());
         }
         let live_bytes = self.member.keyspace().view().live_bytes();
@@ -230,8 +229,8 @@ impl Context {
         Err(RequestError::NoSpace.into_status())
     }
 
-    /// While space is short, refuses a deletion that needs more than there is: the end of every key is written down, and a command is
-    /// applied as a whole.
+    /// While disk space is low, rejects a deletion that does not fit: every deleted key writes a tombstone, and a
+    /// command is applied atomically.
     pub async fn check_space_to_delete(&self, command: &Command) -> Result<(), Status> {
         let view = self.member.keyspace().view();
         if view.alarms().is_empty() {
@@ -255,7 +254,7 @@ impl Context {
     }
 }
 
-/// Keys that a command deletes at most, whichever branches of a transaction run.
+/// Upper bound on the keys that a command deletes, over all branches of a transaction.
 fn deleted_keys(command: &Command, count: &CountKeys<'_>) -> Result<u64, ViewError> {
     match command {
         Command::DeleteRange(delete) => count(&delete.range),
@@ -279,7 +278,7 @@ fn deleted_by(txn: &Txn, count: &CountKeys<'_>) -> Result<u64, ViewError> {
     Ok(branch(&txn.success)?.max(branch(&txn.failure)?))
 }
 
-/// Runs work that may wait for the disk where it holds up nobody.
+/// Runs work that may block on the disk off the async threads.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {

@@ -1,4 +1,4 @@
-//! etcd's messages to the store's commands, and outcomes back.
+//! Conversion between etcd's protobuf messages and the store's commands and responses.
 
 use bytes::{Bytes, BytesMut};
 use tonic::Status;
@@ -48,8 +48,8 @@ pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, Status> {
     })
 }
 
-/// Copies a key and its value out of the message they came in. What is written lives on in the log's cache and the event log,
-/// and would hold on to the whole receive buffer (8 KiB for a request of 300 bytes).
+/// Copies a key and value out of the request. They live on in the log cache and the event log, and would otherwise pin
+/// the whole receive buffer (8 KiB for a 300-byte request).
 fn detached(key: &[u8], value: &[u8]) -> (Bytes, Bytes) {
     let mut both = BytesMut::with_capacity(key.len() + value.len());
     both.extend_from_slice(key);
@@ -80,8 +80,8 @@ pub(crate) fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange { range: detached_range(&request.key, &request.range_end), prev_kv: request.prev_kv }
 }
 
-/// Checks a Txn in etcd's order (`v3rpc/key.go`, `checkTxnRequest`), so that of several faults the same one is named: how
-/// many operations, then the compares, then the operations one by one.
+/// Validates a Txn in etcd's order (`v3rpc/key.go`, `checkTxnRequest`), so that the same one of several errors is
+/// reported: operation count, compares, then each operation.
 pub(crate) fn check_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<(), RequestError> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     let ops_left = ops_max.checked_sub(ops).ok_or(RequestError::TooManyOps)?;
@@ -148,7 +148,8 @@ fn compare(request: pb::Compare) -> Compare {
     let range = detached_range(&request.key, &request.range_end);
     let target = pb::compare::CompareTarget::try_from(request.target);
     let Ok(result) = pb::compare::CompareResult::try_from(request.result) else {
-        // etcd (`txn.compareKV`) lets an unknown relation hold; but a value is never compared with a missing key.
+        // In etcd (`txn.compareKV`) an unknown operator is true, except that a value compare on a missing key is always
+        // false.
         let least = if target == Ok(pb::compare::CompareTarget::Value) { 0 } else { -1 };
         return Compare { range, operator: CompareOperator::Greater, target: CompareTarget::Version(least) };
     };
@@ -159,7 +160,7 @@ fn compare(request: pb::Compare) -> Compare {
         pb::compare::CompareResult::NotEqual => CompareOperator::NotEqual,
     };
     let Ok(target) = target else {
-        // And an unknown target is equal to everything.
+        // An unknown target compares as equal.
         let least = if result == pb::compare::CompareResult::Equal { -1 } else { i64::MAX };
         return Compare { range, operator: CompareOperator::Greater, target: CompareTarget::Version(least) };
     };
@@ -190,7 +191,7 @@ fn compare(request: pb::Compare) -> Compare {
     Compare { range, operator, target }
 }
 
-/// Whether a transaction reads without asking for the newest state (etcd `txn.IsTxnSerializable`).
+/// Whether a read-only transaction is serializable (etcd `txn.IsTxnSerializable`).
 pub(crate) fn is_serializable(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {
         Some(PbRequest::RequestRange(range)) => range.serializable,
@@ -198,7 +199,7 @@ pub(crate) fn is_serializable(request: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Whether etcd takes a transaction for one that only reads (`txn.IsTxnReadonly`): not if others stand in it.
+/// Whether etcd treats a transaction as read-only (`txn.IsTxnReadonly`). Nested transactions never are.
 pub(crate) fn is_readonly(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| matches!(op.request, Some(PbRequest::RequestRange(_))))
 }

@@ -1,6 +1,6 @@
-//! How large the store is, in the three numbers that etcd's clients and alerts compare with each other: `etcdctl endpoint
-//! status` prints how much of the size is not in use, and etcd's alerts divide the size by the quota
-//! (etcd `contrib/mixin/alerts/alerts.libsonnet`). They are made here only, in one unit.
+//! The three size figures that etcd's tools compare: `etcdctl endpoint status` prints the share not in use, and etcd's
+//! alerts divide the size by the quota (etcd `contrib/mixin/alerts/alerts.libsonnet`). They are computed only here, so
+//! that they stay consistent.
 
 use tonic::Status;
 use xebec_store_disk::Sizes;
@@ -10,23 +10,23 @@ use crate::{
     status::IntoStatus,
 };
 
-/// The store's size.
+/// The database size.
 ///
-/// Invariant: what is in use is not more than the total.
+/// Invariant: `in_use_bytes <= total_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DatabaseSize {
-    /// What the limit is compared with (etcd `dbSize`).
+    /// The size that is compared with the limit (etcd `dbSize`).
     pub total_bytes: u64,
-    /// The part that is not waiting to be given back to the file system (etcd `dbSizeInUse`).
+    /// The part that is not about to be reclaimed (etcd `dbSizeInUse`).
     pub in_use_bytes: u64,
-    /// Where writes are refused (etcd `dbSizeQuota`). Unknown until the disk was measured for the first time.
+    /// The size at which writes are rejected (etcd `dbSizeQuota`). Unknown until the disk is first measured.
     pub limit_bytes: Option<u64>,
-    /// Living keys.
+    /// Number of live keys.
     pub keys: u64,
 }
 
 impl DatabaseSize {
-    /// Measures this member's.
+    /// Measures this member's database.
     pub async fn measure(context: &Context) -> Result<Self, Status> {
         let keyspace = context.member.keyspace().clone();
         let sizes = blocking(move || keyspace.sizes().map_err(IntoStatus::into_status)).await?;
@@ -34,12 +34,12 @@ impl DatabaseSize {
         Ok(Self::of(&sizes, quota_bytes, context.health.available_bytes()))
     }
 
-    /// A quota counts what is stored, as it was before compression: so does the size then. Without one the disk is the
-    /// limit, where files count: the store can have theirs and the room beside them. What is stored may be more than its
-    /// files, being compressed in them or not in them yet.
+    /// With a quota, the size is the uncompressed stored bytes, as the quota counts them. Without one, the size is that
+    /// of the files, and the limit is that plus the free disk space. Stored bytes can exceed the file size, through
+    /// compression or unflushed memtables.
     fn of(sizes: &Sizes, quota_bytes: Option<u64>, available_bytes: Option<u64>) -> Self {
         let Sizes { live_bytes, disk_bytes, keys } = *sizes;
-        // Never 0, as etcd's is not: JSON leaves a 0 out, and whoever asks an empty store would miss the field.
+        // Never 0, as in etcd: JSON would omit the field for an empty store.
         let live_bytes = live_bytes.max(1);
         match quota_bytes {
             Some(_) => Self {

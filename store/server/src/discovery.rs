@@ -1,6 +1,6 @@
-//! A cluster's first members find each other in DNS (`dns`), or through another etcd, which knows only how many there will be
-//! (etcd `server/etcdserver/api/v3discovery`): `/_etcd/registry/TOKEN/_config/size` holds the number, and each member
-//! registers as `/_etcd/registry/TOKEN/members/ID` with its name and peer URLs. The first so many are the cluster.
+//! Discovery of the initial members, in DNS (`dns`) or through another etcd (etcd `server/etcdserver/api/v3discovery`).
+//! `/_etcd/registry/TOKEN/_config/size` holds the cluster size, and each member registers its name and peer URLs as
+//! `/_etcd/registry/TOKEN/members/ID`. The first `size` members form the cluster.
 
 mod dns;
 
@@ -23,7 +23,7 @@ use crate::{
     run::Error,
 };
 
-/// Pause before the discovery service is asked once more, having failed.
+/// Pause before retrying the discovery service.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Flags for discovering the initial members when --initial-cluster is not given.
@@ -68,10 +68,10 @@ pub struct DiscoveryFlags {
 }
 
 impl DiscoveryFlags {
-    /// Whether there is something to find out.
+    /// Whether discovery is configured.
     ///
     /// # Errors
-    /// Half a way of finding, or more than one.
+    /// If a discovery method is incomplete, or several are set.
     pub(crate) fn is_asked(&self, flags: &Flags) -> Result<bool, Error> {
         let has_endpoints = !self.discovery_endpoints.is_empty();
         if has_endpoints == self.discovery_token.is_empty() {
@@ -101,8 +101,7 @@ impl DiscoveryFlags {
     }
 }
 
-/// The flags with the cluster's first members in them, which have to be found. Once the data directory is initialized,
-/// nothing is asked any more.
+/// Fills in `--initial-cluster` by discovery. Does nothing if the data directory is initialized.
 pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
     let discovery = flags.membership.discovery.clone();
     if is_initialized(&flags.data_dir())? {
@@ -143,9 +142,9 @@ pub(crate) async fn resolve(mut flags: Flags) -> Result<Flags, Error> {
 }
 
 enum Failure {
-    /// Asking again may help.
+    /// A retryable failure.
     ForNow(Status),
-    /// It will not.
+    /// A permanent failure.
     ForGood(String),
 }
 
@@ -155,7 +154,7 @@ impl From<Status> for Failure {
     }
 }
 
-/// Where the first members meet, and what this one says there.
+/// The cluster's keys at the discovery service, and this member's registration.
 struct Rendezvous {
     size_key: String,
     members: String,
@@ -164,7 +163,7 @@ struct Rendezvous {
     request_timeout: Duration,
 }
 
-/// The members that are there, as `--initial-cluster` has them, oldest first; and as of which revision.
+/// The registered members in `--initial-cluster` form, oldest first, and the revision read.
 struct Present {
     keys: Vec<String>,
     urls: Vec<String>,
@@ -184,10 +183,10 @@ impl Present {
     }
 }
 
-/// The first members as the discovery service's answers have them, for a member that is registered under `own_key`.
+/// Derives the initial members from the discovery service's responses, for the member registered under `own_key`.
 ///
 /// # Errors
-/// Why they are no cluster.
+/// If they do not describe a valid cluster.
 pub(crate) fn read_answers(
     size: &RangeResponse,
     members: RangeResponse,
@@ -214,7 +213,7 @@ impl Rendezvous {
         request
     }
 
-    /// Registers this member, and waits until all are there.
+    /// Registers this member and waits for all others.
     async fn register_and_wait(&self, connection: Connection) -> Result<String, Failure> {
         let mut kv = KvClient::new(connection.clone());
         let size = self.size(&mut kv).await?;
@@ -234,7 +233,7 @@ impl Rendezvous {
         }
     }
 
-    /// The first members, if all are there. More than asked for may have registered at the same time.
+    /// The initial members, once all have registered. More than `size` may have registered concurrently.
     fn cluster(&self, present: &Present, size: usize) -> Result<Option<String>, Failure> {
         match present.keys.get(..size) {
             None => Ok(None),
@@ -271,7 +270,7 @@ impl Rendezvous {
         Ok(Present::read(found))
     }
 
-    /// Waits for something to happen after `revision`.
+    /// Waits for a change after `revision`.
     async fn change(&self, connection: Connection, revision: i64) -> Result<(), Failure> {
         let (key, range_end) = self.range();
         let create = WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };

@@ -1,5 +1,5 @@
-//! `Downgrade`: one minor version exactly (etcd `server/etcdserver/version/`). What a downgrade changes here is what is
-//! told: the cluster's version and the storage's; the stored data has no newer fields to take away.
+//! The `Downgrade` RPC, by exactly one minor version (etcd `server/etcdserver/version/`). It changes only the reported
+//! cluster and storage versions; the stored data has no version-specific fields.
 
 use tonic::Status;
 use xebec_proto::etcdserverpb::{DowngradeRequest, DowngradeResponse, downgrade_request::DowngradeAction};
@@ -9,16 +9,16 @@ use xebec_store_snapshot::DowngradeRecord;
 
 use crate::{context::Context, status::IntoStatus, version::CLUSTER_VERSION};
 
-/// The cluster record that says whether a downgrade is under way.
+/// The cluster record that holds the downgrade state.
 const RECORD_NAME: &str = "downgrade";
 
-/// Whether a downgrade is under way, and to which version.
+/// Whether a downgrade is in progress, and its target version.
 pub(crate) fn info(view: &View) -> Result<DowngradeRecord, Status> {
     let record = view.cluster_record(RECORD_NAME).map_err(IntoStatus::into_status)?;
     Ok(record.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or_default())
 }
 
-/// The version that members agree on: the target while a downgrade is under way.
+/// The cluster version: the target while a downgrade is in progress.
 pub(crate) fn cluster_version(view: &View) -> Result<String, Status> {
     let DowngradeRecord { target_version, enabled } = info(view)?;
     Ok(if enabled { target_version } else { CLUSTER_VERSION.to_owned() })
@@ -33,7 +33,7 @@ fn minor(text: &str) -> Option<(u64, u64)> {
     }
 }
 
-/// Whether a cluster may go from one version to another.
+/// Validates a downgrade from `current` to `target`.
 fn validate(current: &str, target: &str, under_way: bool) -> Result<(u64, u64), Status> {
     let target =
         minor(target).ok_or_else(|| Status::invalid_argument("etcdserver: wrong downgrade target version format"))?;
@@ -47,7 +47,7 @@ fn validate(current: &str, target: &str, under_way: bool) -> Result<(u64, u64), 
     Ok(target)
 }
 
-/// Serves the RPC; `propose` carries the caller's name.
+/// Serves the RPC. `propose` proposes on behalf of the caller.
 pub(crate) async fn downgrade<F: Future<Output = Result<(), Status>>>(
     context: &Context,
     request: DowngradeRequest,
@@ -68,7 +68,7 @@ pub(crate) async fn downgrade<F: Future<Output = Result<(), Status>>>(
             let (major, minor) = validate(&current, &request.version, enabled)?;
             propose(set(&DowngradeRecord { target_version: format!("{major}.{minor}.0"), enabled: true })).await?;
         }
-        // etcd takes a cancellation of nothing without complaint.
+        // etcd accepts a cancel without a downgrade in progress.
         Ok(DowngradeAction::Cancel) if enabled => propose(set(&DowngradeRecord::default())).await?,
         Ok(DowngradeAction::Cancel) => {}
         Err(_) => return Err(Status::unknown("etcdserver: unknown method")),

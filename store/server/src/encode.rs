@@ -1,8 +1,8 @@
-//! Answers encoded straight from the store's own types, without a message of prost's in between.
+//! Encodes responses directly from the store's types, without building prost messages.
 //!
-//! What repeats in an answer (key-values, events) is encoded on its own, so that it can be shared: protobuf takes a message's fields in
-//! any order, and as many pieces as there are ("Last One Wins", and repeated fields are joined), so a header may be put before
-//! a body that was encoded for somebody else. Field numbers are those of etcd's `rpc.proto` and `kv.proto`.
+//! The repeated parts (key-values, events) are encoded separately so that they can be shared. Protobuf accepts fields
+//! in any order and concatenates repeated fields, so a fresh header can precede a body encoded for another client.
+//! Field numbers are those of etcd's `rpc.proto` and `kv.proto`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::HeaderValue;
@@ -14,23 +14,23 @@ use tonic::Status;
 use xebec_proto::etcdserverpb::ResponseHeader;
 use xebec_store_core::{Event, EventKind, KeyValue, RangeResponse};
 
-/// The content type of every call.
+/// The gRPC content type.
 pub(crate) static CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-/// What precedes a message: whether it is compressed, and its length (gRPC over HTTP/2, "Length-Prefixed-Message").
+/// Size of the gRPC message prefix: compression flag and length (gRPC over HTTP/2, "Length-Prefixed-Message").
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// A body of so many bytes is copied behind its header: a frame of its own would cost more.
+/// A body up to this size is copied after its header, which is cheaper than a separate frame.
 pub(crate) const COPIED_BYTES_MAX: usize = 4 << 10;
 
 const NUMBER: u8 = 0;
 const BYTES: u8 = 2;
 
-/// A field's key: its number, below 16, and how its value is encoded.
+/// A field tag: a field number below 16 and the wire type.
 const fn tag(field: u8, kind: u8) -> u8 {
     field << 3 | kind
 }
 
-/// A number's field; zero is not written.
+/// Encoded size of a varint field; zero is omitted.
 fn number_len(value: i64) -> usize {
     if value == 0 { 0 } else { 1 + encoded_len_varint(value.cast_unsigned()) }
 }
@@ -42,7 +42,7 @@ fn put_number(field: u8, value: i64, out: &mut BytesMut) {
     }
 }
 
-/// A field of so many bytes.
+/// Encoded size of a length-delimited field.
 fn block_len(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
@@ -52,7 +52,7 @@ fn begin_block(field: u8, bytes: usize, out: &mut BytesMut) {
     encode_varint(bytes as u64, out);
 }
 
-/// A byte string's field; an empty one is not written.
+/// Encoded size of a bytes field; an empty one is omitted.
 fn string_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() { 0 } else { block_len(bytes.len()) }
 }
@@ -103,7 +103,7 @@ pub(crate) fn events(events: &[Event]) -> Bytes {
     out.freeze()
 }
 
-/// All of a RangeResponse but its header.
+/// A RangeResponse without its header.
 pub(crate) fn range_body(response: &RangeResponse) -> Bytes {
     let kvs: usize = response.kvs.iter().map(|kv| block_len(key_value_len(kv))).sum();
     let mut out = BytesMut::with_capacity(kvs + number_len(i64::from(response.more)) + number_len(response.count));
@@ -115,20 +115,20 @@ pub(crate) fn range_body(response: &RangeResponse) -> Bytes {
     out.freeze()
 }
 
-/// Begins a message of `length` bytes on the wire, with room for `capacity` of them.
+/// Starts a message of `length` bytes in a buffer with `capacity`.
 ///
 /// # Errors
-/// If a message cannot be so long.
+/// If the length exceeds gRPC's maximum.
 pub(crate) fn begin_message(length: usize, capacity: usize) -> Result<BytesMut, Status> {
     let mut out = BytesMut::with_capacity(PREFIX_BYTES + capacity);
     put_prefix(length, &mut out)?;
     Ok(out)
 }
 
-/// Puts what precedes a message of `length` bytes on the wire.
+/// Writes the prefix of a message of `length` bytes.
 ///
 /// # Errors
-/// If a message cannot be so long.
+/// If the length exceeds gRPC's maximum.
 pub(crate) fn put_prefix(length: usize, out: &mut BytesMut) -> Result<(), Status> {
     let too_long = |_| Status::resource_exhausted(format!("message of {length} bytes exceeds the maximum size"));
     let prefix = u32::try_from(length).map_err(too_long)?;
@@ -137,10 +137,10 @@ pub(crate) fn put_prefix(length: usize, out: &mut BytesMut) -> Result<(), Status
     Ok(())
 }
 
-/// What goes before the body of a KV service's answer on the wire: the length of both and the header.
+/// The message prefix and response header that precede a KV response body.
 ///
 /// # Errors
-/// If a message cannot be so long.
+/// If the length exceeds gRPC's maximum.
 pub(crate) fn head(header: &ResponseHeader, body_bytes: usize) -> Result<BytesMut, Status> {
     let header_bytes = header.encoded_len();
     let copied_bytes = if body_bytes > COPIED_BYTES_MAX { 0 } else { body_bytes };
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_here_is_what_prost_reads_and_writes() {
+    fn the_encoding_matches_prost() {
         let header = || pb::ResponseHeader { cluster_id: 1 << 60, member_id: 7, revision: 9, raft_term: 2 };
         let empty = KeyValue { key: "b".into(), ..KeyValue::default() };
         for (kvs, more, count) in [(vec![], false, 0), (vec![kv("a", 0), empty, kv("c", 70_000)], true, 4_000)] {

@@ -1,4 +1,4 @@
-//! Where a port is, and who is let in there: etcd's listen URLs, bound.
+//! Parses and binds etcd's listen URLs.
 
 use std::{
     collections::BTreeMap,
@@ -18,12 +18,12 @@ use crate::run::Error;
 /// A client's or peer's connection, before TLS.
 pub(crate) type Wire = Either<TcpStream, UnixStream>;
 
-/// An address of this machine.
+/// A local address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     /// `host:port`.
     Tcp(String),
-    /// A socket in the file system.
+    /// A Unix socket.
     Socket(PathBuf),
 }
 
@@ -34,19 +34,19 @@ pub(crate) struct Endpoint {
     pub is_tls: bool,
 }
 
-/// The path of a `unix://` or `unixs://` URL. As with etcd, what stands where others have their host belongs to it
-/// (`server/embed/etcd.go`, `configureClientListeners`): `unix://run/etcd.sock` is relative.
+/// The path of a `unix://` or `unixs://` URL. As in etcd, the host part belongs to the path (`server/embed/etcd.go`,
+/// `configureClientListeners`), so `unix://run/etcd.sock` is relative.
 fn socket_path(url: &str) -> Option<&Path> {
     let path = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://"))?;
     (!path.is_empty()).then(|| Path::new(path))
 }
 
-/// Whether a URL is spoken to with TLS.
+/// Whether a URL's scheme uses TLS.
 pub(crate) fn is_encrypted(url: &str) -> bool {
     url.starts_with("https:") || url.starts_with("unixs:")
 }
 
-/// What is dialled for a URL, and with what: behind a socket is this machine.
+/// The address and connector for dialing a URL. A Unix socket counts as localhost.
 pub(crate) fn way_to(url: &str, connector: TlsConnector) -> (&str, TlsConnector) {
     match socket_path(url) {
         None => (url, connector),
@@ -78,16 +78,16 @@ impl Endpoint {
     }
 }
 
-/// Which connections a port takes. Both, if its address was given with and without TLS (etcd: cmux).
+/// Whether a port accepts TLS, plain text, or both if its address was given with both schemes (etcd: cmux).
 #[derive(Clone)]
 pub(crate) enum Security {
     Plain,
     Tls(Arc<ServerConfig>),
-    /// Told apart by their first byte.
+    /// Both, distinguished by the first byte.
     Either(Arc<ServerConfig>),
 }
 
-/// A port that is bound.
+/// A bound port.
 pub(crate) struct Port {
     pub listener: Listener,
     pub security: Security,
@@ -102,7 +102,7 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
-    /// What is missing where TLS is asked for without a certificate, in etcd's words (`server/embed/etcd.go`).
+    /// etcd's error text for a TLS URL without a certificate (`server/embed/etcd.go`).
     fn without_certificate(self) -> &'static str {
         match self {
             Self::Clients => "TLS key/cert (--cert-file, --key-file) must be provided for client url with HTTPS scheme",
@@ -114,7 +114,7 @@ impl Purpose {
     }
 }
 
-/// Binds all endpoints on the current runtime; `tls` is for those that want it.
+/// Binds all endpoints on the current runtime, with `tls` for those whose scheme requires it.
 pub(crate) async fn bind(
     endpoints: &[Endpoint],
     purpose: Purpose,
@@ -180,7 +180,7 @@ impl Place {
     }
 }
 
-/// A socket that nobody answers any more was left by a process that was killed.
+/// Binds a Unix socket, replacing a stale file left by a killed process.
 async fn bind_socket(path: &Path) -> io::Result<UnixListener> {
     match UnixListener::bind(path) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
@@ -194,15 +194,15 @@ async fn bind_socket(path: &Path) -> io::Result<UnixListener> {
     }
 }
 
-/// What connections come from.
+/// A TCP or Unix listener.
 pub(crate) enum Listener {
     Tcp(TcpListener),
-    /// With its path, which goes when the listener does.
+    /// With its path, which is removed on drop.
     Socket(UnixListener, PathBuf),
 }
 
 impl Listener {
-    /// The next connection, and a name for who made it.
+    /// The next connection and its remote address.
     pub async fn accept(&self) -> io::Result<(Wire, String)> {
         match self {
             Self::Tcp(listener) => {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_a_killed_process_left_is_taken_over_and_a_living_one_is_not() {
+    async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
         let dir = tempfile::tempdir().unwrap();
         let url = format!("unix://{}", dir.path().join("left.sock").display());
         let endpoints = [Endpoint::parse(&url).unwrap()];

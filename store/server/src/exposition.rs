@@ -1,7 +1,7 @@
-//! Numbers that are counted, and Prometheus' text format for them, version 0.0.4.
+//! Counters, gauges and histograms in the Prometheus text format 0.0.4.
 //!
-//! By hand, because etcd's names do not follow OpenMetrics (gauges that end in `_total`, counters that do not), and
-//! dashboards know these names.
+//! Not built on a library, because dashboards depend on etcd's names, which do not follow OpenMetrics (gauges that end
+//! in `_total`, counters that do not).
 
 use std::{
     fmt::{Display, Write},
@@ -17,7 +17,7 @@ use xebec_store_log::DurationCounts;
 /// The content type of the format.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A number that grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -35,7 +35,7 @@ impl Counter {
     }
 }
 
-/// A number that goes up and down.
+/// A gauge.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Gauge(Arc<AtomicI64>);
 
@@ -60,14 +60,14 @@ impl Gauge {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Counts one until what comes back is dropped.
+    /// Increments the gauge until the guard is dropped.
     pub fn hold(&self) -> HeldGauge {
         self.inc();
         HeldGauge(self.clone())
     }
 }
 
-/// One, counted in a gauge.
+/// Guard that decrements a gauge on drop.
 pub(crate) struct HeldGauge(Gauge);
 
 impl Drop for HeldGauge {
@@ -79,7 +79,7 @@ impl Drop for HeldGauge {
 /// Upper bounds of the buckets for gRPC calls, in seconds (Prometheus' default, as grpc-ecosystem's).
 const CALL_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// Durations by buckets.
+/// A histogram of RPC durations.
 #[derive(Debug, Default)]
 pub(crate) struct CallDurations {
     buckets: [AtomicU64; CALL_SECONDS.len()],
@@ -98,11 +98,10 @@ impl CallDurations {
     }
 }
 
-/// Nanoseconds in a second: a [`Histogram`] of durations counts the one and shows the other.
+/// Scale of a duration [`Histogram`], which counts nanoseconds and exposes seconds.
 pub(crate) const NANOS_PER_SECOND: f64 = 1e9;
 
-/// Counts values up to bounds that double, as nearly all of etcd's histograms have them. The lowest bound is `FIRST`, in the values'
-/// own unit.
+/// A histogram with doubling bounds, like nearly all of etcd's. The lowest bound is `FIRST`, in the unit of the values.
 #[derive(Debug)]
 pub(crate) struct Histogram<const FIRST: u64, const BOUNDS: usize> {
     buckets: [Counter; BOUNDS],
@@ -136,7 +135,7 @@ impl<const FIRST: u64, const BOUNDS: usize> Histogram<FIRST, BOUNDS> {
     }
 }
 
-/// Text in the making.
+/// The output being built.
 #[derive(Debug, Default)]
 pub(crate) struct Exposition(String);
 
@@ -153,13 +152,13 @@ impl Exposition {
         self.0.push('\n');
     }
 
-    /// Begins a family of samples.
+    /// Starts a metric family.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         self.line(format_args!("# HELP {name} {help}"));
         self.line(format_args!("# TYPE {name} {kind}"));
     }
 
-    /// One sample of the family that was begun.
+    /// Writes one sample of the current family.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         let mut text = String::new();
         for (key, value) in labels {
@@ -183,7 +182,7 @@ impl Exposition {
         self.sample(name, &[], value);
     }
 
-    /// A histogram's samples: buckets as pairs of bound and count (not yet summed up), then the sum and the count.
+    /// Writes a histogram's samples: buckets as (bound, non-cumulative count), then the sum and the count.
     pub fn buckets(
         &mut self,
         name: &str,
@@ -210,7 +209,7 @@ impl Exposition {
         self.buckets(name, labels, counts.buckets.iter().copied(), counts.count, counts.sum_seconds);
     }
 
-    /// A histogram; `per_unit` of its values' units make one that is shown.
+    /// Writes a histogram, dividing its values by `per_unit`.
     pub fn histogram<const FIRST: u64, const BOUNDS: usize>(
         &mut self,
         name: &str,
@@ -218,7 +217,7 @@ impl Exposition {
         histogram: &Histogram<FIRST, BOUNDS>,
         per_unit: f64,
     ) {
-        // Read once: the last bucket may not hold more than all.
+        // Read the buckets once, so that none exceeds the total count.
         let counts = histogram.buckets.each_ref().map(Counter::get);
         let count = counts.iter().sum::<u64>() + histogram.beyond.get();
         let bounds = (0..BOUNDS).map(|doublings| (FIRST << doublings) as f64 / per_unit);

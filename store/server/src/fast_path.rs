@@ -1,9 +1,9 @@
-//! Range, Put and Txn, answered without the layers that calls in general pass through.
+//! Fast path for Range, Put and Txn that bypasses the general RPC layers.
 //!
-//! Nearly all that a store is asked is one of these three, and fits into a frame or two. On the general path such a call goes
-//! through two routers, three boxed bodies and a codec made for streams, which cost more than the answer. Here a message
-//! is decoded, the same service is called, and a message is encoded. What [`interceptor`](crate::interceptor) does around every call is done
-//! here as well; whatever is out of the ordinary (compressed messages, another content type) takes the general path.
+//! Nearly all requests are one of these three and fit in a frame or two. The general path adds two routers, three boxed
+//! bodies and a streaming codec, which cost more than serving the request. This path decodes the message, calls the
+//! same service and encodes the response. It repeats what [`interceptor`](crate::interceptor) does for every RPC.
+//! Unusual requests (compressed messages, another content type) take the general path.
 
 use std::{
     convert::Infallible,
@@ -38,20 +38,20 @@ use crate::{
     status,
 };
 
-/// A status code as trailers have it.
+/// The `grpc-status` trailer value for OK.
 static STATUS_OK: HeaderValue = HeaderValue::from_static("0");
 
-/// Key-values that are encoded without further ado: of usual size, less than a millisecond's work.
+/// Maximum key-values encoded on the async thread: under a millisecond at usual sizes.
 const ENCODED_HERE_MAX: usize = 2_000;
 
-/// What a connection is served with.
+/// The service of one connection.
 #[derive(Clone)]
 pub(crate) struct ConnectionService {
-    /// Everything.
+    /// The general path.
     router: Router,
-    /// The calls that need not go through it.
+    /// The fast path, on ports that serve gRPC.
     fast_path: Option<FastPath>,
-    /// Whom the client's certificate names.
+    /// The common name of the client certificate.
     name: Option<CommonName>,
 }
 
@@ -62,12 +62,12 @@ impl From<Router> for ConnectionService {
 }
 
 impl ConnectionService {
-    /// A port that has the gRPC services, beside what else `router` has.
+    /// A service with the fast path in front of `router`.
     pub fn with_fast_path(router: Router, fast_path: FastPath) -> Self {
         Self { router, fast_path: Some(fast_path), name: None }
     }
 
-    /// For a client whose certificate has this name.
+    /// Attaches the common name of the connection's client certificate.
     pub fn for_client(self, name: Option<CommonName>) -> Self {
         Self { name, ..self }
     }
@@ -93,7 +93,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     }
 }
 
-/// A call that is answered here.
+/// An RPC that the fast path serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Range,
@@ -116,11 +116,11 @@ impl Kind {
     }
 }
 
-/// The service behind these calls. Clones share it.
+/// The KV service behind the fast path. Clones share it.
 #[derive(Clone)]
 pub(crate) struct FastPath(Arc<KvService>);
 
-/// A request's body, from a connection or from elsewhere.
+/// A request body, from a connection or in process.
 trait RequestBody: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static {}
 
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static> RequestBody for B {}
@@ -138,14 +138,14 @@ async fn answer_or_pass(
     }
 }
 
-/// An answer as it goes out, in one piece or two. The last one holds its share of the budget of responses.
+/// An encoded response in one or two pieces. The last piece holds the response budget reservation.
 struct Answer {
     head: Bytes,
     body: Bytes,
 }
 
 impl Answer {
-    /// A KV service's answer: its header, and a body that may be shared.
+    /// A KV response from its header and a body that may be shared.
     fn of(header: &ResponseHeader, body: Bytes, share: Option<Reservation>) -> Result<Self, Status> {
         let mut head = encode::head(header, body.len())?;
         if body.len() > COPIED_BYTES_MAX {
@@ -170,7 +170,7 @@ impl FastPath {
         Self(Arc::new(KvService(context)))
     }
 
-    /// These calls before a router with all of them, for whoever carries requests by itself.
+    /// Puts the fast path in front of `router`, for in-process use.
     pub fn before(self, router: Router) -> Router {
         Router::new().fallback(answer_or_pass).with_state((self, router))
     }
@@ -221,7 +221,7 @@ impl FastPath {
 }
 
 impl FastPath {
-    /// A Range, whose key-values are encoded as the store has them, or were before.
+    /// Serves a Range from the list cache, or encodes it directly from the store's types.
     async fn range(&self, request: tonic::Request<RangeRequest>, call: &mut Call) -> Result<Answer, Status> {
         let context = &self.0.0;
         let (view, range) = self.0.open_range(request).await?;
@@ -237,7 +237,7 @@ impl FastPath {
         }
         let (response, share) = range_read::read(context, view, range.clone()).await?;
         let body = if response.kvs.len() > ENCODED_HERE_MAX {
-            // Whoever has written to another connection of this thread would wait for it.
+            // Encoding a large response here would delay the other connections on this thread.
             blocking(move || Ok(encode::range_body(&response))).await?
         } else {
             encode::range_body(&response)
@@ -282,7 +282,7 @@ async fn read_message<B: RequestBody>(mut body: B, context: &Context) -> Result<
     }
 }
 
-/// What was received with `data` behind it, as far as that belongs to the message: these calls have only one.
+/// Appends `data` up to the end of the message; unary RPCs have only one.
 fn joined(received: Bytes, data: Bytes) -> Result<Bytes, Status> {
     if received.is_empty() {
         return Ok(data);
@@ -300,7 +300,7 @@ fn joined(received: Bytes, data: Bytes) -> Result<Bytes, Status> {
     Ok(joined.freeze())
 }
 
-/// The length of the message that begins here, once it is known.
+/// The message length from the prefix, once that is complete.
 fn announced(bytes: &[u8]) -> Result<Option<usize>, Status> {
     match bytes {
         [0, a, b, c, d, ..] => Ok(Some(u32::from_be_bytes([*a, *b, *c, *d]) as usize)),
@@ -311,13 +311,13 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, Status> {
 
 /// The body of a response.
 pub(crate) enum Reply {
-    /// One message and the trailers behind it.
+    /// One message followed by trailers.
     Message(Sending),
-    /// Whatever the general path answers.
+    /// A response of the general path.
     General(Body),
 }
 
-/// A message on its way.
+/// A response being sent.
 pub(crate) struct Sending {
     answer: Answer,
     call: Call,
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn only_plain_calls_of_three_methods_are_taken() {
+    fn only_uncompressed_range_put_and_txn_take_the_fast_path() {
         let grpc = ("content-type", "application/grpc");
         assert_eq!(Kind::of(&request("/etcdserverpb.KV/Put", &[grpc])), Some(Kind::Put));
         assert_eq!(Kind::of(&request("/etcdserverpb.KV/Put", &[grpc, ("grpc-encoding", "identity")])), Some(Kind::Put));
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_joined_however_it_is_cut_and_nothing_behind_it_is_kept() {
+    fn a_message_is_reassembled_however_it_is_split_and_trailing_bytes_are_dropped() {
         let message = [0, 0, 0, 0, 3, 7, 8, 9];
         let stream = [&message[..], &[0, 0, 0, 0, 1, 1]].concat();
         for piece in 1..=stream.len() {
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_announces_its_length() {
+    fn the_length_is_read_from_the_prefix() {
         assert_eq!(announced(&[0, 0, 0, 1]).unwrap(), None);
         assert_eq!(announced(&[0, 0, 0, 1, 2, 9]).unwrap(), Some(258));
         assert_eq!(announced(&[1, 0, 0, 0, 0]).unwrap_err().code(), Code::Internal);

@@ -1,4 +1,4 @@
-//! etcd's command line (etcd `server/embed/config.go`), as far as it means something here.
+//! The flags of etcd (etcd `server/embed/config.go`) that have an effect here.
 
 mod background;
 mod command_line;
@@ -36,18 +36,19 @@ use crate::{
     response_budget::RESPONSE_BYTES_IN_FLIGHT_DEFAULT,
 };
 
-/// Bytes a client's request may have (etcd `--max-request-bytes`).
+/// Default of `--max-request-bytes`, as in etcd.
 pub const MAX_REQUEST_BYTES_DEFAULT: usize = 1536 * 1024;
-/// Operations a transaction may have (etcd `--max-txn-ops`).
+/// Default of `--max-txn-ops`, as in etcd.
 pub const MAX_TXN_OPS_DEFAULT: usize = xebec_store_core::validate::TXN_OPS_MAX_DEFAULT;
 /// Time between progress notifications, if none is set (etcd `progressReportInterval`).
 const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(600);
-/// The shortest time between them (etcd `minWatchProgressInterval`).
+/// Minimum progress notification interval (etcd `minWatchProgressInterval`).
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// etcd's election timeout. Who sets heartbeats only has them fit to that (etcd `server/embed/config.go`, `Validate`).
+/// etcd's default election timeout. An operator who sets only the heartbeat interval chose it to fit this value (etcd
+/// `server/embed/config.go`, `Validate`).
 const ETCDS_ELECTION_MILLIS: &str = "1000";
-/// Where clients find a member that is not told where it is.
+/// The default client URL.
 const CLIENT_URL_DEFAULT: &str = "http://localhost:2379";
 
 /// Flags of `xebec store`, with etcd's names and meanings.
@@ -66,7 +67,8 @@ pub struct Flags {
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
     /// Client URLs to advertise to the cluster and to clients; required with --listen-client-urls.
-    // Before the flag that takes the default away, as with the election timeout below. `check` refuses what is then empty.
+    // Declared before the flag that removes its default, like the election timeout below. `check` rejects an empty
+    // value.
     #[arg(
         long,
         value_delimiter = ',',
@@ -95,7 +97,7 @@ pub struct Flags {
     #[command(flatten)]
     pub membership: MembershipFlags,
     /// Election timeout, in milliseconds; 1000 if only --heartbeat-interval is given.
-    // Before the heartbeats' flag: clap asks whether that is there before it has its own default.
+    // Declared before --heartbeat-interval: clap tests for that flag's presence before applying its default.
     #[arg(
         long,
         default_value_t = xebec_store_raft::ELECTION_MILLIS_DEFAULT,
@@ -124,7 +126,7 @@ pub struct Flags {
     /// Path to an etcd YAML configuration file. If set, other flags and environment variables are ignored.
     #[arg(long)]
     pub config_file: Option<PathBuf>,
-    /// Clients' connections.
+    /// Client connections.
     #[command(flatten)]
     pub connections: ConnectionFlags,
     /// TLS.
@@ -166,26 +168,26 @@ pub struct Flags {
     /// bcrypt cost factor for password hashes, from 4 to 31.
     #[arg(long, default_value_t = BCRYPT_COST_DEFAULT)]
     pub bcrypt_cost: u32,
-    /// The log.
+    /// Logging.
     #[command(flatten)]
     pub log: LogFlags,
     /// etcd feature gates as name=true or name=false, comma-separated.
     #[arg(long, default_value = "")]
     pub feature_gates: FeatureGates,
-    /// Compaction, and checks of the data.
+    /// Auto-compaction and corruption checks.
     #[command(flatten)]
     pub upkeep: BackgroundTaskFlags,
-    /// Flags of etcd's without a meaning here. Last, so that whatever has one comes before.
+    /// etcd flags without an effect here. Declared last, after all flags that have one.
     #[command(flatten)]
     pub elsewhere: EtcdCompatFlags,
 }
 
 impl Flags {
-    /// Reads flags as etcd reads its own: from the words behind the program's name, and from the environment. clap by itself does
-    /// not know all that is written for etcd.
+    /// Parses flags as etcd does, from the arguments after the program name and from the environment. This accepts Go
+    /// flag syntax that clap alone does not.
     ///
     /// # Errors
-    /// clap's, for whoever typed the line.
+    /// Returns clap's usage error if a flag is unknown or its value is invalid.
     pub fn read(
         words: impl IntoIterator<Item = impl Into<OsString>>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -202,7 +204,7 @@ impl Flags {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)))
     }
 
-    /// What `--watch-progress-notify-interval` comes to (etcd `v3rpc/watch.go`, `NewWatchServer`).
+    /// The effective `--watch-progress-notify-interval` (etcd `v3rpc/watch.go`, `NewWatchServer`).
     pub(crate) fn progress_interval(&self) -> Duration {
         match self.watch_progress_notify_interval {
             Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
@@ -216,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_says_where_to_listen_for_clients_has_to_say_where_they_find_the_member() {
+    fn listen_client_urls_requires_advertise_client_urls() {
         let judge = |words: &[&str]| check(&Flags::read(words, []).unwrap());
         let (listen, advertise) = ("--listen-client-urls=http://0.0.0.0:1", "--advertise-client-urls=http://m1:1");
         assert!(judge(&[listen]).unwrap_err().starts_with("--advertise-client-urls is required"));
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_alone_are_set_beside_etcds_election_timeout() {
+    fn setting_only_the_heartbeat_selects_etcds_election_timeout() {
         let millis = |words: &[&str]| {
             let flags = Flags::read(words, []).unwrap();
             check(&flags).unwrap();
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_told_at_etcds_pace_whatever_is_set() {
+    fn the_progress_interval_has_etcds_default_and_minimum() {
         let interval = |text: &str| {
             let words = ["store".to_owned(), format!("--watch-progress-notify-interval={text}")];
             from_words(words.into()).unwrap().progress_interval()

@@ -1,10 +1,10 @@
-//! Splitting a watch response that is too large for one message, for clients that asked for it.
+//! Splits oversized watch responses for clients that enabled fragmentation.
 
 use prost::{Message, encoding::encoded_len_varint};
 use xebec_proto::etcdserverpb::WatchResponse;
 
-/// Splits a response as etcd does (`v3rpc/watch.go`, `sendFragments`): parts stay below `bytes_max` unless one event
-/// alone does not; all but the last say that more follow. Here even one revision's events may be torn apart.
+/// Splits a response as etcd does (`v3rpc/watch.go`, `sendFragments`). Each part stays below `bytes_max` unless a
+/// single event exceeds it, and all but the last have `fragment` set. The events of one revision may be split.
 pub(crate) fn split(response: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < bytes_max || response.events.len() < 2 {
         return vec![response];
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_split_below_the_limit_and_only_the_last_part_says_so() {
+    fn a_response_is_split_below_the_limit_and_only_the_last_part_is_final() {
         let table: [(&[usize], &[usize]); 6] = [
             (&[50], &[1]),
             (&[5_000], &[1]),

@@ -1,4 +1,4 @@
-//! HTTP/2 frame by frame, for tests that send what no client library would.
+//! Raw HTTP/2 frames, for tests that send what no client library would.
 
 // Types of frames, and a flag (RFC 9113, 6).
 pub const DATA: u8 = 0;
@@ -16,7 +16,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// What a client sends who begins with these frames.
+/// The client preface followed by these frames.
 pub fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[]), frames.concat()].concat()
 }

@@ -1,4 +1,4 @@
-//! Entrances for `fuzz/`: what decodes bytes from clients and operators, as the server uses it.
+//! Entry points for `fuzz/`: the server's decoders of client and operator input.
 
 use std::{
     path::{Path, PathBuf},
@@ -32,7 +32,7 @@ use crate::{
 pub enum Checked {
     /// A read.
     Range(Range),
-    /// What would be proposed.
+    /// A command to propose.
     Command(Command),
 }
 
@@ -40,10 +40,10 @@ pub enum Checked {
 pub const KV_MESSAGES: [&str; 5] =
     ["RangeRequest", "PutRequest", "DeleteRangeRequest", "TxnRequest", "CompactionRequest"];
 
-/// Decodes a request of the KV service, validates it and turns it into what the store evaluates, as `kv.rs` does.
+/// Decodes and validates a KV request and converts it for evaluation, as `kv.rs` does.
 ///
 /// # Errors
-/// What a client would be told.
+/// The status that a client would get.
 pub fn check_kv(message: usize, bytes: &[u8]) -> Result<Checked, String> {
     let malformed = |error: prost::DecodeError| error.to_string();
     let refused = |refusal: xebec_store_core::RequestError| refusal.to_string();
@@ -79,10 +79,10 @@ pub fn check_kv(message: usize, bytes: &[u8]) -> Result<Checked, String> {
     Ok(Checked::Command(command))
 }
 
-/// Everything that a client port serves, gRPC and plain HTTP, without a port.
+/// The gRPC and HTTP services of a client port, without a listener.
 ///
 /// # Errors
-/// If the flags ask for tokens that cannot be made.
+/// If the token flags are invalid.
 pub fn front(member: &Member, flags: &Flags) -> Result<Router, Error> {
     let authenticator = Arc::new(Authenticator::new(flags)?);
     let context = Context::new(member.clone(), limits(flags), authenticator);
@@ -96,7 +96,7 @@ pub fn gateway_paths() -> impl Iterator<Item = (String, String)> {
     gateway::paths()
 }
 
-/// Runs a member alone, in this directory, until it leads. No port is opened.
+/// Starts a single-member cluster in this directory and waits until it leads. Opens no port.
 ///
 /// # Errors
 /// If it cannot start.
@@ -106,7 +106,7 @@ pub async fn lone_member(flags: &Flags, data_dir: PathBuf) -> Result<Member, Err
     let member = xebec_store_raft::start(initial::member_config(&flags, dialer)?).await?;
     let leads = async {
         let led = member.leaders().wait_for(Option::is_some).await.is_ok();
-        // As `run.rs` does. Until it is recorded whose the id is, anybody who asks may take it.
+        // As in `run.rs`. Until the incarnation is recorded, any caller could register the member ID.
         member.publish(&flags.name, &flags.advertise_client_urls).await;
         led
     };
@@ -114,10 +114,10 @@ pub async fn lone_member(flags: &Flags, data_dir: PathBuf) -> Result<Member, Err
     if led { Ok(member) } else { Err(Error::Stopped("the member did not become leader".to_owned())) }
 }
 
-/// Flags as words, checked as at the start; each word is one argument.
+/// Parses and validates command line arguments as at startup.
 ///
 /// # Errors
-/// What an operator would be told.
+/// The message that an operator would get.
 pub fn read_flags(words: &[String]) -> Result<Flags, String> {
     let program = std::iter::once("store".to_owned());
     let flags = flags::from_words(program.chain(words.iter().cloned()).collect())?;
@@ -125,10 +125,10 @@ pub fn read_flags(words: &[String]) -> Result<Flags, String> {
     Ok(flags)
 }
 
-/// A `--config-file`'s text, checked as at the start.
+/// Parses and validates the text of a `--config-file` as at startup.
 ///
 /// # Errors
-/// What an operator would be told.
+/// The message that an operator would get.
 pub fn read_config(text: &str) -> Result<Flags, String> {
     let flags = flags::parse_config(text)?;
     look_at(&flags)?;
@@ -147,11 +147,11 @@ fn look_at(flags: &Flags) -> Result<(), String> {
     Ok(())
 }
 
-/// The answers of a discovery service, as `RangeResponse`s: the cluster's size, and its members. Reads them for the
-/// member that is registered under `own_key`; whether it knows its cluster by them.
+/// Parses a discovery service's `RangeResponse`s (cluster size and members) for the member registered under `own_key`;
+/// returns whether the cluster is complete.
 ///
 /// # Errors
-/// What an operator would be told.
+/// The message that an operator would get.
 pub fn read_discovery(size: &[u8], members: &[u8], own_key: &str) -> Result<bool, String> {
     let decode = |bytes: &[u8]| pb::RangeResponse::decode(bytes).map_err(|error| error.to_string());
     match discovery::read_answers(&decode(size)?, decode(members)?, own_key)? {
@@ -160,12 +160,12 @@ pub fn read_discovery(size: &[u8], members: &[u8], own_key: &str) -> Result<bool
     }
 }
 
-/// A checker of signed tokens whose secret is known, and a signer to go with it.
+/// A JWT verifier and signer with a fixed secret.
 #[derive(Debug)]
 pub struct SignedTokens(TokenChecker);
 
 impl SignedTokens {
-    /// By HMAC with SHA-256.
+    /// Uses HMAC-SHA-256.
     #[must_use]
     pub fn new() -> Self {
         Self(TokenChecker::new(b"a secret of the fuzzer's"))
@@ -177,7 +177,7 @@ impl SignedTokens {
         self.0.accepts(token)
     }
 
-    /// A token with this header and these claims, both JSON or not, and the right signature.
+    /// A correctly signed token with this header and these claims, which need not be JSON.
     #[must_use]
     pub fn sign(&self, header: &[u8], claims: &[u8]) -> String {
         self.0.sign(header, claims)
@@ -190,18 +190,18 @@ impl Default for SignedTokens {
     }
 }
 
-/// `--auth-token`, and keys of tokens in PEM.
+/// Parses an `--auth-token` value and PEM keys.
 ///
 /// # Errors
-/// What an operator would be told.
+/// The message that an operator would get.
 pub fn read_token_options(options: &str, pem: &[u8]) -> Result<(), String> {
     auth::read_token_options(options, pem)
 }
 
-/// Restores a snapshot into a directory, as `xebec store snapshot restore` does, without looking at its checksum.
+/// Restores a snapshot as `xebec store snapshot restore --skip-hash-check` does.
 ///
 /// # Errors
-/// What an operator would be told.
+/// The message that an operator would get.
 pub fn restore(file: &Path, data_dir: PathBuf) -> Result<(), String> {
     let member = NewMemberFlags {
         data_dir: Some(data_dir),

@@ -1,8 +1,8 @@
-//! The JSON gateway under `/v3/`: what grpc-gateway is to etcd (etcd `server/embed/serve.go`, `registerGateway`).
+//! The JSON gateway under `/v3/`, the equivalent of etcd's grpc-gateway (etcd `server/embed/serve.go`,
+//! `registerGateway`).
 //!
-//! It knows no method by itself: a path names one, the descriptors say what its messages are, and the call goes through
-//! the same services as everybody's, in gRPC's own encoding. So a service that is added is reached by one more path, and
-//! every path by WebSocket as well.
+//! It has no per-method code: a path names the method, the descriptors define its messages, and the RPC goes through
+//! the regular gRPC services. A new method needs only a new path. Every path is also reachable over WebSocket.
 
 mod call;
 mod codec;
@@ -30,7 +30,7 @@ use tonic::{Code, Status};
 
 use failure::Failure;
 
-/// Bytes that JSON may take for each byte of a message (base64, field names), and the least it may take.
+/// JSON size limit per message byte (base64, field names), and the minimum limit.
 const JSON_BYTES_PER_BYTE: usize = 2;
 const JSON_BYTES_MIN: usize = 1 << 20;
 
@@ -38,11 +38,11 @@ const JSON_BYTES_MIN: usize = 1 << 20;
 pub(crate) struct Gateway {
     /// The gRPC services.
     services: Router,
-    /// By path. Descriptors take 5 MB: whoever is never asked in JSON does without.
+    /// Methods by path. Loaded on first use, because the descriptors take 5 MB.
     methods: LazyLock<HashMap<&'static str, MethodDescriptor>>,
-    /// Bytes of JSON of one message.
+    /// Maximum JSON size of one message.
     json_bytes_max: usize,
-    /// Places for WebSockets.
+    /// Limits open WebSockets.
     websockets: Arc<Semaphore>,
     /// Cancelled when the server stops.
     stopped: CancellationToken,
@@ -79,7 +79,7 @@ pub(crate) fn paths() -> impl Iterator<Item = (String, String)> {
     paths::PATHS.iter().map(|(path, service, method)| (format!("/v3/{path}"), format!("{service}.{method}")))
 }
 
-/// The gateway's routes before these services, until they stop. `/v3beta/` is etcd's older name for `/v3/`.
+/// The gateway's routes in front of these services. `/v3beta/` is etcd's older name for `/v3/`.
 pub(crate) fn routes(services: Router, request_bytes_max: usize, stopped: CancellationToken) -> Router {
     let gateway = Arc::new(Gateway::new(services, request_bytes_max, stopped));
     Router::new().route("/v3/{*path}", any(handle)).route("/v3beta/{*path}", any(handle)).with_state(gateway)

@@ -18,7 +18,7 @@ use crate::{
     status::{self, IntoStatus},
 };
 
-/// What is asked of a member before it counts as alive or ready.
+/// One liveness or readiness check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
     DataCorruption,
@@ -60,7 +60,7 @@ pub(crate) fn routes(context: Context) -> Router {
     router.with_state(context)
 }
 
-/// As Go's `http.Error` answers.
+/// An error response in the format of Go's `http.Error`.
 pub(crate) fn plain_error(code: StatusCode, text: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8")),
@@ -189,8 +189,8 @@ impl Check {
                 if keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
-                // Not in `/health`, by which some restart a member: it would come back with the same disk, or not at all. And who is
-                // alone has nobody to send clients to.
+                // Not part of `/health`, which is used for restarts, and a restart does not fix the disk. A single
+                // member stays ready, since clients have no alternative.
                 let has_others =
                     context.member.cluster_members().members().iter().filter(|member| !member.is_learner).count() > 1;
                 match keyspace.damage().filter(|_| has_others) {

@@ -15,7 +15,7 @@ use crate::{
     version::{CLUSTER_VERSION, SERVER_VERSION},
 };
 
-/// Everything that is no gRPC.
+/// All HTTP endpoints.
 pub(crate) fn routes(context: Context) -> Router {
     let told = Router::new().route("/version", get(version)).route("/debug/vars", get(variables));
     let told = told.with_state(context.clone());
@@ -28,7 +28,7 @@ pub(crate) fn metric_routes(context: Context) -> Router {
     metrics.merge(health::routes(context))
 }
 
-/// The answer to a path that is not there.
+/// The 404 response.
 pub(crate) async fn not_found() -> Response {
     health::plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }
@@ -48,7 +48,7 @@ async fn variables(State(context): State<Context>) -> Response {
     let (status, member) = (context.member.status(), &context.member);
     let leader = member.leaders().borrow().map(|leader| format!("{leader:x}"));
     let text = json!({
-        // The program only: behind it may stand a password, and anybody may ask here.
+        // Only the program name: arguments may contain a password, and this endpoint is unauthenticated.
         "cmdline": std::env::args().take(1).collect::<Vec<_>>(),
         "raft.status": {
             "id": format!("{:x}", member.id()),

@@ -1,4 +1,4 @@
-//! A member's client services without a port, for a simulation that carries calls by itself.
+//! A member's client services without a listener, for the simulator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,11 +14,10 @@ use crate::{
     run::{client_router, limits},
 };
 
-/// What a member serves on its client port, with the limits that the flags give. From here on it also compares what it holds
-/// with the other members, as every member does.
+/// The services of the client port, with the limits from the flags. Also starts the consistency check.
 ///
 /// # Errors
-/// If the flags ask for tokens that cannot be made.
+/// If the token flags are invalid.
 pub fn client_services(member: &Member, flags: &Flags) -> Result<Router, Error> {
     let authenticator = Arc::new(Authenticator::new(flags)?);
     let context = Context::new(member.clone(), limits(flags), authenticator);

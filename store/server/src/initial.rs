@@ -1,5 +1,5 @@
-//! How a member comes into its cluster: etcd's flags for it, and what they mean together
-//! (etcd `server/embed/config.go`, `server/config/config.go`).
+//! Bootstrap and membership flags, and the member configuration derived from them (etcd `server/embed/config.go`,
+//! `server/config/config.go`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,9 +16,9 @@ use crate::{
     run::Error,
 };
 
-/// Learners a cluster may have at a time (etcd `membership.DefaultMaxLearners`).
+/// Default of `--max-learners` (etcd `membership.DefaultMaxLearners`).
 const LEARNERS_MAX_DEFAULT: usize = 1;
-/// Members that have been in contact for less do not count when the quorum is protected (etcd `HealthInterval`).
+/// Minimum connection time for a member to count in the strict reconfiguration check (etcd `HealthInterval`).
 const CONTACT_MIN: Duration = Duration::from_secs(5);
 
 /// Flags about membership.
@@ -38,8 +38,7 @@ pub struct MembershipFlags {
     pub discovery: DiscoveryFlags,
 }
 
-/// What the member needs to know. Flags about a cluster's beginning count only as long as the data directory holds no
-/// member of one.
+/// Builds the member's configuration. The bootstrap flags apply only while the data directory is uninitialized.
 pub(crate) fn member_config(flags: &Flags, dialer: Dialer) -> Result<MemberConfig, Error> {
     let data_dir = flags.data_dir();
     let initial_cluster = if is_initialized(&data_dir)? {
@@ -96,12 +95,12 @@ fn first_members(flags: &Flags) -> Result<BTreeMap<String, Vec<String>>, Error> 
     Ok(initial_cluster)
 }
 
-/// Whether two lists of URLs are the same, though written differently (etcd `pkg/netutil/netutil.go`, `URLStringsEqual`).
+/// Whether two URL lists resolve to the same addresses (etcd `pkg/netutil/netutil.go`, `URLStringsEqual`).
 fn are_same_places(some: &[String], others: &[String]) -> bool {
     some.len() == others.len() && some.iter().all(|url| others.iter().any(|other| is_same_place(url, other)))
 }
 
-/// Whether two URLs lead to the same address in the same way. Blocks, for DNS may be asked.
+/// Whether two URLs have the same scheme and resolve to a common address. May block on DNS.
 pub(crate) fn is_same_place(url: &str, other: &str) -> bool {
     let addresses = |url: &str| -> BTreeSet<(bool, SocketAddr)> {
         match Endpoint::parse(url) {
@@ -132,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_the_same_if_they_lead_to_the_same_place() {
+    fn urls_are_equal_if_they_resolve_to_the_same_address() {
         assert!(is_same_place("http://localhost:2380", "http://127.0.0.1:2380"));
         for other in ["https://127.0.0.1:2380", "http://127.0.0.1:2381", "http://127.0.0.2:2380", "unix://x"] {
             assert!(!is_same_place("http://127.0.0.1:2380", other), "{other}");

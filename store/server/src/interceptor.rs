@@ -1,5 +1,5 @@
-//! What happens around every gRPC call (etcd `server/etcdserver/api/v3rpc/interceptor.go`): it is counted, a client that
-//! wants a leader is refused or sent away while there is none, and what a response holds is held until it is sent.
+//! The interceptor of every gRPC call (etcd `server/etcdserver/api/v3rpc/interceptor.go`). It records metrics, rejects
+//! or ends calls that require a leader while there is none, and holds a response's budget until it is sent.
 
 use std::{
     pin::Pin,
@@ -28,12 +28,12 @@ use crate::{
     status::{self, IntoStatus},
 };
 
-/// Metadata with which a client refuses members that see no leader (etcd `rpctypes.MetadataRequireLeaderKey`).
+/// Metadata by which a client requires a leader (etcd `rpctypes.MetadataRequireLeaderKey`).
 const REQUIRE_LEADER_KEY: &str = "hasleader";
 /// Election timeouts without a leader after which streams that require one end (etcd `maxNoLeaderCnt`).
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
-/// Around every call of the client port's gRPC services.
+/// Middleware for the client port's gRPC services.
 pub(crate) async fn intercept(State(context): State<Context>, request: Request, next: Next) -> Response {
     let mut call = Call::begin(&context.metrics, request.uri().path(), request.headers());
     let is_stream = call.method.as_ref().is_some_and(|method| method.is_stream);
@@ -77,7 +77,7 @@ fn counted(body: Body, method: Arc<Method>) -> Body {
     }))
 }
 
-/// Why a stream must not go on, as soon as there is a reason.
+/// Resolves with the status that must end a stream.
 async fn ending(context: Context, needs_leader: bool) -> Status {
     let health = context.health.clone();
     tokio::select! {
@@ -86,7 +86,7 @@ async fn ending(context: Context, needs_leader: bool) -> Status {
     }
 }
 
-/// Ends when there was no leader for three election timeouts.
+/// Resolves after three election timeouts without a leader.
 async fn leaderless(context: Context) {
     let patience = context.limits.election_timeout * LEADERLESS_TIMEOUTS;
     let mut leaders = context.member.leaders();
@@ -103,14 +103,14 @@ async fn leaderless(context: Context) {
 
 type Ending = Pin<Box<dyn Future<Output = Status> + Send>>;
 
-/// A response on its way.
+/// A response body being sent.
 struct Answer {
     inner: Body,
     call: Call,
-    /// Those of a stream.
+    /// Tracks the message boundaries of a stream.
     messages: Messages,
     ending: Option<Ending>,
-    /// The response's shares of the budget, each held until its message is sent.
+    /// The response's budget reservations, each held until its message is sent.
     shares: Option<Shares>,
     is_over: bool,
 }
@@ -126,7 +126,8 @@ impl http_body::Body for Answer {
         if self.is_over {
             return Poll::Ready(None);
         }
-        // The rest of a message is ready at once; a client that got its beginning alone would not look for the reason.
+        // End only at a message boundary. The rest of a message is always ready, and a client that got half of one
+        // would not read the status.
         if self.messages.are_whole()
             && let Some(ending) = &mut self.ending
             && let Poll::Ready(status) = ending.as_mut().poll(cx)
@@ -144,7 +145,7 @@ impl http_body::Body for Answer {
                     }
                 } else if let Some(trailers) = frame.trailers_ref() {
                     self.call.note(trailers);
-                    // Asked again, a stream that has failed would fail for ever.
+                    // A failed stream would return its error on every further poll.
                     self.is_over = true;
                 }
             }

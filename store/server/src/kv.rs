@@ -21,13 +21,13 @@ use crate::{
 
 pub(crate) struct KvService(pub Context);
 
-/// An outcome of another kind than the command asked for is a defect of the apply path.
+/// The error for a response type that does not match its command, which is a bug in the apply path.
 fn mismatch() -> Status {
     tracing::error!("response type does not match the command");
     Status::internal("etcdserver: internal error")
 }
 
-/// Why a physical compaction is not answered. Never with NOSPACE, which would say that it was refused: it has been applied.
+/// The error of an incomplete physical compaction. Never NOSPACE, which would imply that the compaction was rejected.
 fn not_removed(error: io::Error) -> Status {
     tracing::warn!(
         error = &error as &dyn Error,
@@ -41,7 +41,7 @@ fn not_removed(error: io::Error) -> Status {
 }
 
 impl KvService {
-    /// What a Range reads, and the view to read it in, once its sender may.
+    /// Validates and authorizes a Range, and returns it with the view to read.
     pub async fn open_range(&self, request: Request<pb::RangeRequest>) -> Result<(Arc<View>, Range), Status> {
         self.0.check_leader(request.metadata())?;
         let credentials = Credentials::of(&request);
@@ -58,7 +58,7 @@ impl KvService {
         Ok((view, range))
     }
 
-    /// Proposes a transaction that comes from a request of so many bytes.
+    /// Proposes a write transaction, given the size of its request.
     async fn write_txn(
         &self,
         credentials: &Credentials,
@@ -180,7 +180,7 @@ impl Kv for KvService {
             return Err(mismatch());
         };
         if request.physical {
-            // The proposal has waited for this member to apply it, but gives up in silence; here that has to be an error.
+            // The proposal's own wait for the local apply times out silently; here that must be an error.
             self.0.view(false).await?;
             self.0.member.clean_keyspace_now().await.map_err(not_removed)?;
         }

@@ -27,25 +27,25 @@ use crate::{
 
 /// Bytes a lease takes on disk.
 const LEASE_BYTES: usize = 64;
-/// Bytes that a lease in a list takes, and a key beside its own, before and after they are encoded.
+/// Budgeted bytes per listed lease, or per listed key on top of its length, including the encoded copy.
 const LISTED_BYTES: usize = 32;
-/// Tries to find an id that no lease has.
+/// Maximum attempts to find an unused lease ID.
 const ID_ATTEMPTS_MAX: u64 = 8;
-/// Keep-alives of one stream that are under way. Answers keep their order.
+/// Maximum in-flight keep-alives per stream. Responses keep their order.
 const RENEWALS_AHEAD_MAX: usize = 256;
-/// How often, and how long at most, is looked whether the keys of a lease that has run out are gone.
+/// Poll interval and timeout of the wait for an expired lease's keys to be deleted.
 const END_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const END_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct LeaseService(pub Context);
 
-/// The smallest TTL of an etcd whose timings nobody has set: 100 ms and 1 s.
+/// etcd's minimum TTL with its default timings of 100 ms and 1 s.
 const ETCDS_TTL_SECONDS_MIN: i64 = 2;
 
-/// The smallest TTL: one and a half election timeouts, in whole seconds. As etcd counts it, in whole heartbeats: what does not fill
-/// one is lost twice (`server/embed/config.go`, `ElectionTicks`; `server/etcdserver/server.go`, `minTTL`).
+/// The minimum TTL: one and a half election timeouts, rounded up to seconds. Computed in whole heartbeats and truncated
+/// twice, as in etcd (`server/embed/config.go`, `ElectionTicks`; `server/etcdserver/server.go`, `minTTL`).
 ///
-/// Where nobody has set either, leases are as with an etcd that is left alone, though this store elects sooner.
+/// With default timings it equals etcd's default, although this store's election timeout is shorter.
 fn ttl_seconds_min(heartbeat_interval: Duration, election_timeout: Duration) -> i64 {
     let is_left_alone = heartbeat_interval.as_millis() == u128::from(HEARTBEAT_MILLIS_DEFAULT)
         && election_timeout.as_millis() == u128::from(ELECTION_MILLIS_DEFAULT);
@@ -58,8 +58,8 @@ fn ttl_seconds_min(heartbeat_interval: Duration, election_timeout: Duration) -> 
     i64::try_from(millis.div_ceil(1_000)).unwrap_or(i64::MAX)
 }
 
-/// Renews a lease; the seconds it has, or 0 for one that does not exist. A lease that has run out is answered when its keys are gone,
-/// too (etcd `lessor.Renew`): whoever then registers anew finds the place free.
+/// Renews a lease and returns its TTL, or 0 if it does not exist. For an expired lease it waits until the keys are
+/// deleted (etcd `lessor.Renew`), so that a client that registers again finds them gone.
 async fn renew(context: &Context, id: LeaseId) -> Result<i64, Status> {
     let deadline = Instant::now() + END_WAIT_MAX;
     loop {
@@ -92,7 +92,7 @@ impl Lease for LeaseService {
         self.0.check_health()?;
         self.0.authorize(&Credentials::of(&request), Demand::Known).await?;
         let request = request.into_inner();
-        // One that is too large is refused where the grant is applied: as in etcd, alarms come first.
+        // A TTL that is too large is rejected at apply time: as in etcd, alarms take precedence.
         let limits = &self.0.limits;
         let ttl_seconds = request.ttl.max(ttl_seconds_min(limits.heartbeat_interval, limits.election_timeout));
         self.0.check_quota(LEASE_BYTES).await?;
@@ -145,15 +145,17 @@ impl Lease for LeaseService {
             async move {
                 let id = request?.id;
                 context.authorize_renewal(&credentials, LeaseId(id)).await?;
-                // Taken before the lease is renewed, so that nobody sees a lease alive at a revision behind its end.
+                // Read before the renewal, so that the response never shows a lease alive at a revision after its
+                // expiry.
                 let revision = context.member.keyspace().view().current_revision();
                 let ttl = renew(&context, LeaseId(id)).await?;
                 Ok(pb::LeaseKeepAliveResponse { header: Some(context.header(revision)), id, ttl })
             }
         });
-        // Clients keep all their leases alive on one stream: one by one, each would wait for a quorum of its own.
+        // Clients keep all their leases alive on one stream. Sequential renewals would each wait for their own quorum
+        // round.
         let answers = answers.buffered(RENEWALS_AHEAD_MAX);
-        // A client keeps its stream for as long as it lives: a stopping server must end it.
+        // Clients never close this stream, so a stopping server must.
         Ok(Response::new(Box::pin(answers.take_until(stopped.cancelled_owned()))))
     }
 

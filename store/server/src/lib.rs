@@ -1,7 +1,7 @@
-//! The store's server: etcd v3 over gRPC, its HTTP endpoints and its command line, on top of the replicated keyspace.
+//! The store's server: etcd v3 over gRPC, the HTTP endpoints and the command line, on top of the replicated keyspace.
 //!
-//! One file per service; `convert` turns messages into commands, `status` holds every error text clients match on,
-//! `listen` the ports, `run` puts it together.
+//! There is one file per service. `convert` turns messages into commands, `status` holds the error texts that clients
+//! match, `listen` serves the ports, and `run` wires everything together.
 
 #![forbid(unsafe_code)]
 

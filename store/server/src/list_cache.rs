@@ -1,8 +1,8 @@
-//! Lists that are asked for again and again, kept as they were encoded.
+//! Cache of encoded responses to frequently repeated list requests.
 //!
-//! Whoever lists a prefix is seldom alone: every replica of a controller does, and every API server that starts. A list that is asked for
-//! a second time is kept, and answers from then on for as long as the event log shows that nothing in its range has changed. So
-//! writes pay nothing for it, and what the event log cannot vouch for is read again.
+//! Many clients list the same prefix: every replica of a controller, and every starting API server. A list is cached on
+//! its second request, and served for as long as the event log shows no change in its range. Writes pay nothing for
+//! this; a list that the event log cannot confirm is read again.
 
 use std::collections::VecDeque;
 
@@ -10,16 +10,16 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use xebec_store_core::{KeyRange, Range, Revision};
 
-/// Bytes of one list, of all, and how many there may be.
+/// Limits on the bytes of one list, the bytes of all lists, and their number.
 const LIST_BYTES_MAX: usize = 1 << 20;
 const BYTES_MAX: usize = 8 << 20;
 const LISTS_MAX: usize = 64;
-/// Ranges that are remembered for having been asked for once.
+/// Maximum remembered ranges that were requested once.
 const ASKED_MAX: usize = 64;
-/// Revisions that are looked through for changes of a list. Where more have passed, reading is as quick.
+/// Maximum revisions scanned to validate a cached list. Beyond that, reading it again is as fast.
 const REVISIONS_MAX: i64 = 1_024;
 
-/// A list and the revisions at which it was true.
+/// A cached list and the revisions at which it is valid.
 struct List {
     range: Range,
     from: Revision,
@@ -28,7 +28,7 @@ struct List {
 }
 
 impl List {
-    /// Whether it answers nobody any more, since too much has been written after it was asked for last.
+    /// Whether too many revisions have passed since its last use for it to be validated.
     fn is_outdated(&self, revision: Revision) -> bool {
         revision.0 - self.through.0 > REVISIONS_MAX
     }
@@ -36,24 +36,24 @@ impl List {
 
 #[derive(Default)]
 struct Lists {
-    /// The latest used first.
+    /// Most recently used first.
     kept: VecDeque<List>,
     bytes: usize,
     asked: VecDeque<Range>,
 }
 
-/// The lists of a server.
+/// The list cache of a server.
 #[derive(Default)]
 pub(crate) struct ListCache(Mutex<Lists>);
 
-/// Whether a range may be kept: several keys, at the present.
+/// Whether a range is cacheable: several keys, at the current revision.
 fn is_list(range: &Range) -> bool {
     !matches!(range.range, KeyRange::Key(_)) && range.revision.0 <= 0
 }
 
 impl ListCache {
-    /// The body of the answer to `range` at `revision`, if it is here. `is_unchanged` vouches that nothing of a range has changed after
-    /// one revision through another (see [`EventLog::has_changed`](xebec_store_core::EventLog::has_changed)).
+    /// The cached response body for `range` at `revision`. `is_unchanged` confirms that a range has not changed between
+    /// two revisions (see [`EventLog::has_changed`](xebec_store_core::EventLog::has_changed)).
     pub fn find(
         &self,
         range: &Range,
@@ -76,14 +76,14 @@ impl ListCache {
             list.through = revision;
         }
         let body = list.body.clone();
-        // A step towards the front, so that one use does not displace what is used often.
+        // Move up one position only, so that a single use does not displace hot entries.
         if at > 0 {
             lists.kept.swap(at, at - 1);
         }
         Some(body)
     }
 
-    /// Keeps the body of an answer that was read at `revision`, if it was asked for before.
+    /// Caches a response body read at `revision`, if the range was requested before.
     pub fn offer(&self, range: &Range, revision: Revision, body: &Bytes) {
         if !is_list(range) || body.len() > LIST_BYTES_MAX {
             return;
@@ -108,7 +108,7 @@ impl ListCache {
         }
     }
 
-    /// Drops what answers nobody any more, now that writes have come as far as `revision`.
+    /// Evicts the lists that are outdated at `revision`.
     pub fn forget_outdated(&self, revision: Revision) {
         let mut lists = self.0.lock();
         lists.kept.retain(|list| !list.is_outdated(revision));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_kept_once_it_was_asked_for_twice_and_until_it_changes() {
+    fn a_list_is_cached_from_its_second_request_until_it_changes() {
         let mut store = MemoryStore::default();
         let mut events = EventLog::new(EventLogOptions::default(), store.current_revision());
         let (lists, range) = (ListCache::default(), Range::new(KeyRange::prefix(b"a/")));
@@ -147,16 +147,16 @@ mod tests {
         assert_eq!(find(Revision(2), &events), Some(body.clone()));
         put(&mut store, &mut events, "b/1");
         assert_eq!(find(Revision(3), &events), Some(body.clone()));
-        // A reader that holds an older view is told the same, one from before the list was read is not.
+        // A reader with an older view gets the same list, unless the view predates the list.
         assert_eq!((find(Revision(2), &events), find(Revision(1), &events)), (Some(body.clone()), None));
-        // The event log has not heard of this revision yet.
+        // The event log does not have this revision yet.
         assert_eq!(find(Revision(4), &events), None);
         put(&mut store, &mut events, "a/1");
         assert_eq!((find(Revision(4), &events), find(Revision(3), &events)), (None, Some(body)));
     }
 
     #[test]
-    fn lists_have_a_bound() {
+    fn the_cache_is_bounded() {
         let lists = ListCache::default();
         let body = Bytes::from(vec![0; LIST_BYTES_MAX]);
         let range = |number: u8| Range::new(KeyRange::prefix(&[number]));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_answer_nobody_any_more_are_forgotten() {
+    fn outdated_lists_are_evicted() {
         let lists = ListCache::default();
         let ranges = [b"a/", b"b/"].map(|prefix| Range::new(KeyRange::prefix(prefix)));
         for range in ranges.iter().chain(&ranges) {

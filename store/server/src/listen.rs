@@ -1,4 +1,4 @@
-//! Ports: HTTP/1.1 and HTTP/2 side by side, with or without TLS.
+//! Serves HTTP/1.1 and HTTP/2 on a port, with or without TLS.
 
 use std::{
     io::{self, ErrorKind},
@@ -33,28 +33,28 @@ use crate::{
     peer_san::{self, SanMismatch},
 };
 
-/// Files that no port takes from the process: as many tables as RocksDB keeps open (`store/disk/src/options.rs`), and for the rest what
-/// etcd keeps back (`server/embed/etcd.go`, `reservedInternalFDNum`).
+/// File descriptors not available for connections: RocksDB's open SST files (`store/disk/src/options.rs`), plus etcd's
+/// reserve (`server/embed/etcd.go`, `reservedInternalFDNum`).
 const FILES_RESERVED: u64 = 1_024 + 150;
-/// How often it is said that a port is full.
+/// Minimum interval between log lines about a full port.
 const FULL_REMINDER: Duration = Duration::from_secs(60);
 /// HTTP/2 windows, in bytes.
 const WINDOW_BYTES: u32 = 1 << 20;
 /// Bounds of [`ConnectionLimits::resets_max`], in streams of one connection.
 const RESETS_MAX_LOWEST: usize = 1_024;
 const RESETS_MAX_HIGHEST: usize = 10_000;
-/// A TLS handshake that takes longer is given up.
+/// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long open requests may go on when the server stops.
+/// Grace period for in-flight requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause after accepting failed, usually for want of file descriptors.
+/// Pause after a failed accept, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What one connection may do, and when it counts as dead.
+/// Limits and keep-alive of one connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnectionLimits {
     streams_max: u32,
-    /// Silence after which a connection is probed; `None`: never.
+    /// Idle time after which a connection is pinged; `None` disables pings.
     probe_after: Option<Duration>,
     probe_timeout: Duration,
 }
@@ -67,7 +67,7 @@ impl Default for ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// As the flags have them.
+    /// The limits from the flags.
     pub fn of(flags: &ConnectionFlags) -> Self {
         let interval = flags.grpc_keepalive_interval;
         Self {
@@ -77,16 +77,16 @@ impl ConnectionLimits {
         }
     }
 
-    /// Streams that may end amiss before the connection does, and all watches on it: those that the client cancels before they are
-    /// taken up, at a time (h2: 20, which a client has cancelled in no time while the server is busy), and those that are refused or
-    /// get frames after their end, in the connection's whole life (hyper: 1,024). grpc-go counts neither. Some bound there must be:
-    /// each takes memory (CVE-2023-44487, RUSTSEC-2024-0003).
+    /// Stream resets tolerated before the connection, with all its watches, is closed. Applies to streams cancelled
+    /// before they are accepted (h2's default of 20 is quickly reached on a busy server), and to streams reset for
+    /// errors over the connection's lifetime (hyper's default is 1,024). grpc-go limits neither, but each reset takes
+    /// memory, so a limit is needed (CVE-2023-44487, RUSTSEC-2024-0003).
     fn resets_max(&self) -> usize {
         (self.streams_max as usize).clamp(RESETS_MAX_LOWEST, RESETS_MAX_HIGHEST)
     }
 }
 
-/// Lets this process open as many files as it may. Go's programs do so by themselves (`syscall/rlimit.go`), and so etcd.
+/// Raises the soft limit on open files to the hard limit, as Go programs such as etcd do (`syscall/rlimit.go`).
 pub(crate) fn raise_files_limit() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| match soft < hard {
         true => setrlimit(Resource::RLIMIT_NOFILE, hard, hard),
@@ -97,15 +97,15 @@ pub(crate) fn raise_files_limit() {
     }
 }
 
-/// Connections one port holds at a time, of a process that may open so many files. Further ones wait in the kernel's queue. As in
-/// etcd each port is counted by itself (`server/embed/etcd.go`, `configureClientListeners`).
+/// Maximum connections per port for this open file limit. Further ones wait in the kernel's backlog. As in etcd, each
+/// port is counted separately (`server/embed/etcd.go`, `configureClientListeners`).
 fn connections_max(files: u64) -> usize {
-    // Where files are few, half of them are for connections: a store that is as small has few tables.
+    // With a low limit, half goes to connections: such a small store has few SST files.
     let connections = files.saturating_sub(FILES_RESERVED).max(files / 2);
     usize::try_from(connections).unwrap_or(usize::MAX).clamp(1, Semaphore::MAX_PERMITS)
 }
 
-/// Who is served on a port, by how they come.
+/// The services of a port, for plain and for TLS connections.
 #[derive(Clone)]
 pub(crate) struct Service {
     /// `client` or `peer`, for the log.
@@ -113,24 +113,24 @@ pub(crate) struct Service {
     pub plain: ConnectionService,
     pub encrypted: ConnectionService,
     pub limits: ConnectionLimits,
-    /// Whether who shows a certificate has to come from where it says.
+    /// Whether the remote address must match the client certificate's SANs.
     pub checks_origin: bool,
 }
 
-/// Times that a port of this process was full.
+/// Number of times that a port reached its connection limit.
 static PORTS_FULL: AtomicU64 = AtomicU64::new(0);
 
-/// How often a port had all the connections that it may have, since the process began.
+/// Number of times that a port reached its connection limit since the process started.
 pub(crate) fn ports_full() -> u64 {
     PORTS_FULL.load(Ordering::Relaxed)
 }
 
-/// Room for a port's connections.
+/// The connection limit of a port.
 struct Slots {
     kind: &'static str,
     max: usize,
     free: Arc<Semaphore>,
-    /// When it was last said that none is free.
+    /// When reaching the limit was last logged.
     reminded: Option<Instant>,
 }
 
@@ -139,7 +139,7 @@ impl Slots {
         Self { kind, max, free: Arc::new(Semaphore::new(max)), reminded: None }
     }
 
-    /// Room for one more connection, once there is some.
+    /// Waits for a free connection slot.
     async fn take(&mut self) -> Option<OwnedSemaphorePermit> {
         if let Ok(slot) = self.free.clone().try_acquire_owned() {
             return Some(slot);
@@ -158,7 +158,7 @@ impl Slots {
     }
 }
 
-/// Serves a port until `stop`, and then until its connections have ended, as far as they do in time: each may take [`DRAIN_TIMEOUT`].
+/// Serves a port until `stop`, then gives each connection [`DRAIN_TIMEOUT`] to finish.
 pub(crate) async fn serve(port: Port, service: Service, stop: CancellationToken) {
     let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(RLIM_INFINITY, |(soft, _)| soft);
     let mut slots = Slots::new(service.kind, connections_max(files));
@@ -225,11 +225,12 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
             let connection_service = service.encrypted.for_client(common_name(&stream));
             speak(stream, connection_service, service.limits, stop).await;
         }
-        // Balancers look whether a port is open, and go.
+        // Load balancers probe the port by connecting and closing.
         Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {
             tracing::debug!(from, %error, "TLS handshake failed")
         }
-        // In etcd's words (`client/pkg/transport/listener_tls.go`): whoever renews certificates looks for them.
+        // etcd's log text (`client/pkg/transport/listener_tls.go`), which operators search for after renewing
+        // certificates.
         Ok(Err(error)) => {
             tracing::warn!(remote_addr = from, %error, "rejected connection on {} endpoint", service.kind);
         }
@@ -237,7 +238,7 @@ async fn handle(wire: Wire, from: &str, security: Security, service: Service, st
     }
 }
 
-/// Whether a connection's first byte is that of a TLS handshake (RFC 8446, 5.1). It stays there to be read.
+/// Peeks whether the first byte starts a TLS handshake (RFC 8446, 5.1).
 async fn begins_tls(wire: &Wire) -> io::Result<bool> {
     const HANDSHAKE: u8 = 22;
     let Either::Left(stream) = wire else {
@@ -247,8 +248,7 @@ async fn begins_tls(wire: &Wire) -> io::Result<bool> {
     Ok(stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE)
 }
 
-/// Whether the client's certificate, if it has shown one, belongs where it comes from. Who comes through the file system comes from
-/// this machine.
+/// Checks the client certificate's SANs, if there is one, against the remote address. A Unix socket counts as loopback.
 async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), SanMismatch> {
     let (wire, session) = stream.get_ref();
     let (Either::Left(wire), Some([certificate, ..])) = (wire, session.peer_certificates()) else {
@@ -258,7 +258,7 @@ async fn check_origin(stream: &TlsStream<Wire>) -> Result<(), SanMismatch> {
     peer_san::check(certificate, address).await
 }
 
-/// Whom the client's certificate names, if it has shown one. The handshake has verified it.
+/// The common name of the verified client certificate, if there is one.
 fn common_name(stream: &TlsStream<Wire>) -> Option<CommonName> {
     let certificate = stream.get_ref().1.peer_certificates()?.first()?;
     match Identity::from_der(certificate) {
@@ -280,7 +280,7 @@ async fn speak<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     builder
         .http2()
         .timer(TokioTimer::new())
-        // grpc-go sends none either, and both ends pay for a header with every call.
+        // grpc-go sends no Date header either, and it costs both ends on every call.
         .auto_date_header(false)
         .max_concurrent_streams(limits.streams_max)
         .max_pending_accept_reset_streams(limits.resets_max())
@@ -325,7 +325,7 @@ mod tests {
             sent.extend(frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes()));
         }
         sent.extend(frame(PING, 0, 0, b"go on?.."));
-        // The server finds all of it there when it first looks.
+        // All frames are already buffered when the server first reads.
         let (mut client, server) = duplex(sent.len());
         client.write_all(&sent).await.unwrap();
         let connection_service = ConnectionService::from(axum::Router::<()>::new());
@@ -343,14 +343,14 @@ mod tests {
     }
 
     #[test]
-    fn a_port_takes_the_files_that_the_store_leaves() {
+    fn the_connection_limit_follows_the_open_file_limit() {
         assert_eq!(connections_max(1_048_576), 1_047_402);
         assert_eq!(connections_max(1_024), 512);
         assert_eq!(connections_max(u64::MAX), Semaphore::MAX_PERMITS);
     }
 
     #[tokio::test]
-    async fn a_full_port_counts_that_it_is_and_goes_on_when_a_connection_ends() {
+    async fn a_full_port_is_counted_and_accepts_again_when_a_connection_closes() {
         let mut slots = Slots::new("test", 1);
         let first = slots.take().await.unwrap();
         let full = ports_full();

@@ -41,7 +41,7 @@ fn alarm_member(alarm: Alarm) -> pb::AlarmMember {
     pb::AlarmMember { member_id: alarm.member, alarm: kind.into() }
 }
 
-/// What ails this member, in etcd's words.
+/// The `errors` of a Status response, in etcd's wording.
 fn errors(context: &Context) -> Vec<String> {
     let status = context.member.status();
     let mut errors = Vec::new();
@@ -62,7 +62,7 @@ fn errors(context: &Context) -> Vec<String> {
     errors
 }
 
-/// Changes an alarm, at a member whose data is corrupt too: if it is the only one, nobody else can take its alarm back.
+/// Changes an alarm. Also works on a corrupt member, which may be the only one that can disarm it.
 async fn change_alarm(context: &Context, credentials: &Credentials, command: Command) -> Result<Outcome, Status> {
     let (_, caller) = context.who(credentials, true).await?;
     let outcome = context.member.propose(command.by(caller)).await.map_err(IntoStatus::into_status)?;
@@ -97,7 +97,7 @@ impl Maintenance for MaintenanceService {
                 Outcome::Alarm(response) => response.alarms,
                 _ => return Err(Status::internal("etcdserver: internal error")),
             },
-            // Of no kind there is nothing to change.
+            // The alarm type NONE changes nothing.
             None if !is_get => Vec::new(),
             None => {
                 let alarms = self.0.any_view(false).await?.alarms();
@@ -124,7 +124,7 @@ impl Maintenance for MaintenanceService {
             version: SERVER_VERSION.to_owned(),
             db_size: signed(size.total_bytes),
             leader: status.leader.unwrap_or(0),
-            // As in etcd the last committed entry's, of which Raft may tell a little later than it is applied.
+            // The commit index, as in etcd. Raft's metrics may report it slightly after the entry is applied.
             raft_index: status.committed_index.max(status.applied_index),
             raft_term: status.term,
             raft_applied_index: status.applied_index,
@@ -132,7 +132,7 @@ impl Maintenance for MaintenanceService {
             db_size_in_use: signed(size.in_use_bytes),
             is_learner: status.is_learner,
             storage_version: downgrade::cluster_version(&view)?,
-            // Never 0, as in etcd: clients divide by it. Only a member without upkeep does not know.
+            // Never 0, as in etcd, because clients divide by it. It is unknown only without background tasks.
             db_size_quota: size.limit_bytes.map_or(0, signed),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.enabled,
@@ -146,9 +146,9 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
-        // RocksDB needs no defragmentation; this merely gives back space soon that it would give back in time.
+        // RocksDB needs no defragmentation. This only reclaims space sooner.
         background::reclaim(&self.0);
-        // As etcd answers it: without a header.
+        // etcd's response has no header.
         Ok(Response::new(pb::DefragmentResponse::default()))
     }
 
@@ -169,7 +169,7 @@ impl Maintenance for MaintenanceService {
         Ok(Response::new(pb::HashKvResponse {
             header: Some(self.0.header(current)),
             hash: hashed.hash,
-            // etcd's word for a history that was never compacted.
+            // etcd's value for a history that was never compacted.
             compact_revision: if hashed.compact_revision.0 == 0 { -1 } else { hashed.compact_revision.0 },
             hash_revision: hashed.hash_revision.0,
         }))
@@ -178,7 +178,7 @@ impl Maintenance for MaintenanceService {
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         self.0.authorize(&Credentials::of(&request), Demand::Admin).await?;
         self.0.catch_up().await;
-        // Nobody should restore this one.
+        // A corrupt member's data must not be backed up.
         self.0.check_health()?;
         Ok(Response::new(snapshot::stream(&self.0).await?))
     }
@@ -205,8 +205,8 @@ impl Maintenance for MaintenanceService {
 
 pub(crate) struct HealthService(pub Context);
 
-/// Whoever can be asked serves, with a leader or without (etcd `v3rpc/health.go`): clients that heard otherwise would
-/// leave, and miss the serializable reads that they can still have.
+/// A reachable member is SERVING with or without a leader (etcd `v3rpc/health.go`). Otherwise clients would leave and
+/// lose the serializable reads that still work.
 const SERVING: HealthCheckResponse = HealthCheckResponse { status: ServingStatus::Serving as i32 };
 
 #[tonic::async_trait]
@@ -221,7 +221,7 @@ impl Health for HealthService {
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        // A service that is asked for may come, so that it is no error here.
+        // For Watch, an unknown service is not an error: it may appear later.
         let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
         let answer = if request.get_ref().service.is_empty() { SERVING } else { unknown };
         let told = stream::iter([Ok(answer)]).chain(stream::pending());

@@ -1,7 +1,6 @@
-//! The largest message a client may send, in grpc-go's words.
+//! Enforces the maximum request message size with grpc-go's error.
 //!
-//! tonic has such a limit, too, but answers with another code. So the length in front of each message is looked at before
-//! tonic sees it.
+//! tonic has such a limit but returns another code, so each message's length prefix is checked before tonic reads it.
 
 use std::{
     pin::Pin,
@@ -15,17 +14,17 @@ use tonic::Status;
 
 use crate::{exposition::Counter, messages::Messages};
 
-/// Refuses a message of so many bytes.
+/// The error for an oversized message.
 pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {bytes_max})"))
 }
 
-/// A request's body whose messages have at most so many bytes.
+/// A request body with a message size limit.
 pub(crate) struct LimitedMessages {
     inner: Body,
     bytes_max: usize,
     messages: Messages,
-    /// Counts what comes.
+    /// Counts the received bytes.
     received_bytes: Arc<Counter>,
 }
 

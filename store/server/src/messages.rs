@@ -1,33 +1,33 @@
-//! The messages in a stream of bytes.
+//! Tracks gRPC message boundaries in a byte stream.
 
 use crate::encode::PREFIX_BYTES;
 
-/// Finds messages in a stream of bytes that is cut anywhere (gRPC over HTTP/2: one byte of flags, four of length, big-endian, the
-/// message).
+/// Finds the messages in a byte stream that may be split anywhere (gRPC over HTTP/2: a flag byte, a big-endian
+/// four-byte length, the message).
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     prefix_read: usize,
-    /// As far as it was read.
+    /// The part of the length prefix read so far.
     length: u32,
     message_left: usize,
 }
 
-/// What begins in some bytes.
+/// The messages that start in a piece of the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Begun {
-    /// Messages.
+    /// Their number.
     pub count: u64,
-    /// Bytes of the longest.
+    /// The size of the longest.
     pub longest: usize,
 }
 
 impl Messages {
-    /// Whether the bytes so far end with a message, or there were none.
+    /// Whether the stream is at a message boundary.
     pub fn are_whole(&self) -> bool {
         self.prefix_read == 0 && self.message_left == 0
     }
 
-    /// The messages that begin in these bytes, by the last byte of their lengths.
+    /// The messages whose length prefix is completed by these bytes.
     pub fn begun_in(&mut self, mut bytes: &[u8]) -> Begun {
         let mut begun = Begun::default();
         loop {
@@ -36,7 +36,7 @@ impl Messages {
             let [byte, rest @ ..] = &bytes[passed..] else {
                 return begun;
             };
-            // The flags are pushed out by the length.
+            // The length shifts the flag byte out.
             self.length = self.length << 8 | u32::from(*byte);
             self.prefix_read += 1;
             bytes = rest;
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_counted_however_the_stream_is_cut() {
+    fn messages_are_counted_however_the_stream_is_split() {
         let mut stream = Vec::new();
         for length in [0u32, 3, 700, 1] {
             stream.push(1);

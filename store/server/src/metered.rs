@@ -1,10 +1,9 @@
-//! Reads that hold no more in memory than their share of the budget of responses covers: ranges, and what transactions and
-//! deletions answer with.
+//! Charges the memory of ranges, and of transaction and delete responses, to the response budget.
 //!
-//! Whatever only reads is charged while it is read. What writes is evaluated when it is applied, by every member alike, and
-//! cannot be broken off there, nor refused afterwards. So if it may answer with many key-values, they are looked at before it is
-//! proposed, and their share is held until the answer is sent. Others may write more of them in between: the budget bounds
-//! what clients can make a member hold, not every byte.
+//! A read is charged as it proceeds. A write is evaluated at apply time, identically on every member, and cannot be
+//! aborted there. If its response may be large, the size is therefore measured before proposing and reserved until the
+//! response is sent. Concurrent writes can still enlarge it: the budget bounds what clients can make a member hold, not
+//! every byte.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -23,17 +22,16 @@ use crate::{
     status::IntoStatus,
 };
 
-/// Bytes reserved for a read before it is known how large it is.
+/// The initial reservation of a read of unknown size.
 pub(crate) const FIRST_RESERVATION_BYTES: usize = 128 << 10;
 /// A reservation grows at least by this many bytes.
 const RESERVATION_STEP_BYTES: usize = 1 << 20;
-/// A response below this size is not counted: there are too many of them, and they are too short.
+/// Responses below this size are not charged: they are too frequent and too short-lived.
 pub(crate) const SMALL_RESPONSE_BYTES: usize = 64 << 10;
-/// So many key-values, none of which is larger than a request, may be answered with by a transaction that writes without having
-/// been looked at before.
+/// A write transaction that returns at most this many key-values is not measured first. None is larger than a request.
 const FEW_KEYS: usize = 16;
 
-/// A share for a response that is in memory already. A small one needs none.
+/// Reserves budget for a response that is already in memory, unless it is small.
 pub(crate) async fn reserve(context: &Context, bytes: usize) -> Result<Option<Reservation>, Status> {
     if bytes <= SMALL_RESPONSE_BYTES {
         return Ok(None);
@@ -41,10 +39,10 @@ pub(crate) async fn reserve(context: &Context, bytes: usize) -> Result<Option<Re
     context.responses.reserve(bytes, ResponseBudget::deadline()).await.map(Some)
 }
 
-/// What a read comes to: `None` if its meter broke off, the outer error is the view's, the inner one the request's.
+/// The result of a read: `None` if the meter aborted it. The outer error is the view's, the inner one the request's.
 type Metered<T> = Result<Option<Result<T, RequestError>>, ViewError>;
 
-/// Counts what a read keeps, and covers it with a share of the budget.
+/// Counts the bytes that a read retains, and reserves budget for them.
 pub(crate) struct Meter {
     budget: ResponseBudget,
     share: Option<Reservation>,
@@ -53,7 +51,7 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Lets a key-value be kept if the budget has room for it without waiting.
+    /// Charges a key-value, or aborts the read if the budget cannot cover it without waiting.
     pub fn charge(&mut self, kv: &KeyValue) -> ControlFlow<()> {
         self.bytes += kv.weight_bytes();
         if self.bytes <= self.covered_bytes {
@@ -78,7 +76,7 @@ impl Meter {
         }
     }
 
-    /// In the end only so many bytes are kept.
+    /// Sets the final size of the response.
     pub fn keep(&mut self, bytes: usize) {
         self.bytes = bytes;
     }
@@ -92,8 +90,8 @@ impl Meter {
     }
 }
 
-/// Reads where that may take its time, and again with a larger share whenever the budget had no more for it. `first_bytes` are
-/// reserved before; with none, what is small is read without a share, and without a turn.
+/// Runs a read on a blocking thread, retrying with a larger reservation whenever the meter aborts it. `first_bytes` are
+/// reserved up front; with 0, a small read needs neither a reservation nor a permit.
 pub(crate) async fn read<T: Send + 'static>(
     context: &Context,
     first_bytes: usize,
@@ -105,7 +103,7 @@ pub(crate) async fn read<T: Send + 'static>(
         let (mut share, mut turn) = (None, None);
         if bytes > 0 {
             share = Some(budget.reserve(bytes, deadline).await?);
-            // Nobody who has a turn waits for the budget, so turns always come round.
+            // A permit holder never waits for budget, so permits cannot deadlock.
             turn = context.range_turns.clone().acquire_owned().await.ok();
         }
         let covered_bytes = bytes.max(SMALL_RESPONSE_BYTES);
@@ -118,14 +116,14 @@ pub(crate) async fn read<T: Send + 'static>(
         let (read, meter, again) = reading.await?;
         match read {
             Some(read) => return Ok((read.map_err(IntoStatus::into_status)?, meter.into_share())),
-            // All there is may do, if twice as much is more than that.
+            // Double the reservation, up to the whole budget.
             None => bytes = meter.bytes.saturating_mul(2).min(budget.bytes_max()).max(meter.bytes),
         }
         attempt = again;
     }
 }
 
-/// Evaluates a transaction that only reads.
+/// Evaluates a read-only transaction.
 pub(crate) async fn read_txn(
     context: &Context,
     view: Arc<View>,
@@ -140,7 +138,7 @@ pub(crate) async fn read_txn(
     read(context, first_bytes, attempt).await
 }
 
-/// Reserves what a command that writes may answer with; nothing if that is little.
+/// Reserves budget for a write command's response, unless it is small.
 pub(crate) async fn reserve_answer(
     context: &Context,
     credentials: &Credentials,

@@ -1,18 +1,18 @@
-//! What `/metrics` shows, under etcd's names and of etcd's types where it means the same.
+//! The `/metrics` endpoint, with etcd's names and types where the meaning is the same.
 //!
-//! Some tell what comes nearest to that:
-//! - `etcd_server_apply_duration_seconds` is of commands that are committed together (`op` is `Batch`), without their evaluation.
-//! - `etcd_server_range_duration_seconds` is of what [`direct`](crate::direct) answers, nearly all; only there are transactions that
-//!   merely read told apart in `etcd_server_request_duration_seconds`.
-//! - `etcd_mvcc_hash_duration_seconds` and `etcd_mvcc_hash_rev_duration_seconds` are of clients' calls as a whole.
-//! - `etcd_debugging_lease_ttl_total` counts at the member that was asked; in etcd every member counts.
-//! - `etcd_debugging_mvcc_db_compaction_last` is when a compaction was applied, in etcd when what it leaves had been removed, too.
-//! - `etcd_network_snapshot_send_total_duration_seconds` ends once the snapshot is installed there, in etcd once it is there.
-//! - `etcd_server_feature_enabled` leaves out what a flag decides here, and what is about bbolt.
+//! These are approximations:
+//! - `etcd_server_apply_duration_seconds` covers a batch of commands (`op` is `Batch`), without their evaluation.
+//! - `etcd_server_range_duration_seconds` covers the [`fast_path`](crate::fast_path), which serves nearly all Ranges.
+//!   Only that path labels read-only transactions in `etcd_server_request_duration_seconds`.
+//! - `etcd_mvcc_hash_duration_seconds` and `etcd_mvcc_hash_rev_duration_seconds` cover the whole RPC.
+//! - `etcd_debugging_lease_ttl_total` is counted by the member that received the request; in etcd, by every member.
+//! - `etcd_debugging_mvcc_db_compaction_last` is when a compaction was applied; in etcd, when its removal finished.
+//! - `etcd_network_snapshot_send_total_duration_seconds` includes the install; in etcd, only the transfer.
+//! - `etcd_server_feature_enabled` omits features that depend on a flag or concern bbolt.
 //!
-//! What etcd has beside these is about what is not here (Go, bbolt, snapshot files, the v2 store, the gRPC proxy) or is not measured:
-//! the steps of compactions, of writes to the log and of sending events; failed streams by their reasons.
-//! Events that wait to be sent are few, as `watch.rs` bounds them; those watchers are counted that lag.
+//! etcd's other metrics concern what does not exist here (Go, bbolt, snapshot files, the v2 store, the gRPC proxy) or
+//! is not measured: the phases of compactions, log writes and event sends, and stream failures by reason. Pending
+//! events are bounded by `watch.rs`, so slow watchers are counted instead.
 
 mod calls;
 mod mvcc;
@@ -44,8 +44,8 @@ pub(crate) type CheckName = (&'static str, &'static str);
 /// A check's last result, successes and failures.
 pub(crate) type CheckTally = (bool, u64, u64);
 
-/// What nearly every answer changes. It has a cache line of its own: one number more costs no line more, and what is only
-/// read does not travel between cores with it.
+/// The counters that nearly every response updates. They share a dedicated cache line, so that read-only fields do not
+/// bounce between cores with them.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct Answers {
@@ -55,12 +55,12 @@ pub(crate) struct Answers {
     pub watch_events: Counter,
 }
 
-/// Shortest time between two looks whether the member has compacted. When it has is told in whole seconds.
+/// Minimum interval between checks for a new compaction. The timestamp has a resolution of seconds.
 const COMPACTION_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long ranges are read: from 0.1 ms to 52 s.
+/// Range read latency: 0.1 ms to 52 s.
 type RangeTimes = Histogram<100_000, 20>;
-/// Seconds that leases are granted for: up to 97 days.
+/// Granted lease TTLs in seconds: up to 97 days.
 type Ttls = Histogram<1, 24>;
 
 /// Counters of a member.
@@ -71,7 +71,7 @@ pub(crate) struct Metrics {
     pub proposals_failed: Counter,
     pub proposals_pending: Gauge,
     pub leader_changes: Counter,
-    /// When the member last compacted, in seconds since 1970; 0 if it has not since its start.
+    /// Unix time of the last compaction; 0 if there was none since the start.
     pub compacted_at_seconds: Gauge,
     pub health_success: Counter,
     pub health_failures: Counter,
@@ -83,11 +83,11 @@ pub(crate) struct Metrics {
     pub lease_ttls: Ttls,
     pub read_indexes_failed: Counter,
     pub read_indexes_slow: Counter,
-    /// Bytes of clients' messages, shared with those who count them.
+    /// Bytes received from clients, shared with the request bodies that count them.
     pub received_bytes: Arc<Counter>,
     pub watch_streams: Gauge,
     pub watchers: Gauge,
-    /// Watchers that read from disk, or whose clients do not take what there is for them.
+    /// Watchers that catch up from disk, or whose clients are not reading.
     pub slow_watchers: Gauge,
 }
 
@@ -118,8 +118,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counts a read that could not be made linearizable. Those that waited in vain are not among the failed ones in etcd
-    /// (`server/etcdserver/read/read.go`).
+    /// Counts a failed ReadIndex. As in etcd, timeouts count as slow, not as failed (`server/etcdserver/read/read.go`).
     pub fn note_failed_read(&self, failure: &RequestFailure) {
         match failure {
             RequestFailure::Timeout | RequestFailure::NoLeader => self.read_indexes_slow.inc(),
@@ -127,14 +126,14 @@ impl Metrics {
         }
     }
 
-    /// Counts a range that was read, or could not be.
+    /// Records the latency and result of a range read.
     pub fn note_range(&self, has_succeeded: bool, took: Duration) {
         let times = if has_succeeded { &self.ranges_read } else { &self.ranges_failed };
         times.observe_time(took);
     }
 }
 
-/// Counts changes of leader, and notes compactions, until the member stops.
+/// Tracks leader changes and compactions until the member stops.
 pub(crate) async fn follow_leaders(context: Context) {
     tokio::select! {
         ((), ()) = async { tokio::join!(count_leaders(&context), note_compactions(&context)) } => {}
@@ -157,7 +156,7 @@ async fn count_leaders(context: &Context) {
     }
 }
 
-/// Compactions come through the log, from whichever member was asked.
+/// Follows the applied state, because a compaction may be requested through any member.
 async fn note_compactions(context: &Context) {
     let mut applied = context.member.feed().applied();
     let compacted = || context.member.keyspace().view().compacted_revision();
@@ -174,7 +173,7 @@ async fn note_compactions(context: &Context) {
     }
 }
 
-/// Everything as Prometheus text.
+/// Renders all metrics in the Prometheus text format.
 pub(crate) async fn render(context: &Context) -> String {
     let mut exposition = Exposition::default();
     server::expose(context, &mut exposition);

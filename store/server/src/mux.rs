@@ -1,5 +1,4 @@
-//! Which services a port has: gRPC, plain HTTP, or both, told apart by the content type as etcd does
-//! (`server/embed/serve.go`, `grpcHandlerFunc`).
+//! Multiplexes gRPC and HTTP on a port by content type, as etcd does (`server/embed/serve.go`, `grpcHandlerFunc`).
 
 use axum::{
     Router,
@@ -20,7 +19,7 @@ use crate::{
     interceptor::intercept,
 };
 
-/// What clients are served with.
+/// Builds the services of the client ports.
 #[derive(Clone)]
 pub(crate) struct Mux {
     context: Context,
@@ -40,12 +39,12 @@ impl Mux {
         self.context.member.stopped()
     }
 
-    /// As [`Mux::grpc`], with the short way for the commonest calls.
+    /// [`Mux::grpc`] with the fast path.
     pub fn grpc_service(&self) -> ConnectionService {
         ConnectionService::with_fast_path(self.grpc(), FastPath::new(self.context.clone()))
     }
 
-    /// As [`Mux::both`], with the short way for the commonest calls.
+    /// [`Mux::both`] with the fast path.
     pub fn service(&self, is_tls: bool) -> ConnectionService {
         ConnectionService::with_fast_path(self.both(is_tls), FastPath::new(self.context.clone()))
     }

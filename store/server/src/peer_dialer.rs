@@ -1,4 +1,4 @@
-//! How the other members are reached: with this member's certificate where a URL asks for TLS, and at a member's URLs in turn.
+//! Dials peers, with this member's certificate for TLS URLs, trying each member's URLs in turn.
 
 use std::{
     collections::HashMap,
@@ -28,12 +28,12 @@ use crate::{
     run::Error,
 };
 
-/// A URL under which a peer does not take a connection in this time counts as down.
+/// Connection timeout per peer URL.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Lookups of one peer's name at once: one that hangs must hold up no other's. They take threads of Raft's runtime, on which commits
-/// wait for the disk.
+/// Concurrent DNS lookups per peer URL, so that a hung one blocks no others. Lookups use the blocking threads of Raft's
+/// runtime, which commits also need.
 const LOOKUPS_PER_URL_MAX: usize = 1;
-/// Silence on a peer connection after which it is probed, and how long the answer may take.
+/// Keep-alive interval and timeout of peer connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// HTTP/2 window of peer connections, in bytes.
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -53,7 +53,7 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
             Some(TlsConnector::new(xebec_pki::client_config_with(&tls, &policy)?))
         }
     };
-    // As etcd does where no authorities are named. Most members need them never: their peers have no TLS.
+    // Without a CA file, use the system's CAs, as etcd does. Loaded lazily, because plain-text peers never need them.
     let system = LazyLock::new(move || {
         let config = xebec_pki::system_client_config(cert.as_deref().zip(key.as_deref()), &alpn, &policy);
         config.map(TlsConnector::new).map_err(|error| format!("{error}: give --peer-trusted-ca-file"))
@@ -79,7 +79,7 @@ pub(crate) fn dialer(flags: &Flags) -> Result<Dialer, Error> {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
-            // A connection that died in silence is found out before somebody needs it: that of whoever leads next, say.
+            // Detect a dead idle connection before it is needed, such as the one to the next leader.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
@@ -100,8 +100,8 @@ impl Way {
     }
 }
 
-/// All of a member's URLs, which are tried in turn. A connection begins behind the last one's URL: one that was made and broke may
-/// have led to something that only looks like the member. etcd, too, leaves a URL once it has failed (`rafthttp/urlpick.go`).
+/// A member's URLs, tried in turn. Each connection starts after the previous one's URL, because a connection that broke
+/// may have reached something other than the member. etcd also moves on from a failed URL (`rafthttp/urlpick.go`).
 #[derive(Clone)]
 struct Ways {
     ways: Arc<[Way]>,
@@ -113,8 +113,8 @@ impl Ways {
         Self { ways: ways.into(), next: Arc::default() }
     }
 
-    /// Fails if the last URL is refused. If it keeps silent the endpoint's own limit ends the attempt, and the failure is another:
-    /// silence is no sign that the member's process is gone (`xebec_proto::was_not_sent`, ADR 0019).
+    /// Fails with a connect error if the last URL refuses. If it is silent, the endpoint's timeout gives a different
+    /// error, because silence does not prove that the process is dead (`xebec_proto::was_not_sent`, ADR 0019).
     async fn connect(self) -> io::Result<TokioIo<CoalescingStream<TlsIo>>> {
         let mut failures = Vec::new();
         for left in (0..self.ways.len()).rev() {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_members_urls_are_tried_in_turn_from_behind_the_last_one() {
+    async fn peer_urls_are_tried_in_turn_starting_after_the_last_one_used() {
         let ((first, first_url), (second, second_url), (dead, dead_url)) =
             (listener().await, listener().await, listener().await);
         drop(dead);

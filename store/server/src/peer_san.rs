@@ -1,5 +1,5 @@
-//! Whether a peer calls from where its certificate says it is: a certificate that was stolen from a member is of no use elsewhere
-//! (etcd `client/pkg/transport/listener_tls.go`, `checkSAN`).
+//! Checks a peer's address against its certificate's SANs, so that a stolen certificate is useless elsewhere (etcd
+//! `client/pkg/transport/listener_tls.go`, `checkSAN`).
 
 use std::{io, net::IpAddr, time::Duration};
 
@@ -10,12 +10,12 @@ use xebec_pki::Origin;
 
 use crate::resolver::resolver;
 
-/// How long DNS may take to say whose an address is, over all names of a certificate.
+/// Timeout for all DNS lookups of one check.
 const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Questions to DNS at a time for one connection.
+/// Concurrent DNS lookups per connection.
 const LOOKUPS_AT_ONCE: usize = 8;
 
-/// Why a peer is turned away.
+/// Why a peer is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SanMismatch {
     #[error(transparent)]
@@ -38,7 +38,7 @@ pub(crate) enum SanMismatch {
     NoDns(String, NetError),
 }
 
-/// Compares a verified certificate with the address it came from. DNS is asked only if the certificate does not name the address.
+/// Checks a verified certificate against the remote address. DNS is used only if no IP SAN matches.
 pub(crate) async fn check(certificate: &[u8], address: IpAddr) -> Result<(), SanMismatch> {
     let hosts = match Origin::of(certificate, address)? {
         Origin::Confirmed => return Ok(()),
@@ -56,8 +56,8 @@ pub(crate) async fn check(certificate: &[u8], address: IpAddr) -> Result<(), San
     }
 }
 
-/// Whether the address has one of the names, or one of the names this address; an error if that may be so, but a name server does
-/// not answer.
+/// Whether a forward or reverse lookup matches the address to one of `hosts`. Fails if there is no match and a name
+/// server did not respond.
 async fn is_one_of(resolver: &TokioResolver, address: IpAddr, hosts: &[String]) -> Result<bool, NetError> {
     let by_address: BoxFuture<'_, Result<bool, NetError>> = async move {
         let is_one = |name: &RData| match name {
@@ -88,7 +88,7 @@ async fn is_one_of(resolver: &TokioResolver, address: IpAddr, hosts: &[String]) 
     failure.map_or(Ok(false), Err)
 }
 
-/// Whether a certificate's name stands for a host. As in etcd, a star covers any depth.
+/// Whether a SAN matches a host name. As in etcd, a wildcard matches any depth.
 fn covers(name: &str, host: &str) -> bool {
     let (name, host) = (name.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
     match name.strip_prefix('*') {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_covers_whatever_is_below_its_domain() {
+    fn a_wildcard_matches_all_subdomains() {
         assert!(covers("m1.example", "M1.example."));
         assert!(covers("*.example", "m1.example.") && covers("*.example", "m1.east.example."));
         assert!(!covers("*.example", "example.") && !covers("*.example", "m1.counterexample."));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_belongs_to_hosts_by_its_name_or_by_theirs() {
+    async fn an_address_matches_by_forward_or_reverse_lookup() {
         let nobody = ResolverConfig::from_parts(None, Vec::new(), Vec::new());
         let builder = TokioResolver::builder_with_config(nobody, TokioRuntimeProvider::default());
         let mut resolver = builder.build().unwrap();

@@ -1,4 +1,4 @@
-//! What the system knows of this process, as Prometheus' own clients report it (`process_*`).
+//! The `process_*` metrics, as Prometheus client libraries report them.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ const START_TICKS: usize = 19;
 const VIRTUAL_BYTES: usize = 20;
 const RESIDENT_PAGES: usize = 21;
 
-/// Adds what can be read; on other systems nothing.
+/// Writes the metrics that are available; none on other systems.
 pub(crate) fn expose(out: &mut Exposition) {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let stat = read("/proc/self/stat");

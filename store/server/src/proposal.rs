@@ -1,4 +1,4 @@
-//! What a client's request comes to when it is replicated, and how large that may be.
+//! A command with the size of its request, for enforcing `--max-request-bytes`.
 
 use prost::length_delimiter_len;
 use tonic::Status;
@@ -11,7 +11,7 @@ use crate::status;
 /// request's number (1 + 9, sometimes 10).
 const REPLICATED_ENVELOPE_BYTES: usize = 14;
 
-/// A command, and how long the request is that it comes from.
+/// A command and the size of the request it came from.
 #[derive(Clone)]
 pub(crate) struct Proposal {
     command: Command,
@@ -19,12 +19,12 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// From a request of so many bytes.
+    /// A proposal from a request of `request_bytes`.
     pub fn of(command: Command, request_bytes: usize) -> Self {
         Self { command, request_bytes }
     }
 
-    /// As `caller` asks for it.
+    /// Attaches the caller.
     pub fn by(self, caller: Caller) -> Self {
         Self { command: self.command.by(caller), ..self }
     }
@@ -37,7 +37,7 @@ impl Proposal {
     }
 }
 
-/// Measured by itself: but for a few bytes, that is as long as its request.
+/// Uses the command's own size, which is within a few bytes of its request's.
 impl From<Command> for Proposal {
     fn from(command: Command) -> Self {
         Self { request_bytes: command_bytes(&command), command }

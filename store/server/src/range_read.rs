@@ -1,4 +1,4 @@
-//! Reads of ranges within the budget of response bytes: at once for Range, in chunks for RangeStream.
+//! Range reads within the response budget: whole for Range, in chunks for RangeStream.
 
 use std::{
     ops::ControlFlow,
@@ -26,14 +26,14 @@ use crate::{
 
 /// Keys in the first chunk of a RangeStream; chunks double from there (etcd `initialStreamChunkLimit`).
 const CHUNK_KEYS_FIRST: i64 = 10;
-/// How long a stream holds one view of the keyspace, and with it superseded data on disk. After that it goes on at its
-/// revision in a newer view.
+/// Maximum time a stream holds one view, which pins obsolete data on disk. It then continues at the same revision in a
+/// newer view.
 const VIEW_HELD_MAX: Duration = Duration::from_secs(10);
 
-/// A response and its share of the budget. The share has to live until the response is sent.
+/// A response and its budget reservation, which must live until the response is sent.
 pub(crate) type Budgeted = (RangeResponse, Option<Reservation>);
 
-/// Reads a range. One key is read in place, more where it may take its time.
+/// Reads a range: a single key inline, anything else on a blocking thread.
 pub(crate) async fn read(context: &Context, view: Arc<View>, range: Range) -> Result<Budgeted, Status> {
     if matches!(range.range, KeyRange::Key(_)) {
         let response = evaluate_range(&*view, &range).map_err(IntoStatus::into_status)?;
@@ -55,7 +55,7 @@ fn weight_bytes(kvs: &[KeyValue]) -> usize {
     kvs.iter().map(KeyValue::weight_bytes).sum()
 }
 
-/// Refuses what cannot be streamed (etcd `checkRangeStreamRequest`).
+/// Rejects options that RangeStream does not support (etcd `checkRangeStreamRequest`).
 pub(crate) fn check_streamable(range: &Range) -> Result<(), Status> {
     // etcd takes any target without an order for the default, and ascending keys too (`txn.IsDefaultOrdering`).
     let sorted = range.sort_order != SortOrder::None
@@ -71,12 +71,12 @@ pub(crate) fn check_streamable(range: &Range) -> Result<(), Status> {
     Ok(())
 }
 
-/// A RangeStream under way (etcd `EtcdServer.rangeStream`).
+/// An in-flight RangeStream (etcd `EtcdServer.rangeStream`).
 struct Streaming {
     context: Context,
     view: Arc<View>,
     view_since: Instant,
-    /// What is still to be read, at a revision that stays.
+    /// The remaining range, at a fixed revision.
     rest: Range,
     /// The store's revision when the request came: the header's.
     revision: Revision,
@@ -84,7 +84,7 @@ struct Streaming {
     chunk_keys: i64,
     sent: i64,
     is_done: bool,
-    /// Those of the chunks that are being sent.
+    /// The reservations of the chunks being sent.
     shares: Shares,
 }
 
@@ -92,11 +92,11 @@ struct Streaming {
 struct Chunk {
     kvs: Vec<KeyValue>,
     more: bool,
-    /// Keys behind the last chunk, if the limit ended the stream.
+    /// Number of keys after the last chunk, if the limit ended the stream.
     uncounted: u64,
 }
 
-/// Streams a range in growing chunks at one revision, reading each when the one before was taken.
+/// Streams a range at one revision in growing chunks, reading each after the previous one was consumed.
 pub(crate) fn stream(
     context: Context,
     view: Arc<View>,
@@ -157,7 +157,8 @@ impl Streaming {
         if let Some(last) = chunk.kvs.last() {
             self.rest.range = after(&self.rest.range, &last.key);
         }
-        // With a target and no order, each chunk is sorted by itself. (etcd goes on behind the last key in that order, and may miss some.)
+        // With a sort target and no order, each chunk is sorted separately. (etcd continues after the last key in that
+        // order, and may skip keys.)
         self.rest.arrange(&mut chunk.kvs);
         if !chunk.more || self.keys_left <= 0 {
             self.is_done = true;
@@ -203,7 +204,7 @@ fn read_chunk(view: &View, range: &Range, keys: i64, keys_left: i64, bytes_max: 
             return ControlFlow::Break(());
         }
         if range.keys_only && range.sort_target != SortTarget::Value {
-            // Not kept until the chunk is complete, as in a Range.
+            // Drop the value now, not when the chunk is complete.
             kv.value = Bytes::new();
         }
         bytes += kv.weight_bytes();
@@ -232,7 +233,7 @@ fn next_chunk_keys(keys: i64, bytes: usize, bytes_max: usize) -> i64 {
     }
 }
 
-/// What remains of a range behind `key`.
+/// The part of a range after `key`.
 fn after(range: &KeyRange, key: &Bytes) -> KeyRange {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);
@@ -240,7 +241,7 @@ fn after(range: &KeyRange, key: &Bytes) -> KeyRange {
     let start = next.freeze();
     match range {
         KeyRange::Span { end, .. } => KeyRange::Span { start, end: end.clone() },
-        // Behind one key there is nothing of it.
+        // A single-key range has no remainder.
         KeyRange::Key(_) => KeyRange::Span { end: start.clone(), start },
         KeyRange::From(_) => KeyRange::From(start),
     }

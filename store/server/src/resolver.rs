@@ -1,4 +1,5 @@
-//! DNS, where the C library cannot be asked: it blocks a thread, and knows neither an address's names nor SRV records (ADR 0021).
+//! An async DNS resolver. The C library's blocks a thread, and returns neither all PTR names nor SRV records (ADR
+//! 0021).
 
 use hickory_resolver::{
     TokioResolver,
@@ -6,7 +7,7 @@ use hickory_resolver::{
     net::{NetError, runtime::TokioRuntimeProvider},
 };
 
-/// Made for each use, so that it knows `/etc/hosts` and `/etc/resolv.conf` as they are now.
+/// Created for each use, so that it sees the current `/etc/hosts` and `/etc/resolv.conf`.
 pub(crate) fn resolver() -> Result<TokioResolver, NetError> {
     let builder = TokioResolver::builder_tokio().unwrap_or_else(|error| {
         tracing::debug!(%error, "no name servers are configured; using /etc/hosts only");

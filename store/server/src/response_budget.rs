@@ -1,8 +1,8 @@
-//! A bound on the bytes of responses that are being read, encoded or sent, over all requests together, so that many large
-//! LISTs cannot exhaust memory (the trouble of etcd-io/etcd issue 12342).
+//! The response budget: a limit on the bytes of all responses being read, encoded or sent, so that many large lists
+//! cannot exhaust memory (compare etcd-io/etcd issue 12342).
 //!
-//! Nobody waits for more while holding some: a read that outgrows its reservation and finds the budget empty gives up what
-//! it has, waits for a larger reservation, and reads again. So there is no deadlock, and no retry without progress.
+//! No request waits for budget while holding some. A read that outgrows its reservation when the budget is empty
+//! releases it, waits for a larger one and starts over. So there is no deadlock, and every retry makes progress.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,9 +14,9 @@ use tokio::{
 };
 use tonic::{Response, Status};
 
-/// Bytes of responses in flight, unless told otherwise.
+/// Default of `--max-response-bytes-in-flight`.
 pub const RESPONSE_BYTES_IN_FLIGHT_DEFAULT: usize = 512 << 20;
-/// How long a request waits for its share before it is refused.
+/// Maximum wait for a reservation before the request is rejected.
 const RESERVATION_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The budget is kept in units of this many bytes.
 const UNIT_BYTES: usize = 1024;
@@ -30,18 +30,18 @@ pub(crate) struct ResponseBudget {
     total_units: u32,
 }
 
-/// A share of the budget, given back when it is dropped.
+/// A part of the budget, released on drop.
 pub(crate) struct Reservation {
     budget: ResponseBudget,
     permit: OwnedSemaphorePermit,
 }
 
-/// What a response's shares of the budget travel in, among its extensions: from whoever makes its messages to whoever sends their bytes.
+/// Response extension that carries reservations from the code that creates messages to the code that sends them.
 #[derive(Clone, Default)]
 pub(crate) struct Shares {
-    /// That of the message which was made last.
+    /// The reservation of the latest message.
     latest: Arc<Mutex<Option<Arc<Share>>>>,
-    /// Has a receiver for each share that is not given back yet.
+    /// Has one receiver per unreleased reservation.
     held: watch::Sender<()>,
 }
 
@@ -51,18 +51,18 @@ struct Share {
 }
 
 impl Shares {
-    /// This is the share of the message that is sent next.
+    /// Sets the reservation of the next message.
     pub fn hold(&self, reservation: Reservation) {
         *self.latest.lock() = Some(Arc::new(Share { _reservation: reservation, _held: self.held.subscribe() }));
     }
 
-    /// Bytes of the latest message, [`covered`] by its share.
+    /// Ties bytes of the latest message to its reservation: see [`covered`].
     pub fn cover(&self, bytes: Bytes) -> Bytes {
         covered(bytes, self.latest.lock().clone())
     }
 
-    /// A share for `bytes` of a stream's next message. Where there is none at once, the client has to read the messages before, however long
-    /// it takes: only who holds nothing may wait for the budget.
+    /// Reserves `bytes` for a stream's next message. If the budget is empty, first waits without a timeout for the
+    /// client to read the earlier messages, because only a request that holds nothing may wait for budget.
     pub async fn reserve_next(&self, budget: &ResponseBudget, bytes: usize) -> Result<Reservation, Status> {
         *self.latest.lock() = None;
         if let Some(reservation) = budget.try_reserve(bytes) {
@@ -73,7 +73,7 @@ impl Shares {
     }
 }
 
-/// A response that holds its share of the budget until it is sent.
+/// A response that holds its reservation until it is sent.
 pub(crate) fn holding<T>(share: Option<Reservation>, message: T) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(share) = share {
@@ -82,10 +82,10 @@ pub(crate) fn holding<T>(share: Option<Reservation>, message: T) -> Response<T> 
     response
 }
 
-/// The same bytes, which hold `share` for as long as any part of them is in memory.
+/// Wraps bytes so that `share` is held while any part of them is in memory.
 ///
-/// That a response's body has ended does not mean that it was sent: HTTP/2 takes a piece of any size at once, and keeps it until the
-/// client has read it (hyper `proto/h2/mod.rs`, `PipeToSendStream`).
+/// The end of a response body does not mean that it was sent: HTTP/2 accepts a piece of any size and buffers it until
+/// the client reads it (hyper `proto/h2/mod.rs`, `PipeToSendStream`).
 pub(crate) fn covered(bytes: Bytes, share: Option<impl Send + 'static>) -> Bytes {
     struct Covered<S> {
         bytes: Bytes,
@@ -110,23 +110,23 @@ fn units(bytes: usize) -> u32 {
 }
 
 impl ResponseBudget {
-    /// A budget of so many bytes.
+    /// A budget of `bytes`.
     pub fn new(bytes: usize) -> Self {
         let total_units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
         Self { units: Arc::new(Semaphore::new(total_units as usize)), total_units }
     }
 
-    /// Bytes of the largest response there is room for.
+    /// Size of the largest response that fits.
     pub fn bytes_max(&self) -> usize {
         self.total_units as usize * UNIT_BYTES / ENCODING_COPIES
     }
 
-    /// By when a request that comes now must have its share.
+    /// The reservation deadline of a request that arrives now.
     pub fn deadline() -> Instant {
         Instant::now() + RESERVATION_WAIT_MAX
     }
 
-    /// Waits for a share for `bytes` of response.
+    /// Waits for a reservation for a response of `bytes`.
     pub async fn reserve(&self, bytes: usize, deadline: Instant) -> Result<Reservation, Status> {
         if units(bytes) > self.total_units {
             return Err(Status::resource_exhausted(format!(
@@ -145,7 +145,7 @@ impl ResponseBudget {
         }
     }
 
-    /// A share for `bytes` of response, if there is one at once.
+    /// Reserves for a response of `bytes` without waiting.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let permit = self.units.clone().try_acquire_many_owned(units(bytes)).ok()?;
         Some(Reservation { budget: self.clone(), permit })
@@ -158,7 +158,7 @@ impl ResponseBudget {
 }
 
 impl Reservation {
-    /// Makes the share large enough for `bytes`, if that is possible without waiting.
+    /// Grows the reservation to cover `bytes`, if that is possible without waiting.
     pub fn try_cover(&mut self, bytes: usize) -> bool {
         let missing = (units(bytes) as usize).saturating_sub(self.permit.num_permits());
         if missing == 0 {
@@ -176,7 +176,7 @@ impl Reservation {
         }
     }
 
-    /// Gives back what `bytes` of response do not need.
+    /// Shrinks the reservation to a response of `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         let surplus = self.permit.num_permits().saturating_sub(units(bytes) as usize);
         drop(self.permit.split(surplus));
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_waits_for_its_own_client_however_long_that_takes() {
+    async fn a_stream_waits_for_its_own_client_without_a_timeout() {
         const MESSAGE_BYTES: usize = 4 * UNIT_BYTES;
         let (budget, shares) = (ResponseBudget::new(2 * ENCODING_COPIES * MESSAGE_BYTES), Shares::default());
         let mut unread = Vec::new();
@@ -209,7 +209,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[tokio::test]
-    async fn who_finds_the_budget_empty_waits_and_is_then_refused() {
+    async fn a_request_waits_for_an_empty_budget_and_is_then_rejected() {
         let budget = ResponseBudget::new(4 * MIB);
         let held = budget.reserve(2 * MIB, ResponseBudget::deadline()).await.unwrap();
         assert_eq!(budget.reserved_bytes(), 4 * MIB);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_share_grows_without_waiting_and_shrinks() {
+    async fn a_reservation_grows_without_waiting_and_shrinks() {
         let budget = ResponseBudget::new(4 * MIB);
         let mut share = budget.reserve(1024, ResponseBudget::deadline()).await.unwrap();
         assert!(share.try_cover(MIB));

@@ -1,4 +1,4 @@
-//! From flags to a running member.
+//! Startup: from flags to a serving member.
 
 use std::{env, io, os::unix::process::CommandExt as _, process::Command, sync::Arc, time::Duration};
 
@@ -42,45 +42,45 @@ use crate::{
     watch_wire::WatchServer,
 };
 
-/// Bytes by which a message may be larger than a request may be, before it is refused unread (etcd `grpcOverheadBytes`).
+/// Allowance above `--max-request-bytes` before a message is rejected unread (etcd `grpcOverheadBytes`).
 pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// Why a store member could not start or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A flag is wrong.
+    /// A flag is invalid.
     #[error("{0}")]
     Flag(String),
-    /// A port cannot be had.
+    /// A port could not be bound.
     #[error("failed to listen on {address}: {source}")]
     Listen {
         /// The address.
         address: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
     /// Certificates cannot be used.
     #[error("certificates: {0}")]
     Certificates(#[from] xebec_pki::Error),
-    /// The data directory is etcd's, and cannot be taken over.
+    /// The data directory is etcd's and cannot be converted.
     #[error("{0}")]
     Adopt(String),
-    /// The first members cannot find each other.
+    /// Discovery of the initial members failed.
     #[error("discovery: {0}")]
     Discovery(String),
     /// The member cannot start on its data.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// Raft has stopped by itself; the log says why.
+    /// Raft stopped on a fatal error; the log has details.
     #[error("the member has stopped: {0}")]
     Stopped(String),
-    /// RocksDB refuses to write though its disk has room again. A new process gets it out of that.
+    /// RocksDB still rejects writes although disk space has returned. Only a restart recovers from that.
     #[error("the member has stopped and must be restarted: {0}")]
     Stuck(String),
 }
 
-/// Whether this is [`Error::Stuck`], whoever ran the member.
+/// Whether this is [`Error::Stuck`], directly or inside an [`OperateError`].
 #[must_use]
 pub fn is_stuck(error: &(dyn std::error::Error + 'static)) -> bool {
     let ended = match error.downcast_ref() {
@@ -90,11 +90,11 @@ pub fn is_stuck(error: &(dyn std::error::Error + 'static)) -> bool {
     matches!(ended, Some(Error::Stuck(_)))
 }
 
-/// Lets the same command line take this process's place; returns only if that fails. Not every member has somebody beside it who
-/// would start it again, and a disk that was full for a moment must not cost the cluster a member.
+/// Replaces this process with a new one that has the same command line; returns only on failure. Not every member has a
+/// supervisor, and a briefly full disk must not cost the cluster a member.
 ///
-/// `--force-new-cluster` stays on that line, and is not obeyed again: the data directory remembers it. Without the flag it
-/// would forget, and the next start with the whole line, by a service say, would expel whoever has joined since.
+/// `--force-new-cluster` stays on the command line, and the data directory records that it is spent. Dropping the flag
+/// would reset that record, and the next start with the original command line would remove every member added since.
 pub fn reexec() -> io::Error {
     match env::current_exe() {
         Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
@@ -105,9 +105,9 @@ pub fn reexec() -> io::Error {
 /// Runs a member until `stop`.
 ///
 /// # Errors
-/// Anything that keeps the member from serving. Damaged data is refused, never reset.
+/// Any failure that keeps the member from serving. Corrupt data is reported, never reset.
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
+    // Boxed, so that the future is compiled here once and not in every caller.
     run_until(flags, stop).boxed()
 }
 
@@ -124,7 +124,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let client_endpoints = endpoints(&flags.listen_client_urls)?;
     let peer_endpoints = endpoints(&flags.listen_peer_urls)?;
     let authenticator = Arc::new(Authenticator::new(&flags)?);
-    // Ports first: a member that cannot serve should not stand for election.
+    // Bind first: a member that cannot serve should not campaign.
     let client_ports = bind(&client_endpoints, Purpose::Clients, client_tls.as_ref()).await?;
     let http_ports =
         bind(&endpoints(&flags.http.listen_client_http_urls)?, Purpose::Clients, client_tls.as_ref()).await?;
@@ -155,8 +155,8 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let (failed, is_stuck) = (member.status().failed, member.is_stuck());
     member.stop().await;
     let clients = served?;
-    // They are told why their requests end. A runtime that ends before resets these, which to etcd's client means that somebody has
-    // cancelled them: it gives up its watches then, and does not resume them elsewhere.
+    // Let clients receive their final status. Dropping the runtime first would reset the streams, which etcd's client
+    // treats as a cancellation: it would abandon its watches instead of resuming them elsewhere.
     clients.join_all().await;
     match failed {
         Some(reason) if !stop.is_cancelled() => {
@@ -173,8 +173,8 @@ struct ClientPorts {
     metrics: Vec<Port>,
 }
 
-/// Opens both ports and publishes the member. Everything runs until the member stops; what serves clients is answered, and ends when they
-/// have heard of it.
+/// Serves the peer and client ports and publishes the member. Returns the client listeners' tasks, which finish once
+/// their connections have drained after the stop.
 async fn serve(
     flags: &Flags,
     member: &Member,
@@ -212,14 +212,14 @@ async fn serve(
     Ok(clients)
 }
 
-/// Tells the other members about this one, and then whoever waits for it to serve.
+/// Publishes this member's attributes, then signals readiness.
 async fn announce(member: Member, flags: Flags, stop: CancellationToken) {
     tokio::select! {
         () = member.publish(&flags.name, &flags.advertise_client_urls) => {}
         () = stop.cancelled() => {}
     }
     if !stop.is_cancelled() && !member.stopped().is_cancelled() {
-        // In etcd's words (`server/embed/serve.go`): scripts wait for them.
+        // etcd's log text (`server/embed/serve.go`), which scripts wait for.
         tracing::info!(name = flags.name, clients = ?flags.listen_client_urls, "ready to serve client requests");
         systemd::notify_ready();
     }
@@ -241,7 +241,7 @@ pub(crate) fn limits(flags: &Flags) -> Limits {
 
 /// The gRPC services for clients.
 pub(crate) fn client_router(context: &Context) -> Router {
-    // Who serves these checks how large messages are, in etcd's words: see `message_limit`.
+    // The interceptor enforces the message size with etcd's error: see `message_limit`.
     let none = usize::MAX;
     tonic::service::Routes::new(KvServer::new(KvService(context.clone())).max_decoding_message_size(none))
         .add_service(WatchServer(WatchService(context.clone())))
@@ -256,7 +256,7 @@ pub(crate) fn client_router(context: &Context) -> Router {
         .layer(axum::middleware::from_fn_with_state(context.member.clone(), learner::refuse))
 }
 
-/// Serves clients until the member stops, on each port by itself.
+/// Serves each client port in its own task until the member stops.
 fn serve_clients(mux: &Mux, limits: ConnectionLimits, ports: ClientPorts) -> JoinSet<()> {
     let mut serving = JoinSet::new();
     let separate = !ports.http.is_empty();

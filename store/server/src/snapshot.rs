@@ -1,4 +1,4 @@
-//! The `Snapshot` RPC: the keyspace as etcd's database file, made while it is sent (etcd
+//! The `Snapshot` RPC: streams the keyspace as an etcd database file, generated on the fly (etcd
 //! `server/etcdserver/api/v3rpc/maintenance.go`).
 
 use std::{io, ops::ControlFlow, pin::Pin, sync::Arc, time::Duration};
@@ -26,21 +26,21 @@ use crate::{auth_records, context::Context, downgrade, status::IntoStatus};
 
 /// Bytes of one message (etcd `snapshotSendBufferSize`).
 const CHUNK_BYTES: usize = 32 * 1024;
-/// Messages made ahead of the network.
+/// Messages buffered ahead of the network.
 const CHUNKS_AHEAD_MAX: usize = 8;
-/// Snapshots sent at once; each keeps superseded data on disk and reads the keyspace twice. Others wait.
+/// Maximum concurrent snapshots; others wait. Each pins obsolete data on disk and reads the keyspace twice.
 const SNAPSHOTS_AT_ONCE_MAX: usize = 2;
-/// How long a client may leave a message unread. What it holds on disk until then, nobody gets back.
+/// Timeout for a client to read a message. Until then the snapshot pins disk space.
 const MESSAGE_WAIT_MAX: Duration = Duration::from_secs(300);
-/// Versions read between two looks at whether the client is still there.
+/// Versions read between checks for a disconnected client.
 const VERSIONS_PER_LOOK: u64 = 1024;
 
-/// Snapshots that may begin.
+/// Limits concurrent snapshots.
 static PERMITS: Semaphore = Semaphore::const_new(SNAPSHOTS_AT_ONCE_MAX);
 
 pub(crate) type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
-/// Streams the keyspace as it is now. Writers are not held up: everything is read from one view.
+/// Streams the current keyspace from one view, without blocking writers.
 pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> {
     let permit = PERMITS.acquire().await.map_err(|_| crate::status::stopped())?;
     let view = context.member.keyspace().view();
@@ -48,7 +48,7 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
     let (tx, rx) = mpsc::channel(CHUNKS_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
         let (revision, sent) = (view.current_revision().0, send(&view, &contents, &tx));
-        // Whoever waits for its turn does not wait for what is told below.
+        // Release these before the send below, which may block on the client.
         drop((view, permit));
         match sent {
             Ok(bytes) => tracing::info!(bytes, revision, "sent a snapshot"),
@@ -65,8 +65,8 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
     Ok(Box::pin(ReceiverStream::new(rx)))
 }
 
-/// The hash of everything that a snapshot would hold, and the revision it was taken at. What is left of leases is not among
-/// it: etcd notes that only now and then.
+/// The hash of everything that a snapshot holds, and its revision. Remaining lease TTLs are excluded, because etcd
+/// checkpoints them only occasionally.
 pub(crate) async fn hash(context: &Context) -> Result<(Revision, u32), Status> {
     let _permit = PERMITS.acquire().await.map_err(|_| crate::status::stopped())?;
     let view = context.member.keyspace().view();
@@ -99,11 +99,11 @@ fn send(view: &View, contents: &Contents, tx: &Sender) -> Result<u64, SnapshotEr
     Ok(layout.size_bytes())
 }
 
-/// Cuts pages into messages.
+/// Splits pages into messages.
 struct Chunks<'t> {
     tx: &'t Sender,
     version: String,
-    /// Bytes of the database still to come.
+    /// Remaining bytes of the database.
     left: u64,
     buffer: BytesMut,
     sum: Summed,
@@ -148,7 +148,7 @@ impl Chunks<'_> {
     }
 }
 
-/// The history of a view as the snapshot has it.
+/// A view's history in snapshot form.
 fn versions(view: &View, is_gone: &dyn Fn() -> bool, visit: &mut VersionVisit<'_>) -> Result<(), SnapshotError> {
     let mut outcome = Ok(());
     let mut seen = 0;
@@ -171,12 +171,12 @@ fn record(version: Version) -> VersionRecord {
     VersionRecord { key: BucketKey { revision, sub, is_tombstone }, kv: Some(kv) }
 }
 
-/// Everything of a view but its versions.
+/// A view's state other than its versions.
 fn contents(context: &Context, view: &Arc<View>) -> Result<Contents, Status> {
     let position = view.position();
     let now = view.cluster_time();
     let remaining = |lease: &Lease| {
-        // Zero would mean that nothing was noted.
+        // Zero would mean "no checkpoint".
         let seconds = i64::try_from(lease.deadline.millis_since(now).div_ceil(1000)).unwrap_or(i64::MAX);
         seconds.clamp(1, lease.ttl_seconds.max(1))
     };

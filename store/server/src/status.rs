@@ -1,5 +1,4 @@
-//! Errors as etcd's clients know them: exact codes and texts, since clients match both
-//! (etcd `api/v3rpc/rpctypes/error.go`).
+//! Maps errors to etcd's exact gRPC codes and texts, both of which clients match (etcd `api/v3rpc/rpctypes/error.go`).
 
 use std::error::Error;
 
@@ -9,7 +8,7 @@ use xebec_store_core::{RequestError, ViewError, auth::AuthError};
 use xebec_store_disk::DiskError;
 use xebec_store_raft::{MembershipRefusal, RequestFailure};
 
-/// How a response ends, behind its messages.
+/// A status as response trailers.
 pub(crate) fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     if status.add_header(&mut trailers).is_err() {
@@ -101,7 +100,7 @@ impl IntoStatus for MembershipRefusal {
             Self::BadUrls => Code::InvalidArgument,
             Self::NotFound => Code::NotFound,
             Self::Unhealthy => Code::Unavailable,
-            // etcd answers with its client's error here, which has no code (`v3rpc/util.go`).
+            // etcd returns its client's error here, which has no code (`v3rpc/util.go`).
             Self::NotEnoughStarted => Code::Unknown,
             Self::MemberExists
             | Self::PeerUrlExists
@@ -180,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_without_an_answer_fail_with_etcds_codes_and_words() {
+    fn request_failures_have_etcds_codes_and_texts() {
         for (failure, code, words) in [
             (RequestFailure::NoLeader, Code::Unavailable, "etcdserver: no leader"),
             (RequestFailure::LeaderChanged, Code::Unavailable, "etcdserver: leader changed"),

@@ -1,4 +1,4 @@
-//! Who started this process may wait until it serves: systemd does, with units of `Type=notify` such as etcd's (sd_notify(3); etcd
+//! Readiness notification for systemd units of `Type=notify`, such as etcd's (sd_notify(3); etcd
 //! `server/etcdmain/main.go`, `notifySystemd`).
 
 use std::{
@@ -14,7 +14,7 @@ use std::{
     },
 };
 
-/// Says that the member serves, to whoever asked for that.
+/// Sends `READY=1` if `NOTIFY_SOCKET` is set.
 pub(crate) fn notify_ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send_ready(&socket) {
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_manager_hears_that_the_member_serves() {
+    fn readiness_is_sent_to_the_notify_socket() {
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join("notify");
         let abstract_name = format!("xebec-test-{}", std::process::id());

@@ -1,4 +1,4 @@
-//! TLS of both ports, as the flags say. Certificates, keys, authorities and revocation lists are read again when their files
+//! TLS configuration of the client and peer ports. Certificates, keys, CAs and CRLs are reloaded when their files
 //! change (`xebec_pki`).
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -45,7 +45,7 @@ pub(crate) fn for_peers(flags: &Flags) -> Result<Option<Arc<ServerConfig>>, Erro
     }
 }
 
-/// What the flags of one port name.
+/// The TLS flags of one port.
 struct Files<'a> {
     prefix: &'static str,
     cert: &'a Option<PathBuf>,
@@ -72,14 +72,14 @@ impl Files<'_> {
                 return Err(Error::Flag(format!("--{prefix}cert-file and --{prefix}key-file must be given together")));
             }
         };
-        // As in etcd, whoever names authorities wants certificates (etcd `TLSInfo.ServerConfig`).
+        // As in etcd, setting a CA file makes client certificates mandatory (etcd `TLSInfo.ServerConfig`).
         let require_client_cert = client_ca.is_some();
         let alpn = application_protocols();
         let tls = ServerTls { cert, key, client_ca: client_ca.clone(), require_client_cert, alpn };
         Ok(Some(xebec_pki::server_config_with(&tls, policy)?))
     }
 
-    /// `--auto-tls`, `--peer-auto-tls`. etcd forgets the authorities that are named beside it; here they are missed.
+    /// `--auto-tls` and `--peer-auto-tls`. etcd ignores a CA file given with them; here that is an error.
     fn self_signed<'u>(
         &self,
         flags: &Flags,

@@ -1,6 +1,6 @@
-//! The etcd version whose API this is, the same wherever it is told: Status, `/version`, `/metrics`, snapshots.
+//! The etcd version that Status, `/version`, `/metrics` and snapshots report.
 
-/// What a client is told. A kube-apiserver decides by it which features to use.
+/// The server version. kube-apiserver selects features by it.
 pub(crate) const SERVER_VERSION: &str = "3.7.4";
-/// The version all members of the cluster agree on, and that of what they store.
+/// The cluster version and storage version.
 pub(crate) const CLUSTER_VERSION: &str = "3.7.0";

@@ -1,7 +1,7 @@
-//! The Watch service: a task per stream, a cursor per watcher.
+//! The Watch service: one task per stream, one cursor per watcher.
 //!
-//! A slow client fills its own response queue and then holds up its own task, nobody else: events stay in the shared
-//! log, and what falls out of it is read from disk later.
+//! A slow client fills its own response queue and blocks only its own task. Events stay in the shared event log, and
+//! those evicted from it are read from disk later.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,16 +31,16 @@ use crate::{
     watch_wire::WatchAnswer,
 };
 
-/// Steps of one watcher before the others of its stream, and the client's requests, have their turn. Each sends at most a
-/// request's bytes, or reads as much from disk.
+/// Steps of one watcher before the stream's other watchers and requests are served. A step sends, or reads from disk,
+/// at most the maximum request size.
 const TURN_STEPS_MAX: usize = 16;
-/// Watchers that are looked after before other tasks have their turn. Most have nothing to send, and so never wait for anything.
+/// Watchers polled before yielding to other tasks. Most have nothing to send, and would never yield.
 const WATCHERS_AT_ONCE: usize = 256;
-/// Responses that wait for a slow client.
+/// Responses queued for a slow client.
 const RESPONSES_AHEAD_MAX: usize = 16;
 /// Bytes that a fragment may have beyond the largest request (etcd `config.MaxRequestBytesWithOverhead`).
 const FRAGMENT_OVERHEAD_BYTES: usize = 512 * 1024;
-/// Watchers one stream may have.
+/// Maximum watchers per stream.
 const WATCHERS_MAX: usize = 100_000;
 /// The id of responses that belong to no watcher (etcd `clientv3.InvalidWatchID`).
 const NO_WATCH_ID: i64 = -1;
@@ -51,13 +51,13 @@ pub(crate) struct WatchService(pub Context);
 struct Watcher {
     cursor: WatchCursor,
     progress_notify: bool,
-    /// Whether the client takes a response in several parts.
+    /// Whether the client accepts fragmented responses.
     fragment: bool,
     /// Whether anything was sent since the last periodic progress.
     is_fresh: bool,
 }
 
-/// The client is gone, or must be told that the stream ends.
+/// Why a stream ends: the client disconnected, or must get a status.
 enum End {
     Gone,
     Failed(Status),
@@ -73,22 +73,22 @@ struct WatchStream {
     context: Context,
     responses: mpsc::Sender<Result<WatchAnswer, Status>>,
     watchers: BTreeMap<i64, Watcher>,
-    /// Watchers that compaction cancelled: as in etcd, their ids are taken until the client cancels them itself.
+    /// Watchers cancelled by compaction. As in etcd, their IDs stay in use until the client cancels them.
     compacted: BTreeSet<i64>,
     next_id: i64,
     revisions: watch::Receiver<Revision>,
-    /// Whether a watcher's turn has ended before it had everything.
+    /// Whether a watcher's turn ended before it caught up.
     is_behind: bool,
-    /// Whether progress was asked for that has to wait for such a watcher.
+    /// Whether a progress request is waiting for such a watcher.
     owes_progress: bool,
     credentials: Credentials,
 }
 
 impl WatchService {
-    /// Serves a stream of requests; what comes of it goes out in this order.
+    /// Serves a watch stream and returns its responses in order.
     ///
     /// # Errors
-    /// If the client wants a leader and there is none.
+    /// If the client requires a leader and there is none.
     pub fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
@@ -128,11 +128,11 @@ impl WatchStream {
         let interval = self.context.limits.progress_interval;
         let mut progress_at = Instant::now() + interval;
         let mut requests_open = true;
-        // Once, not for every event: all streams wait for it under one lock.
+        // Create this future once, not per event: all streams register with it under one lock.
         let mut stopped = pin!(self.context.member.stopped().clone().cancelled_owned());
         loop {
             tokio::select! {
-                // A watcher that is behind makes the last branch ready again and again.
+                // A lagging watcher keeps the last branch ready, which must not starve the others.
                 biased;
                 () = &mut stopped => return Err(status::stopped().into()),
                 () = self.responses.closed() => return Err(End::Gone),
@@ -140,7 +140,7 @@ impl WatchStream {
                     Ok(Some(request)) => self.request(request).await?,
                     // etcd keeps sending to a client that closed its side.
                     Ok(None) => requests_open = false,
-                    // Most often the client is gone. If it is not, it sent what it must not, and is told so.
+                    // Usually the client disconnected. Otherwise it sent an invalid message and gets the error.
                     Err(status) => return Err(status.into()),
                 },
                 () = sleep_until(progress_at), if self.watchers.values().any(|watcher| watcher.progress_notify) => {
@@ -181,23 +181,23 @@ impl WatchStream {
     }
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), End> {
-        // An empty key means the first key there can be (etcd `v3rpc/watch.go`).
+        // An empty key means the smallest possible key (etcd `v3rpc/watch.go`).
         let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key.clone() };
         let range = KeyRange::from_wire(key.clone(), request.range_end.clone());
         let is_empty = matches!(&range, KeyRange::Span { start, end } if start >= end);
-        // etcd looks at the revision first. It checks when the watch is made, and never again.
+        // etcd checks the revision first, and checks permissions only when the watch is created.
         if request.start_revision < 0 {
             return self.refuse(status::COMPACTED).await;
         }
-        // Before its rights are looked at: what took them away may be as new as the last write that was acknowledged here.
+        // Catch up before checking permissions: the last write acknowledged here may have revoked them.
         self.context.catch_up().await;
         let permitted = match self.context.check_health() {
             Ok(()) => self.context.authorize(&self.credentials, Demand::Read(&range)).await.map(drop),
             corrupt => corrupt,
         };
         if let Err(status) = permitted {
-            // A client resumes its watches when the stream ends so, here or elsewhere. One that is refused is gone for good, and for
-            // what passes by itself that would be wrong.
+            // For a transient failure, end the stream so that the client resumes its watches. Rejecting the watch would
+            // cancel it permanently.
             if status.code() == Code::Unavailable {
                 return Err(status.into());
             }
@@ -212,7 +212,7 @@ impl WatchStream {
         } else {
             None
         };
-        // What a client may have read already is no news, though its events may be a moment behind the keyspace.
+        // Start after any revision that a client may have read, even if the event log lags the keyspace.
         let current = self.current().max(self.context.member.keyspace().view().current_revision());
         if let Some(reason) = refusal {
             return self.refuse(reason).await;
@@ -286,12 +286,12 @@ impl WatchStream {
         if std::mem::take(&mut self.owes_progress) { self.progress().await } else { Ok(()) }
     }
 
-    /// Sends a watcher what there is for it by now, as far as it gets in one turn, and nothing after `end`. Answers how far it then
-    /// is, if it has begun at all and has everything.
+    /// Sends a watcher its pending events, for at most one turn and up to `end`. Returns its revision if it has started
+    /// and caught up.
     async fn pump_one(&mut self, watch_id: i64, end: Option<Revision>) -> Result<Option<Revision>, End> {
         let bytes_max = self.context.limits.request_bytes_max;
         let mut slow = None;
-        // What is written meanwhile is for the next turn, and so is what does not fit into this one.
+        // Concurrent writes, and whatever does not fit, wait for the next turn.
         let target = end.unwrap_or_else(|| self.current());
         for step in 0..TURN_STEPS_MAX {
             if self.responses.capacity() == 0 {
@@ -336,7 +336,7 @@ impl WatchStream {
         Ok(None)
     }
 
-    /// Sends a delivery. One from memory, which begins at `from`, may serve others too.
+    /// Sends a delivery. One from memory, starting at `from`, is cached for other watchers.
     async fn deliver(&mut self, watch_id: i64, delivery: Delivery, from: Option<Revision>) -> Result<(), End> {
         let mut response = self.response(watch_id, delivery.revision);
         let mut events = delivery.events;
@@ -389,23 +389,23 @@ impl WatchStream {
         if self.remove(watch_id) {
             self.compacted.insert(watch_id);
         }
-        // etcd's has no reason and revision 0 (`watcherGroup.chooseAll`); `compact_revision` says it all.
+        // etcd sends no reason and revision 0 here, only `compact_revision` (`watcherGroup.chooseAll`).
         let mut response = self.response(watch_id, Revision(0));
         response.canceled = true;
         response.compact_revision = compact_revision.0;
         self.send(response).await
     }
 
-    /// Answers a progress request: once, behind all events, and only if there are watchers and every one is there.
+    /// Responds to a progress request: once, after all events, and only if there are watchers and all have caught up.
     async fn progress(&mut self) -> Result<(), End> {
         self.context.catch_up().await;
         if self.current() < self.context.member.keyspace().view().current_revision() {
-            // Events are about to come, and a watch from now on may begin behind them.
+            // Events are pending, and a watch from "now" may start after them.
             self.owes_progress = true;
             return Ok(());
         }
-        // All stop at one revision. etcd's client resumes every watch of the stream behind the one that is named (`client/v3/watch.go`,
-        // `serveSubstream`), and would get once more what a watcher was sent beyond it.
+        // All watchers stop at one revision. etcd's client resumes every watch of the stream after the reported
+        // revision (`client/v3/watch.go`, `serveSubstream`), and would get later events twice.
         let revision = self.current();
         self.is_behind = false;
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
@@ -417,7 +417,7 @@ impl WatchStream {
         if self.watchers.is_empty() { Ok(()) } else { self.send(self.response(NO_WATCH_ID, revision)).await }
     }
 
-    /// Tells watchers that asked for it, and that heard nothing for an interval, how far they are.
+    /// Sends progress notifications to watchers that enabled them and were idle for an interval.
     async fn periodic_progress(&mut self) -> Result<(), End> {
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
             let Some(watcher) = self.watchers.get_mut(&id) else {

@@ -1,9 +1,9 @@
-//! Responses that wait for slow watchers, with a bound over all of them together.
+//! Response queues of slow watchers, with a limit on their total size.
 //!
-//! Each stream has a queue of its own, which holds up nobody else when it is full. But queues of large responses are many
-//! megabytes each, and there may be thousands of streams. So large ones take a share of a budget while they wait. Without one, a
-//! response waits until its client has taken all before it: each client has one on its way in any case, and those that hang
-//! keep nobody else from being told.
+//! Each stream has its own queue, so a full one blocks no other stream. But a queue of large responses takes megabytes,
+//! and there may be thousands of streams, so large responses reserve budget while queued. Without budget, a response
+//! waits until its own queue is empty. Every client can thus have one response in flight, and stalled clients cannot
+//! starve the others.
 
 use prost::Message;
 use tokio::sync::mpsc::{Sender, error::SendError};
@@ -11,17 +11,17 @@ use tonic::Status;
 
 use crate::{metered::SMALL_RESPONSE_BYTES, response_budget::ResponseBudget, watch_wire::WatchAnswer};
 
-/// Of the bytes that responses to reads may take, so large a part may wait for watchers beside them. They have a budget of their
-/// own: reads are refused for want of budget, and watchers that hang would see to that for good.
+/// The watch budget is this fraction (1/n) of the response budget. It is separate, because stalled watchers would
+/// otherwise make reads fail indefinitely.
 pub(crate) const BUDGET_PART: usize = 4;
 
-/// Bytes of a response's events, in full for each watcher that they are shared with.
+/// Bytes of a response's events, counted in full for each watcher that shares them.
 fn event_bytes(answer: &WatchAnswer) -> usize {
     let plain_bytes = if answer.response.events.is_empty() { 0 } else { answer.response.encoded_len() };
     answer.events.len() + plain_bytes
 }
 
-/// Queues a response, when there is room for it. Fails if the client is gone.
+/// Waits for queue space and queues a response. Fails if the client disconnected.
 pub(crate) async fn send(
     budget: &ResponseBudget,
     queue: &Sender<Result<WatchAnswer, Status>>,
@@ -56,7 +56,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_budget_a_client_has_one_large_response_ahead_and_small_ones_pass() {
-        // Room for one response, which is held twice while it is encoded.
+        // Budget for one response, which counts twice while it is encoded.
         let budget = ResponseBudget::new(2 * LARGE_BYTES);
         let (slow, mut slow_end) = mpsc::channel(4);
         let (other, mut other_end) = mpsc::channel(4);
@@ -69,7 +69,7 @@ mod tests {
         for _ in 0..3 {
             assert!(slow_end.recv().await.unwrap().is_ok());
         }
-        // The share went with the response that had it.
+        // The reservation was released with its response.
         assert_eq!(budget.reserved_bytes(), 0);
         assert!(queue(&other, LARGE_BYTES));
         drop(slow_end);

@@ -1,8 +1,8 @@
-//! Watch on the wire: events are encoded once for all watchers that want the same, and many events are one piece of memory for all of
-//! them.
+//! Wire encoding of the Watch service. Events are encoded once for all watchers that want the same ones, and large
+//! batches share one buffer.
 //!
-//! tonic's generated server knows responses as prost's messages only, and would encode the same events once for every watcher. Its
-//! codecs copy each message into a buffer of the stream's own, which a stream has whether it sends anything or not.
+//! tonic's generated server accepts only prost messages, and would encode the same events for every watcher. Its codecs
+//! also keep a buffer per stream, even an idle one.
 
 use std::{
     collections::VecDeque,
@@ -38,20 +38,20 @@ use crate::{
     watch::WatchService,
 };
 
-/// Deliveries that are remembered, and their bytes.
+/// Limits on the number and bytes of cached deliveries.
 const DELIVERIES_MAX: usize = 64;
 const DELIVERIES_BYTES_MAX: usize = 4 << 20;
-/// Responses that wait for the same client go out together, up to about so many bytes.
+/// Queued responses for one client are sent together, up to about this size.
 const GATHERED_BYTES_MAX: usize = 32 << 10;
-/// What a stream reads its client's requests into, to begin with: they are short and few.
+/// Initial size of a stream's request buffer. Requests are small and rare.
 const REQUEST_BUFFER_BYTES: usize = 256;
 
-/// A response, and events beside those in it.
+/// A watch response with separately encoded events.
 pub(crate) struct WatchAnswer {
     pub response: WatchResponse,
     /// Encoded by [`encode::events`](crate::encode::events).
     pub events: Bytes,
-    /// Its share of the budget of what waits for watchers, until it is sent.
+    /// Its reservation in the watch budget, held until it is sent.
     pub share: Option<Reservation>,
 }
 
@@ -61,7 +61,7 @@ impl From<WatchResponse> for WatchAnswer {
     }
 }
 
-/// What one watcher was told a moment ago, for others that want the same.
+/// A recent delivery, cached for other watchers with the same filter.
 struct Delivered {
     spec: WatchSpec,
     from: Revision,
@@ -70,7 +70,7 @@ struct Delivered {
     event_count: u64,
 }
 
-/// The latest deliveries of a server.
+/// A server's cache of recent deliveries.
 #[derive(Default)]
 pub(crate) struct Deliveries(Mutex<Latest>);
 
@@ -81,8 +81,7 @@ struct Latest {
 }
 
 impl Deliveries {
-    /// What this watcher gets next, if another one got it: the revision through which it goes, the encoded events, and how many
-    /// they are.
+    /// This watcher's next delivery, if cached: its last revision, the encoded events and their number.
     pub fn find(&self, cursor: &WatchCursor) -> Option<(Revision, Bytes, u64)> {
         let latest = self.0.lock();
         let fits = |delivered: &&Delivered| cursor.is_next(&delivered.spec, delivered.from);
@@ -90,7 +89,7 @@ impl Deliveries {
         Some((delivered.through, delivered.events.clone(), delivered.event_count))
     }
 
-    /// Remembers what a watcher was told from `from` through `through`.
+    /// Caches a delivery from `from` through `through`.
     pub fn remember(&self, spec: &WatchSpec, from: Revision, through: Revision, (events, event_count): (&Bytes, u64)) {
         if events.len() > DELIVERIES_BYTES_MAX {
             return;
@@ -107,7 +106,7 @@ impl Deliveries {
     }
 }
 
-/// The Watch service as a port has it.
+/// The Watch service as an HTTP service.
 #[derive(Clone)]
 pub(crate) struct WatchServer(pub WatchService);
 
@@ -149,7 +148,7 @@ impl WatchServer {
             status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
             return Err(status);
         }
-        // Who serves this checks how large messages are: see `message_limit`.
+        // The interceptor enforces the message size: see `message_limit`.
         let decoder =
             ProstDecoder::<WatchRequest>::new(BufferSettings::new(REQUEST_BUFFER_BYTES, REQUEST_BUFFER_BYTES));
         let requests = Streaming::new_request(decoder, body, None, Some(usize::MAX));
@@ -161,12 +160,12 @@ impl WatchServer {
     }
 }
 
-/// What a stream's client is told, as the body of its response.
+/// The response body of a watch stream.
 struct Answers {
     answers: Receiver<Result<WatchAnswer, Status>>,
-    /// Events of the answer whose beginning was sent last.
+    /// The events of the response whose first part was just sent.
     events: Bytes,
-    /// Why no more answers come, until the client knows.
+    /// The final status, until it is sent.
     end: Option<Status>,
     is_over: bool,
 }
@@ -176,8 +175,8 @@ impl Answers {
         Self { answers, events: Bytes::new(), end: None, is_over: false }
     }
 
-    /// Encodes an answer behind others. Events that are too many to be copied for every watcher are left to follow it, with its share of
-    /// the budget; otherwise that is returned, to go with `out`.
+    /// Appends a response to `out`. Events too large to copy per watcher are kept to be sent next, with the
+    /// reservation; otherwise the reservation is returned, to be held with `out`.
     fn put(&mut self, answer: WatchAnswer, out: &mut BytesMut) -> Result<Option<Reservation>, Status> {
         let WatchAnswer { response, events, share } = answer;
         let (response_bytes, is_copied) = (response.encoded_len(), events.len() <= COPIED_BYTES_MAX);
@@ -204,7 +203,7 @@ impl http_body::Body for Answers {
         if self.is_over {
             return Poll::Ready(None);
         }
-        // An answer with a share is large enough to be the last of those that go out together.
+        // A response with a reservation is large enough to end the batch.
         let (mut gathered, mut share) = (BytesMut::new(), None);
         while self.events.is_empty() && self.end.is_none() && gathered.len() < GATHERED_BYTES_MAX {
             match self.answers.poll_recv(cx) {
@@ -240,13 +239,13 @@ mod tests {
         Ok(WatchAnswer { events: events.clone(), ..WatchResponse { watch_id, ..Default::default() }.into() })
     }
 
-    /// So many bytes that stand for encoded events.
+    /// Filler bytes in place of encoded events.
     fn events(bytes: usize) -> Bytes {
         Bytes::from(vec![0; bytes])
     }
 
     #[test]
-    fn the_latest_deliveries_are_remembered_up_to_a_bound() {
+    fn the_delivery_cache_is_bounded() {
         let spec = |key: &'static str| WatchSpec {
             range: KeyRange::Key(key.into()),
             start_revision: Revision(0),
@@ -289,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_answers_go_out_together_and_large_events_are_not_copied() {
+    async fn small_responses_are_batched_and_large_events_are_not_copied() {
         let (small, large) = (events(7), events(COPIED_BYTES_MAX + 1));
         let answers = vec![answer(1, &small), answer(2, &small), answer(3, &large), answer(4, &small)];
         let (data, trailers) = sent(answers).await;
@@ -308,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_keeps_its_share_until_its_bytes_are_sent() {
+    async fn a_response_keeps_its_reservation_until_its_bytes_are_sent() {
         let budget = ResponseBudget::new(1 << 20);
         let shared = answer(1, &events(SMALL_RESPONSE_BYTES)).unwrap();
         let own = WatchResponse { cancel_reason: "x".repeat(SMALL_RESPONSE_BYTES), ..Default::default() }.into();
@@ -322,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reason_to_end_comes_after_what_was_answered_before() {
+    async fn the_final_status_follows_earlier_responses() {
         let (data, trailers) = sent(vec![answer(1, &events(0)), Err(Status::unavailable("no leader"))]).await;
         assert_eq!(data.len(), 1);
         assert_eq!(trailers["grpc-status"], "14");

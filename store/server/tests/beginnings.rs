@@ -1,4 +1,4 @@
-//! How members begin, come back, and are kept from coming back: as processes on loopback.
+//! Bootstrap, restart and rejected restarts, with member processes on loopback.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod processes;
@@ -17,12 +17,12 @@ async fn member_count(cluster: &Cluster, at: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_members_may_start_at_different_times() {
+async fn initial_members_may_start_at_different_times() {
     let mut cluster = Cluster::prepared(3, &[]);
     cluster.start(0);
     cluster.start(1);
     let began = Instant::now();
-    // Two of three are a majority: after the grace they begin without the third.
+    // Two of three are a majority: after the grace period they bootstrap without the third.
     cluster.ready(0).await;
     println!("two of three began after {:?}", began.elapsed());
     cluster.write(1, "before the third", b"v").await;
@@ -52,7 +52,7 @@ async fn a_wiped_member_is_refused_and_never_votes() {
     cluster.kill(0);
     cluster.kill(2);
     fs::remove_dir_all(cluster.data_dir(0)).unwrap();
-    // The wiped member and the one that lags would be a quorum that has forgotten.
+    // The wiped member and the lagging one would form a quorum without the write.
     cluster.start(0);
     cluster.start(1);
     assert!(!cluster.ended(0).await.success());
@@ -68,9 +68,9 @@ async fn a_wiped_member_is_refused_and_never_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_first_member_that_knows_nobody_else_ends_once_it_is_called() {
+async fn wiped_initial_member_without_known_peers_exits_when_contacted() {
     let mut cluster = Cluster::prepared(1, &[]);
-    // As the first master's line stays for good.
+    // The first master's command line stays like this permanently.
     let alone = [format!("--initial-cluster={}", cluster.initial_cluster([0]))];
     cluster.start_with(0, &alone);
     cluster.ready(0).await;
@@ -100,7 +100,7 @@ async fn a_wiped_first_member_that_knows_nobody_else_ends_once_it_is_called() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flags_of_the_beginning_do_not_count_later() {
+async fn bootstrap_flags_are_ignored_on_restart() {
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     cluster.write(0, "key", b"v").await;
@@ -149,7 +149,7 @@ async fn clusters_with_different_tokens_refuse_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_survivor_goes_on_alone() {
+async fn last_survivor_continues_with_force_new_cluster() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -158,7 +158,7 @@ async fn the_last_survivor_goes_on_alone() {
     for number in 0..20 {
         cluster.write(0, &format!("k{number}"), b"v").await;
     }
-    // Any two are enough for a write. What the first has read it has, and it is the last to go.
+    // Any two suffice for a write. The first has applied what it has read, and is stopped last.
     cluster.ready(0).await;
     (0..3).rev().for_each(|number| cluster.kill(number));
     cluster.start_with(0, &["--force-new-cluster".to_owned()]);
@@ -166,7 +166,7 @@ async fn the_last_survivor_goes_on_alone() {
     assert!(cluster.sees(0, "k19").await);
     assert_eq!(member_count(&cluster, 0).await, 1);
     cluster.write(0, "alone", b"v").await;
-    // One of the others comes back: it is told, and ends; it says the same when it is started again.
+    // One of the others returns, learns of its removal and exits; it reports the same when restarted.
     cluster.start(1);
     assert!(!cluster.ended(1).await.success());
     assert!(cluster.log(1).contains("permanently removed"));
@@ -180,7 +180,7 @@ async fn the_last_survivor_goes_on_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_joins_a_survivor_stays_though_the_flag_is_still_given() {
+async fn member_that_joins_a_survivor_stays_although_the_flag_is_still_set() {
     let mut cluster = Cluster::new(2);
     cluster.ready(0).await;
     wait_for("both to be published", || async { (member_count(&cluster, 0).await == 2).then_some(()) }).await;
@@ -196,13 +196,13 @@ async fn who_joins_a_survivor_stays_though_the_flag_is_still_given() {
     wait_for("a member to be added", add).await;
     cluster.join(joined, &[0, joined]);
     cluster.ready(joined).await;
-    // As a service's unit does, or the process itself when its disk was full for a while.
+    // As a service manager does, or the process itself after its disk was full.
     cluster.kill(0);
     cluster.start_with(0, &force);
     cluster.ready(0).await;
     assert!(cluster.log(0).contains("--force-new-cluster ignored"), "{}", cluster.log(0));
     wait_for("both to be published", || async { (member_count(&cluster, 0).await == 2).then_some(()) }).await;
-    // After a start without the flag it counts again.
+    // After a start without the flag, the flag takes effect again.
     cluster.kill(0);
     cluster.start(0);
     cluster.ready(0).await;
@@ -215,13 +215,13 @@ async fn who_joins_a_survivor_stays_though_the_flag_is_still_given() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_members_find_each_other_through_another_store() {
+async fn initial_members_use_a_discovery_store() {
     let service = Cluster::new(1);
     service.ready(0).await;
     let endpoints = format!("--discovery-endpoints={}", service.client_url(0));
     let flags = [endpoints.as_str(), "--discovery-token=ours"];
     let mut found = Cluster::prepared(3, &flags);
-    // Without the number of members nobody starts.
+    // No member starts without the cluster size.
     found.start_with(0, &[]);
     assert!(!found.ended(0).await.success());
     assert!(found.log(0).contains("size key not found"), "{}", found.log(0));
@@ -230,7 +230,7 @@ async fn first_members_find_each_other_through_another_store() {
     found.start_with(1, &[]);
     found.ready(0).await;
     wait_for("both to be published", || async { (member_count(&found, 1).await == 2).then_some(()) }).await;
-    // Who comes too late is told so, and who was there needs nobody to start again.
+    // A late member is rejected, and an existing one restarts without discovery.
     found.start_with(2, &[]);
     assert!(!found.ended(2).await.success());
     assert!(found.log(2).contains("cluster is full"), "{}", found.log(2));

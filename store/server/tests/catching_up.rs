@@ -14,7 +14,7 @@ use xebec_proto::etcdserverpb::{
 
 /// Bytes of one value: under etcd's limit for a request.
 const VALUE_BYTES: usize = 1 << 20;
-/// Values that make the log worth shortening, and then some: it is at 48 MB of commands, and 16 MB are kept.
+/// Enough values to trigger a log purge, which starts at 48 MB of commands and keeps 16 MB.
 const VALUES: usize = 110;
 /// Different keys that are written; the rest are new versions.
 const KEYS: usize = 20;
@@ -27,7 +27,7 @@ async fn fill(cluster: &Cluster, at: usize, from: usize) {
     }
 }
 
-/// Small writes until told to stop: the load. Answers with how many were acknowledged.
+/// Background load: small writes until stopped. Returns the number acknowledged.
 fn load(cluster: &Cluster, at: usize) -> (watch::Sender<bool>, tokio::task::JoinHandle<usize>) {
     let channel = cluster.channel(at);
     let (stop, stopped) = watch::channel(false);
@@ -43,7 +43,7 @@ fn load(cluster: &Cluster, at: usize) -> (watch::Sender<bool>, tokio::task::Join
     (stop, work)
 }
 
-/// Waits until the member's log no longer has its beginning: a follower that lacks it needs a snapshot.
+/// Waits until the member has purged the start of its log, so that a lagging follower needs a snapshot.
 async fn purged(cluster: &Cluster, number: usize) {
     let log = cluster.data_dir(number).join("member/log");
     wait_for("the log to be shortened", || async {
@@ -81,7 +81,7 @@ async fn a_follower_behind_a_purged_log_installs_a_snapshot_under_load_and_throu
     let (stop, work) = load(&cluster, writer);
     cluster.start(lagging);
     let began = Instant::now();
-    // Killed while it receives or installs, it begins again.
+    // If killed while receiving or installing, it starts over.
     let incoming = cluster.data_dir(lagging).join("member/snapshots");
     wait_for("the snapshot to begin", || async {
         let is_there = fs::read_dir(&incoming).is_ok_and(|mut entries| entries.next().is_some());

@@ -1,5 +1,5 @@
-//! What an etcd server must get right, line by line, over gRPC. What is pure has its test in `store/core/tests`; what
-//! real etcd answers to any sequence is compared in `differential`.
+//! A checklist of etcd server behavior, over gRPC. Pure logic is tested in `store/core/tests`, and `differential`
+//! compares random sequences with real etcd.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ use xebec_proto::etcdserverpb::{
 mod processes;
 use processes::{Cluster, PATIENCE, get, put, wait_for};
 
-/// What a snapshot is sent in (etcd `snapshotSendBufferSize`).
+/// The snapshot chunk size (etcd `snapshotSendBufferSize`).
 const SNAPSHOT_PART_BYTES: usize = 32 * 1024;
 
 async fn server() -> (Cluster, Channel) {
@@ -88,7 +88,7 @@ fn on(key: &str, end: &str) -> WatchCreateRequest {
 }
 
 #[tokio::test]
-async fn an_empty_store_is_at_revision_1_and_headers_say_what_etcds_say() {
+async fn empty_store_is_at_revision_1_and_headers_match_etcd() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel);
     assert_eq!(kv.range(get(b"a")).await.unwrap().into_inner().header.unwrap().revision, 1);
@@ -117,7 +117,7 @@ async fn an_empty_store_is_at_revision_1_and_headers_say_what_etcds_say() {
 }
 
 #[tokio::test]
-async fn faults_have_etcds_codes_and_words() {
+async fn errors_have_etcd_codes_and_texts() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     let mut leases = LeaseClient::new(channel);
@@ -137,7 +137,7 @@ async fn faults_have_etcds_codes_and_words() {
     let txn = |success| TxnRequest { success, ..TxnRequest::default() };
     let otherwise = |failure| TxnRequest { failure, ..TxnRequest::default() };
     assert_eq!(refusal(kv.txn(txn(vec![RequestOp { request: None }])).await), invalid("key not found"));
-    // What is not reached counts as well: the failure branch here.
+    // A branch that does not run is validated too; here the failure branch.
     let twice = vec![op(Request::RequestPut(put(b"a", b""))); 2];
     let many = vec![op(Request::RequestRange(get(b"a"))); 129];
     for branch in [txn, otherwise] {
@@ -183,7 +183,7 @@ async fn faults_have_etcds_codes_and_words() {
 }
 
 #[tokio::test]
-async fn missing_leases_are_answered_not_refused_and_a_revocation_takes_one_revision() {
+async fn missing_lease_is_not_an_error_and_a_revocation_takes_one_revision() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     let mut leases = LeaseClient::new(channel.clone());
@@ -209,7 +209,7 @@ async fn missing_leases_are_answered_not_refused_and_a_revocation_takes_one_revi
 }
 
 #[tokio::test]
-async fn watches_begin_end_and_are_refused_as_etcds() {
+async fn watch_create_cancel_and_errors_match_etcd() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     kv.put(put(b"a", b"1")).await.unwrap();
@@ -248,7 +248,7 @@ async fn watches_begin_end_and_are_refused_as_etcds() {
 }
 
 #[tokio::test]
-async fn a_watch_that_has_much_to_catch_up_with_leaves_turns_to_the_others_of_its_stream() {
+async fn unsynced_watch_does_not_starve_others_on_its_stream() {
     const WRITES: usize = 40;
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
@@ -267,7 +267,7 @@ async fn a_watch_that_has_much_to_catch_up_with_leaves_turns_to_the_others_of_it
         }
     }
     assert!(before_second.unwrap() < WRITES, "{before_second:?}");
-    // Progress is told behind everything, also if it was asked for in the middle.
+    // Progress is sent after all events, even if it was requested in between.
     stream.send(RequestUnion::CreateRequest(WatchCreateRequest { start_revision: 1, ..on("hot", "") })).await;
     stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
     let mut events = 0;
@@ -301,7 +301,7 @@ async fn a_lease_that_is_answered_with_ttl_0_has_no_keys_left() {
 }
 
 #[tokio::test]
-async fn a_kube_apiserver_gets_what_it_asks_for() {
+async fn kube_apiserver_request_patterns_work() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     let create = |key: &str, value: &str| TxnRequest {
@@ -329,7 +329,7 @@ async fn a_kube_apiserver_gets_what_it_asks_for() {
     let names = RangeRequest { keys_only: true, limit: 1, ..page };
     let names = kv.range(names).await.unwrap().into_inner();
     assert!(names.kvs[0].value.is_empty() && names.kvs[0].mod_revision == 2 && names.count == 6);
-    // Its watch begins behind the list, and hears of progress.
+    // Its watch starts after the list and gets progress notifications.
     let mut watching = Watching::open(&channel).await;
     let request = WatchCreateRequest {
         start_revision: revision + 1,
@@ -365,7 +365,7 @@ async fn a_kube_apiserver_gets_what_it_asks_for() {
 }
 
 #[tokio::test]
-async fn no_space_refuses_what_grows_and_corrupt_refuses_every_change() {
+async fn nospace_rejects_growth_and_corrupt_rejects_every_change() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     let mut leases = LeaseClient::new(channel.clone());
@@ -373,7 +373,7 @@ async fn no_space_refuses_what_grows_and_corrupt_refuses_every_change() {
     for key in [b"a", b"b", b"c"] {
         kv.put(put(key, b"v")).await.unwrap();
     }
-    // Another member's alarm, so that nobody here takes it back.
+    // Another member's alarm, so that this member does not clear it.
     let alarm = async |action: AlarmAction, alarm: AlarmType| {
         let request = AlarmRequest { action: action.into(), member_id: 4711, alarm: alarm.into() };
         maintenance.clone().alarm(request).await.unwrap().into_inner().alarms.len()
@@ -405,7 +405,7 @@ async fn no_space_refuses_what_grows_and_corrupt_refuses_every_change() {
 }
 
 #[tokio::test]
-async fn the_smallest_ttl_the_quota_and_the_pace_of_progress_follow_from_the_flags() {
+async fn minimum_ttl_quota_and_progress_interval_follow_the_flags() {
     /// More than the 8 GB that etcd recommends at most.
     const QUOTA_BYTES: i64 = 100_000_000_000;
     let quota = format!("--quota-backend-bytes={QUOTA_BYTES}");
@@ -453,7 +453,7 @@ async fn periodic_progress_is_left_out_after_events() {
 }
 
 #[tokio::test]
-async fn a_snapshot_ends_with_its_checksum_and_status_tells_everything() {
+async fn snapshot_ends_with_its_checksum_and_status_is_complete() {
     let (_cluster, channel) = server().await;
     let mut kv = KvClient::new(channel.clone());
     for number in 0..40u8 {
@@ -486,7 +486,7 @@ async fn a_snapshot_ends_with_its_checksum_and_status_tells_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_moved_by_whoever_has_it() {
+async fn only_the_leader_transfers_leadership() {
     let cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;

@@ -18,7 +18,7 @@ use xebec_proto::etcdserverpb::{
     maintenance_client::MaintenanceClient, request_op::Request, watch_client::WatchClient, watch_request::RequestUnion,
 };
 
-/// How long a member waits for its clients' own writes where they do not ask for the latest.
+/// How long a member waits for its clients' own writes before a serializable read.
 const CATCH_UP_MAX: Duration = Duration::from_millis(300);
 
 async fn next(responses: &mut tonic::Streaming<WatchResponse>) -> WatchResponse {
@@ -58,7 +58,7 @@ async fn any_member_serves_any_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_finds_its_own_writes_at_a_follower() {
+async fn client_reads_its_own_writes_at_a_follower() {
     let cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -97,7 +97,7 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
         cluster.ready(number).await;
     }
     let follower = cluster.channel((cluster.leader().await + 1) % 3);
-    // Among other writes, a follower hears of a commit only with the next entry.
+    // Under load, a follower learns of a commit only with the next entry.
     let follower = &follower;
     let clients = (0..8).map(|client| async move {
         let (mut kv, mut maintenance) = (KvClient::new(follower.clone()), MaintenanceClient::new(follower.clone()));
@@ -116,7 +116,7 @@ async fn maintenance_at_a_follower_sees_the_writes_that_it_has_acknowledged() {
                 }
             };
             if answered.unwrap_or_else(Instant::now) - begun >= CATCH_UP_MAX {
-                // It has given up waiting, for everybody.
+                // It has stopped waiting, for all clients.
                 return Err(());
             }
             assert!(seen >= written, "round {round}: {seen} after {written}");
@@ -144,7 +144,7 @@ async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
             assert_eq!(kv.range(before).await.unwrap_err().code(), Code::OutOfRange);
         }
     };
-    // Among other entries, a follower hears of a commit only with the next. These make no revision that anybody would wait for.
+    // Under load, a follower learns of a commit only with the next entry. These create no revision to wait for.
     let nothing = || DeleteRangeRequest { key: "absent".into(), ..Default::default() };
     let others = async {
         loop {
@@ -158,7 +158,7 @@ async fn a_compaction_holds_at_the_follower_that_has_acknowledged_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_and_leases_keep_etcds_rules() {
+async fn watches_and_leases_follow_etcd_rules() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let mut kv = KvClient::new(cluster.channel(0));
@@ -254,8 +254,8 @@ async fn a_cluster_comes_back_from_disk_after_all_were_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_watches_a_member_that_stops_is_sent_elsewhere() {
-    /// Streams of one connection, and so many stops: a stream that is cut off in the midst of it is rare.
+async fn watchers_of_a_stopping_member_are_told_to_reconnect() {
+    /// Streams per connection, and the number of stops, since a stream is rarely cut mid-shutdown.
     const STREAMS: usize = 200;
     const STOPS: usize = 3;
     let mut cluster = Cluster::new(1);

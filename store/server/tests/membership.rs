@@ -1,4 +1,4 @@
-//! Members come and go, as processes on loopback.
+//! Membership changes, with member processes on loopback.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod processes;
@@ -23,7 +23,8 @@ const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 /// Members that have been in contact for less do not count for the strict check (etcd `HealthInterval`).
 const CONTACT_MIN: Duration = Duration::from_secs(5);
 
-/// Answers about members say who answers, and no revision: members are not kept among the keys (etcd `v3rpc/member.go`).
+/// Membership responses have a member ID and no revision, since members are not stored as keys (etcd
+/// `v3rpc/member.go`).
 fn check_header(header: Option<ResponseHeader>) {
     let header = header.unwrap();
     assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0, "{header:?}");
@@ -98,7 +99,7 @@ async fn readiness(cluster: &Cluster, at: usize) -> String {
     answer
 }
 
-/// What a learner refuses whatever is asked with it: a serializable transaction, too.
+/// Requests that a learner always rejects, including a serializable transaction.
 async fn refused_to_all(learner: &Channel) -> [Status; 9] {
     let (mut kv, mut leases) = (KvClient::new(learner.clone()), LeaseClient::new(learner.clone()));
     let (mut members, mut maintenance) = (ClusterClient::new(learner.clone()), MaintenanceClient::new(learner.clone()));
@@ -146,7 +147,7 @@ async fn a_cluster_of_one_grows_to_three_and_shrinks_again() {
     cluster.join(second, &[0, second]);
     cluster.ready(second).await;
     all_started(&cluster, second, 2).await;
-    // The second votes by and by; then the third is welcome, asked of the second.
+    // The second is promoted eventually; then the third is added through it.
     wait_for("the second member to be healthy", || async { add(&cluster, second, third, false).await.ok() }).await;
     cluster.join(third, &[0, second, third]);
     cluster.ready(third).await;
@@ -229,7 +230,7 @@ async fn learners_follow_and_are_promoted_when_in_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_leader_hands_over_and_ends() {
+async fn removed_leader_transfers_leadership_and_exits() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -252,7 +253,7 @@ async fn a_removed_leader_hands_over_and_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_asked_for_its_own_removal_answers_before_it_ends() {
+async fn follower_responds_to_its_own_removal_before_it_exits() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -296,7 +297,7 @@ async fn changes_are_refused_by_etcds_rules() {
     refused(&refusal, Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
     let refusal = update(&cluster, follower, 99, "http://127.0.0.1:1").await.unwrap_err();
     refused(&refusal, Code::NotFound, "etcdserver: member not found");
-    // With one of three down, nobody that is up may leave and nobody may come.
+    // With one of three down, no live member may be removed and none may be added.
     let down = (0..3).find(|number| *number != follower && *number != 0).unwrap();
     let up = (0..3).find(|number| *number != down && *number != follower).unwrap();
     cluster.kill(down);
@@ -328,7 +329,7 @@ async fn connections_follow_an_updated_peer_url() {
     let url = cluster.peer_url(moved);
     let updated = update(&cluster, witness, id, &url).await.unwrap();
     assert!(updated.iter().any(|member| member.id == id && member.peer_ur_ls == [url.clone()]));
-    // The flags of the beginning do not count any more: the member finds its cluster by what it has on disk.
+    // The bootstrap flags no longer apply: the member finds its cluster from its data directory.
     cluster.start_with(moved, &["--initial-cluster=nonsense=http://127.0.0.1:1".to_owned()]);
     cluster.write(witness, "after the move", b"v").await;
     cluster.ready(moved).await;
@@ -385,7 +386,7 @@ async fn leadership_moves_under_writes_without_loss() {
     stop.send(true).unwrap();
     let (acknowledged, failed, gap) = writes.await.unwrap();
     println!("{moves} of 6 moves, {} writes acknowledged, {failed} failed, longest {gap:?}", acknowledged.len());
-    // A hand-over that a busy machine does not get through in time ends in an election.
+    // A leader transfer that times out on a busy machine ends in an election.
     assert!(moves > 0);
     let all = RangeRequest { range_end: "w0".into(), keys_only: true, ..get(b"w/") };
     for number in 0..3 {

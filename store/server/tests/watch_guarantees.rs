@@ -1,5 +1,5 @@
-//! What a watch promises, under load and over gRPC: ordered, unique, whole revisions, none left out, prev_kv right,
-//! progress true, resumable anywhere; and a client that does not read holds up nobody.
+//! Watch guarantees under load, over gRPC: ordered, unique, atomic, gapless and resumable, with correct prev_kv and
+//! progress. A client that does not read blocks no other.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{collections::BTreeMap, fs};
@@ -254,7 +254,7 @@ fn resident_bytes(process: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_stops_reading_costs_bounded_memory_holds_up_nobody_and_gets_everything_later() {
+async fn stalled_client_uses_bounded_memory_blocks_no_other_and_catches_up() {
     /// Bytes of each value, and how many are written: together much more than a stream may hold back.
     const VALUE_BYTES: usize = 64 * 1024;
     const VALUES: usize = 1_500;
@@ -278,7 +278,7 @@ async fn a_client_that_stops_reading_costs_bounded_memory_holds_up_nobody_and_ge
     let mut seen = Seen::default();
     for number in 0..VALUES {
         let revision = kv.put(PutRequest { ..put(&key(number), &value) }).await.unwrap().into_inner().header.unwrap();
-        // Whoever reads gets each event as it happens.
+        // A client that reads gets each event promptly.
         while seen.through < revision.revision {
             seen.take(eager.next().await);
         }

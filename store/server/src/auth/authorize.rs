@@ -1,4 +1,4 @@
-//! From credentials to callers, and what services ask of them.
+//! Authenticates a request's credentials, and authorizes the caller for the services.
 
 use std::sync::Arc;
 
@@ -12,39 +12,39 @@ use xebec_store_disk::View;
 use super::{Credentials, jwt::Jwt, options::AuthOptions, passwords::Passwords, simple::SimpleTokens};
 use crate::{Flags, context::Context, proposal::Proposal, run::Error, status::IntoStatus};
 
-/// What a request needs its sender to be, or to have.
+/// The permission that a request requires.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Demand<'r> {
-    /// To have said who they are (etcd `requireAuthInfo`).
+    /// Any authenticated user (etcd `requireAuthInfo`).
     Known,
-    /// The role root (etcd `isPermitted`).
+    /// The root role (etcd `isPermitted`).
     Admin,
-    /// Leave to read all these keys.
+    /// Read permission on this key range.
     Read(&'r KeyRange),
 }
 
 /// How this member issues and checks tokens (etcd `auth.TokenProvider`).
 #[derive(Debug)]
 pub(super) enum Tokens {
-    /// Random, replicated as hashes.
+    /// Random tokens, replicated as hashes.
     Simple(SimpleTokens),
-    /// Signed, nothing to remember.
+    /// Signed, stateless tokens.
     Jwt(Box<Jwt>),
-    /// `--auth-token=''`: nobody gets one.
+    /// `--auth-token=''`: no tokens are issued.
     None,
 }
 
-/// How this member finds out who sends a request.
+/// Resolves a request's credentials to a user.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     pub(super) tokens: Tokens,
     pub(super) passwords: Passwords,
-    /// Whether a client's certificate says who they are.
+    /// Whether a client certificate's common name identifies the user.
     common_names: bool,
 }
 
 impl Authenticator {
-    /// As the flags say.
+    /// Builds the authenticator from the flags.
     pub fn new(flags: &Flags) -> Result<Self, Error> {
         let tokens = match AuthOptions::parse(&flags.auth_token)? {
             AuthOptions::Simple => Tokens::Simple(SimpleTokens::new(flags.auth_token_ttl)),
@@ -54,7 +54,7 @@ impl Authenticator {
         Ok(Self { tokens, passwords: Passwords::new(flags.bcrypt_cost), common_names: flags.client_cert_auth })
     }
 
-    /// Whose credentials these are. `None`: a token that this view does not know.
+    /// The caller for these credentials; `None` if this view does not know the token.
     fn caller(&self, context: &Context, view: &View, credentials: &Credentials) -> Result<Option<Caller>, AuthError> {
         let auth_revision = view.auth().revision();
         let Some(token) = &credentials.token else {
@@ -73,8 +73,8 @@ impl Authenticator {
     }
 }
 
-/// Why a watch was refused, as etcd says it in the response: the whole error, code included, and PermissionDenied for
-/// whatever it did not expect (etcd `v3rpc/watch.go`).
+/// The cancel reason of a rejected watch, in etcd's form: the whole error with its code, and PermissionDenied for
+/// unexpected errors (etcd `v3rpc/watch.go`).
 pub(crate) fn watch_refusal(status: &Status) -> String {
     let code = match status.code() {
         Code::Unauthenticated => "Unauthenticated",
@@ -84,7 +84,7 @@ pub(crate) fn watch_refusal(status: &Status) -> String {
     format!("rpc error: code = {code} desc = {}", status.message())
 }
 
-/// Whether `caller` meets the demand, as `view` knows it.
+/// Checks that `caller` has the required permission in `view`.
 pub(crate) fn permit(view: &View, caller: &Caller, demand: Demand<'_>) -> Result<(), Status> {
     match demand {
         Demand::Known => view.auth().permit_known(caller),
@@ -95,22 +95,22 @@ pub(crate) fn permit(view: &View, caller: &Caller, demand: Demand<'_>) -> Result
 }
 
 impl Context {
-    /// A view to read in, and who reads. Judge the read with [`permit`] over this view: then what the caller may see
-    /// and what they see are one state, and a right that was taken away before a linearizable read began is missing in
-    /// it. (etcd reads both one after the other, and refuses if the auth revision moved meanwhile.)
+    /// A view and the authenticated caller. Authorize the read with [`permit`] on this same view, so that permissions
+    /// and data come from one state and a permission revoked before a linearizable read is not honored. etcd reads them
+    /// separately and fails if the auth revision changed in between.
     pub async fn view_as(&self, credentials: &Credentials, serializable: bool) -> Result<(Arc<View>, Caller), Status> {
         self.check_health()?;
         self.who(credentials, serializable).await
     }
 
-    /// As [`Context::view_as`], whatever is known of this member's data.
+    /// Like [`Context::view_as`], but also on a corrupt member.
     pub async fn who(&self, credentials: &Credentials, serializable: bool) -> Result<(Arc<View>, Caller), Status> {
         let view = self.any_view(serializable).await?;
         self.who_in(view, credentials).await
     }
 
-    /// Who sends a request, as this member knows users now. Nothing is waited for: it has applied every change of them that it
-    /// acknowledged ([`Context::apply_here`]). What it has not applied yet, nearly always something, are puts.
+    /// The caller, according to the local auth state. Does not wait: this member has applied every auth change that it
+    /// acknowledged ([`Context::apply_here`]), and its usual backlog consists of puts.
     async fn who_now(&self, credentials: &Credentials) -> Result<(Arc<View>, Caller), Status> {
         self.who_in(self.member.keyspace().view(), credentials).await
     }
@@ -122,7 +122,7 @@ impl Context {
         if let Some(caller) = self.caller_in(&view, credentials)? {
             return Ok((view, caller));
         }
-        // Issued by another member a moment ago, perhaps (etcd waits for the log index that the token names).
+        // Another member may have just issued the token (etcd waits for the log index in the token).
         let view = self.any_view(false).await?;
         let caller = self.caller_in(&view, credentials)?;
         Ok((view, caller.ok_or_else(|| AuthError::InvalidAuthToken.into_status())?))
@@ -132,19 +132,19 @@ impl Context {
         self.authenticator.caller(self, view, credentials).map_err(IntoStatus::into_status)
     }
 
-    /// Whether the sender of a request meets the demand, as this member knows it now. Answers who they are. A member
-    /// whose data is corrupt answers too: whoever wants to find out what ails it must not be refused for that.
+    /// Authorizes a request against the local auth state and returns the caller. Also works on a corrupt member, so
+    /// that operators can diagnose it.
     ///
     /// # Errors
-    /// etcd's: [`AuthError::InvalidAuthToken`], and those of the demand. None while authentication is off.
+    /// [`AuthError::InvalidAuthToken`] or a permission error. Never fails while authentication is disabled.
     pub async fn authorize(&self, credentials: &Credentials, demand: Demand<'_>) -> Result<Caller, Status> {
         let (view, caller) = self.who_now(credentials).await?;
         permit(&view, &caller, demand)?;
         Ok(caller)
     }
 
-    /// Whether the sender of a request may renew a lease: they must be known, and may write all of its keys. A lease
-    /// that is not there may be renewed by anybody known, in vain (etcd `checkLeaseRenew`).
+    /// Authorizes a lease renewal: the caller must be authenticated and have write permission on all keys of the lease.
+    /// Any authenticated user may renew a missing lease, without effect (etcd `checkLeaseRenew`).
     ///
     /// # Errors
     /// As [`Context::authorize`].
@@ -158,7 +158,7 @@ impl Context {
         permit_lease_renewal(&*view, &caller, id).map_err(IntoStatus::into_status)?.map_err(IntoStatus::into_status)
     }
 
-    /// Proposes a command that the sender of a request asks for. Whether they may is decided where it is applied.
+    /// Proposes a command on behalf of the request's caller. Permissions are checked when it is applied.
     ///
     /// # Errors
     /// As [`Context::propose`], and [`AuthError::InvalidAuthToken`].
@@ -173,7 +173,7 @@ impl Context {
             return self.propose(command.by(caller)).await;
         }
         match self.outcome(command.clone().by(caller)).await? {
-            // Nothing was done: users or roles have changed, and this member had not heard of it.
+            // The command had no effect: users or roles changed, and this member had not applied that yet.
             Err(RequestError::Auth(AuthError::OldRevision)) => {
                 let (_, caller) = self.view_as(credentials, false).await?;
                 self.propose(command.by(caller)).await

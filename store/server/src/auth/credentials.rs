@@ -4,16 +4,15 @@ use tonic::{Request, metadata::MetadataMap};
 
 /// Metadata in which clients send their token (etcd `rpctypes.TokenFieldNameGRPC`, `TokenFieldNameSwagger`).
 const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
-/// Metadata that tells the JSON gateway's requests. The connection they come on is not their sender's, so neither is its
-/// certificate (etcd `AuthInfoFromTLS`).
+/// Metadata that marks requests of the JSON gateway. Their connection is not the client's, so its certificate must not
+/// identify them (etcd `AuthInfoFromTLS`).
 const GATEWAY_KEY: &str = "grpcgateway-accept";
 
-/// The common name of the verified certificate that a connection's client has shown; an extension of each of its
-/// requests.
+/// Request extension: the common name of the connection's verified client certificate.
 #[derive(Debug, Clone)]
 pub(crate) struct CommonName(pub Arc<str>);
 
-/// How the sender of a request says who they are.
+/// The credentials of a request.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials {
     pub(super) token: Option<String>,
@@ -28,7 +27,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Those of a gRPC request.
+    /// Extracts the credentials of a gRPC request.
     pub fn of<T>(request: &Request<T>) -> Self {
         let metadata = request.metadata();
         let common_name = request.extensions().get::<CommonName>().filter(|_| !metadata.contains_key(GATEWAY_KEY));
@@ -38,7 +37,7 @@ impl Credentials {
 
 fn token(metadata: &MetadataMap) -> Option<String> {
     let value = TOKEN_KEYS.iter().find_map(|key| metadata.get(*key))?;
-    // Something that is no text is no token of ours either, but must not count as none at all.
+    // A token that is not text is invalid, and must not be treated as absent.
     let text = value.to_str().unwrap_or_default();
     Some(text.strip_prefix("Bearer ").unwrap_or(text).to_owned())
 }
@@ -67,13 +66,13 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_does_not_speak_for_what_comes_through_the_gateway() {
+    fn gateway_requests_are_not_identified_by_the_certificate() {
         assert!(Credentials::of(&request(&[])).common_name.is_some());
         assert!(Credentials::of(&request(&[("grpcgateway-accept", "*/*")])).common_name.is_none());
     }
 
     #[test]
-    fn credentials_do_not_show_their_token() {
+    fn debug_output_hides_the_token() {
         let shown = format!("{:?}", Credentials::of(&request(&[("token", "secret")])));
         assert!(!shown.contains("secret"), "{shown}");
     }

@@ -1,4 +1,4 @@
-//! What [`crate::fuzzing`] needs of tokens.
+//! Token entry points for [`crate::fuzzing`].
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{jwt::Jwt, options::AuthOptions, signing::Signer};
 /// Methods whose key files are PEM.
 const METHODS: [&str; 4] = ["RS256", "ES256", "ES384", "EdDSA"];
 
-/// Checks signed tokens by a secret that is known.
+/// Verifies JWTs signed with a fixed secret.
 #[derive(Debug)]
 pub(crate) struct TokenChecker {
     jwt: Jwt,
@@ -33,7 +33,7 @@ impl TokenChecker {
     }
 }
 
-/// Reads `--auth-token`'s value, and keys by every method that has key files.
+/// Parses an `--auth-token` value, and parses `pem` as a key of every method that has key files.
 pub(crate) fn read_token_options(options: &str, pem: &[u8]) -> Result<(), String> {
     for method in METHODS {
         for (public, private) in [(Some(pem), None), (None, Some(pem))] {

@@ -1,4 +1,4 @@
-//! Signed tokens (etcd `server/auth/jwt.go`): user, auth revision and end are in the token, members remember nothing.
+//! JWT tokens (etcd `server/auth/jwt.go`). The token holds user, auth revision and expiry, so members keep no state.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,11 +24,11 @@ struct Header {
     typ: String,
 }
 
-/// What etcd puts into its tokens; other issuers may leave out the end, or say when the token begins.
+/// etcd's claims. Other issuers may omit the expiry or add a not-before time.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     username: String,
-    /// A JSON number, so that tokens of others may write it their way.
+    /// A float, to accept any JSON number from other issuers.
     revision: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     exp: Option<f64>,
@@ -55,7 +55,7 @@ impl Jwt {
         Ok(Self { signer, ttl: options.ttl })
     }
 
-    /// A token for a user whose password was right at this auth revision.
+    /// Issues a token for a user whose password was verified at this auth revision.
     pub fn issue(&self, user: &str, revision: u64) -> Result<String, Status> {
         self.issue_at(user, revision, now_seconds())
     }
@@ -74,7 +74,7 @@ impl Jwt {
         }
     }
 
-    /// Whose token this is, if it is one of this key's and in its time.
+    /// Returns the caller if the token's signature and validity period are correct.
     pub fn verify(&self, token: &str) -> Result<Caller, AuthError> {
         self.verify_at(token, now_seconds()).ok_or(AuthError::InvalidAuthToken)
     }
@@ -84,7 +84,7 @@ impl Jwt {
         let (header, claims) = message.split_once('.')?;
         let header: Header = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
-        // A token may not choose how it is checked.
+        // The token must not choose its own verification algorithm.
         if header.alg != self.signer.name || !self.signer.verifies(message.as_bytes(), &signed) {
             return None;
         }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_who_and_when() {
+    fn a_token_carries_user_and_expiry() {
         let jwt = jwt("HS256", b"secret");
         let token = jwt.issue_at("ann", 7, 1_000.0).unwrap();
         let caller = Caller { user: "ann".into(), auth_revision: 7 };
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_methods_and_changed_tokens_are_refused() {
+    fn other_keys_other_methods_and_modified_tokens_are_rejected() {
         let mine = jwt("HS256", b"secret");
         let token = mine.issue_at("ann", 7, 1_000.0).unwrap();
         assert_eq!(jwt("HS256", b"other").verify_at(&token, 1_000.0), None);

@@ -1,13 +1,13 @@
-//! Authentication at the server: whose request is this? What they may do is decided in `xebec_store_core::auth`.
+//! Authentication of requests. Permissions are evaluated in `xebec_store_core::auth`.
 //!
-//! How another service uses it:
+//! Usage in a service:
 //!
 //! ```text
 //! let credentials = Credentials::of(&request);                       // before `request.into_inner()`
-//! self.0.authorize(&credentials, Demand::Admin).await?;              // may they at all, as this member knows it now
-//! let (view, caller) = self.0.view_as(&credentials, false).await?;   // a read: the view and who looks at it ...
-//! permit(&view, &caller, Demand::Read(&range))?;                     // ... judged over that same view
-//! self.0.propose_as(&credentials, command).await?;                   // a write: judged where it is applied
+//! self.0.authorize(&credentials, Demand::Admin).await?;              // checked against the local state
+//! let (view, caller) = self.0.view_as(&credentials, false).await?;   // a read: the view and the caller ...
+//! permit(&view, &caller, Demand::Read(&range))?;                     // ... checked against that same view
+//! self.0.propose_as(&credentials, command).await?;                   // a write: checked when it is applied
 //! ```
 
 mod authorize;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use crate::run::Error;
 
-/// Seconds for which a simple token lives without use (etcd `--auth-token-ttl`).
+/// Default lifetime of an unused simple token, in seconds (etcd `--auth-token-ttl`).
 pub(crate) const TOKEN_TTL_SECONDS_DEFAULT: u64 = 300;
 /// bcrypt's cost of hashing passwords (etcd `--bcrypt-cost`).
 pub(crate) const BCRYPT_COST_DEFAULT: u32 = 10;
@@ -62,7 +62,7 @@ impl AuthOptions {
     }
 }
 
-/// Reads a duration as Go writes them: `10m`, `1h30m`, `1.5s`, `300ms`.
+/// Parses a Go duration: `10m`, `1h30m`, `1.5s`, `300ms`.
 fn duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = Duration::ZERO;
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_gos() {
+    fn durations_use_go_syntax() {
         for (text, millis) in [("10m", 600_000), ("1h30m", 5_400_000), ("1.5s", 1_500), ("300ms", 300)] {
             assert_eq!(duration(text), Some(Duration::from_millis(millis)), "{text}");
         }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_etcds() {
+    fn options_use_etcd_syntax() {
         assert_eq!(AuthOptions::parse("simple").unwrap(), AuthOptions::Simple);
         assert_eq!(AuthOptions::parse("").unwrap(), AuthOptions::None);
         let parsed = AuthOptions::parse("jwt,pub-key=a.pem,priv-key=b.pem,sign-method=RS256,ttl=10m").unwrap();

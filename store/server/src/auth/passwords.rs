@@ -1,4 +1,4 @@
-//! bcrypt, which is slow on purpose: away from the request threads, and only so many at a time.
+//! Password hashing with bcrypt, off the request threads and with limited concurrency.
 
 use tokio::sync::Semaphore;
 use tonic::Status;
@@ -7,11 +7,11 @@ use xebec_store_core::auth::PasswordHash;
 use super::options::BCRYPT_COST_DEFAULT;
 use crate::{context::blocking, status};
 
-/// Costs that bcrypt knows (Go's `bcrypt.MinCost`, `bcrypt.MaxCost`).
+/// Valid bcrypt costs (Go's `bcrypt.MinCost`, `bcrypt.MaxCost`).
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
-/// Bytes of a password, more than which bcrypt would pass over.
+/// Maximum password length; bcrypt would ignore further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Passwords hashed or checked at a time. More would only take the processors from everybody else.
+/// Maximum concurrent hash operations; more would starve requests of CPU.
 const AT_ONCE_MAX: usize = 2;
 
 /// Hashes and checks passwords.
@@ -22,7 +22,7 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    /// A cost that bcrypt does not know is replaced, as in etcd (`auth.NewAuthStore`).
+    /// An invalid cost falls back to the default, as in etcd (`auth.NewAuthStore`).
     pub fn new(cost: u32) -> Self {
         if !COSTS.contains(&cost) {
             tracing::warn!(cost, default = BCRYPT_COST_DEFAULT, "--bcrypt-cost is out of range; the default is used");
@@ -36,7 +36,7 @@ impl Passwords {
         let cost = self.cost;
         let _slot = self.slots.acquire().await.map_err(|_| status::stopped())?;
         blocking(move || {
-            // As etcd, which passes its library's words on. The function here that refuses does so from 72 on.
+            // Same error text as etcd. The crate's own length check would already reject 72 bytes.
             if password.len() > PASSWORD_BYTES_MAX {
                 return Err(Status::unknown(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
             }
@@ -47,12 +47,12 @@ impl Passwords {
         .await
     }
 
-    /// Whether a password is the one that was hashed.
+    /// Whether the password matches the hash.
     pub async fn verify(&self, password: String, hash: PasswordHash) -> Result<bool, Status> {
         let _slot = self.slots.acquire().await.map_err(|_| status::stopped())?;
         blocking(move || {
             let hash = std::str::from_utf8(&hash.0).unwrap_or_default();
-            // Something that is no hash matches no password.
+            // A malformed hash matches no password.
             Ok(bcrypt::verify(password, hash).unwrap_or(false))
         })
         .await
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gos_hashes_are_understood() {
+    async fn hashes_from_go_bcrypt_are_accepted() {
         // From the tests of golang.org/x/crypto/bcrypt.
         let hash = PasswordHash("$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga".into());
         assert!(Passwords::new(4).verify("allmine".into(), hash).await.unwrap());

@@ -17,7 +17,7 @@ use xebec_store_disk::View;
 use super::{Credentials, Demand, authorize::Tokens, permit};
 use crate::{context::Context, status::IntoStatus};
 
-/// Times a password is checked again because users or roles changed while it was checked.
+/// Maximum password checks per request, when users or roles change during the check.
 const AUTHENTICATE_ATTEMPTS_MAX: usize = 16;
 
 pub(crate) struct AuthService(pub Context);
@@ -27,7 +27,7 @@ fn refusal(error: AuthError) -> Status {
 }
 
 impl AuthService {
-    /// Changes users or roles, as the sender of the request asks.
+    /// Proposes a change of users or roles on behalf of the caller.
     async fn change(
         &self,
         credentials: &Credentials,
@@ -39,21 +39,20 @@ impl AuthService {
         }
     }
 
-    /// The newest users and roles, and who looks at them.
+    /// The latest auth state and the caller.
     async fn look<T>(&self, request: &Request<T>) -> Result<(Arc<View>, Caller, Option<pb::ResponseHeader>), Status> {
         let (view, caller) = self.0.view_as(&Credentials::of(request), false).await?;
         let header = Some(self.0.header(view.current_revision()));
         Ok((view, caller, header))
     }
 
-    /// Refuses who may not change users before their password is hashed, which is work. The last word is where the
-    /// change is applied.
+    /// Rejects non-administrators before the expensive password hash. The authoritative check happens at apply time.
     async fn check_admin(&self, credentials: &Credentials) -> Result<(), Status> {
         let (view, caller) = self.0.view_as(credentials, false).await?;
         permit(&view, &caller, Demand::Admin)
     }
 
-    /// Checks a password; answers the auth revision at which it was right (etcd `CheckPassword`).
+    /// Verifies a password and returns the auth revision it was verified at (etcd `CheckPassword`).
     async fn check_password(&self, name: &str, password: &str) -> Result<u64, Status> {
         let view = self.0.view(false).await?;
         let auth = view.auth();
@@ -63,7 +62,7 @@ impl AuthService {
         let user = auth.user(name).ok_or_else(|| refusal(AuthError::AuthFailed))?;
         let hash = user.password.clone().ok_or_else(|| refusal(AuthError::NoPasswordUser))?;
         let revision = auth.revision();
-        // Hashing takes long: it must not hold the view.
+        // Do not hold the view during the slow hash.
         drop(view);
         if self.0.authenticator.passwords.verify(password.to_owned(), hash).await? {
             return Ok(revision);
@@ -77,7 +76,7 @@ impl AuthService {
         let checked_revision = self.check_password(name, password).await?;
         let (token, command) = match &self.0.authenticator.tokens {
             Tokens::None => return Err(refusal(AuthError::AuthFailed)),
-            // Good for that revision only, so nothing needs to be replicated.
+            // A JWT is valid for this auth revision only, so nothing needs to be replicated.
             Tokens::Jwt(jwt) => {
                 let revision = self.0.member.keyspace().view().current_revision();
                 return Ok(Some((jwt.issue(name, checked_revision)?, revision)));
@@ -113,7 +112,7 @@ fn shown(permission: &Permission) -> authpb::Permission {
     authpb::Permission { perm_type: kind.into(), key: permission.key.clone(), range_end: permission.range_end.clone() }
 }
 
-/// What etcd shows for the role root, whatever it was granted (`auth.rootPerm`).
+/// The permission that etcd reports for the root role, regardless of grants (`auth.rootPerm`).
 fn root_permission() -> authpb::Permission {
     let kind = authpb::permission::Type::Readwrite;
     authpb::Permission { perm_type: kind.into(), key: Default::default(), range_end: vec![0].into() }
@@ -143,7 +142,7 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        // Anybody may ask; only a token that is none is refused.
+        // No permission is required; only an invalid token is rejected.
         let (view, _, header) = self.look(&request).await?;
         let (enabled, auth_revision) = (view.auth().is_enabled(), view.auth().revision());
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
@@ -173,7 +172,7 @@ impl Auth for AuthService {
             None
         } else {
             self.check_admin(&credentials).await?;
-            // As in etcd, a hash that the client sends is passed over here.
+            // As in etcd, a client-supplied hash is ignored here.
             Some(self.0.authenticator.passwords.hash(request.password).await?)
         };
         let header = self.change(&credentials, AuthCommand::UserAdd { name: request.name, password }).await?;

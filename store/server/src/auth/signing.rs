@@ -1,4 +1,4 @@
-//! The signatures of JSON web tokens (RFC 7518, RFC 8037), with ring; ES512, whose curve ring does not have, with `p521`.
+//! JWT signatures (RFC 7518, RFC 8037) with ring, and with `p521` for ES512, whose curve ring lacks.
 
 use std::fmt;
 
@@ -61,7 +61,7 @@ impl Method {
 enum Pair {
     Rsa(Box<RsaKeyPair>, &'static dyn RsaEncoding),
     Ecdsa(Box<EcdsaKeyPair>),
-    /// With its public key, as a point in SEC1's long form.
+    /// The signing key, and the public key as an uncompressed SEC1 point.
     P521(Box<SigningKey>, Box<[u8]>),
     Ed25519(Box<Ed25519KeyPair>),
 }
@@ -216,7 +216,7 @@ fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
     }
 }
 
-/// The public key inside a SubjectPublicKeyInfo or a certificate, as ring wants it.
+/// Extracts the public key from a SubjectPublicKeyInfo or a certificate, in ring's format.
 fn read_public(text: &[u8]) -> Result<Vec<u8>, String> {
     let (kind, der) = section(text)?;
     let malformed = |error: x509_parser::nom::Err<_>| format!("invalid public key: {error}");
@@ -255,7 +255,7 @@ fn read(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (length, rest) = match first {
         0..=0x7f => (usize::from(first), rest),
         0x81 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
-        // Nothing in an EC key is longer.
+        // No element of an EC key needs a longer length.
         _ => return None,
     };
     if found == tag { rest.split_at_checked(length) } else { None }
@@ -282,7 +282,7 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
     }
 
     #[test]
-    fn what_is_signed_verifies_and_nothing_else() {
+    fn only_the_signed_message_verifies() {
         round_trip(&Signer::new("HS256", None, Some(b"secret")).unwrap());
         round_trip(&Signer::new("HS512", None, Some(b"secret")).unwrap());
         round_trip(&Signer::new("EdDSA", None, Some(ED25519_PRIVATE.as_bytes())).unwrap());
@@ -317,7 +317,7 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
     }
 
     #[test]
-    fn keys_that_do_not_belong_together_or_to_the_method_are_refused() {
+    fn mismatched_keys_and_keys_of_another_method_are_rejected() {
         let table = [
             ("EdDSA", Some(ED25519_PUBLIC.as_bytes()), testdata!("rsa-pkcs8")),
             ("RS256", Some(testdata!("ec-p256-public")), testdata!("rsa-pkcs1")),
@@ -341,7 +341,7 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
     }
 
     #[test]
-    fn unknown_methods_and_missing_keys_are_refused() {
+    fn unknown_methods_and_missing_keys_are_rejected() {
         for (method, private) in
             [("none", None), ("ES512", None), ("HS256", None), ("EdDSA", None), ("RS256", Some(ED25519_PRIVATE))]
         {

@@ -1,9 +1,8 @@
-//! Simple tokens: random words that the cluster remembers the hashes of.
+//! Simple tokens: random strings whose hashes are replicated.
 //!
-//! etcd gives the token itself to every member through the log, and each member ends it by its own clock. Here the log
-//! has the hash, and a deadline on the cluster's clock as for a lease: a token is good at every member, after a change of
-//! leader, and after a restart, and nobody who reads a disk can use it. Use renews it through the log, seldom; the leader
-//! ends it when its time is over.
+//! etcd replicates the token itself, and each member expires it by its own clock. Here the log holds the hash and a
+//! deadline on the cluster clock, as for a lease. A token is therefore valid on every member, across leader changes and
+//! restarts, and cannot be recovered from disk. Use renews it through the log at a low rate; the leader expires it.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -22,20 +21,20 @@ use xebec_store_raft::Member;
 use super::options::TOKEN_TTL_SECONDS_DEFAULT;
 use crate::context::Context;
 
-/// Letters in a token: 32 of 52 are 182 bits.
+/// Token length: 32 letters from an alphabet of 52 give 182 bits.
 const TOKEN_LETTERS: usize = 32;
-/// A token in use is renewed so many times in its life, by each member that sees it. It lives longer by the time between two: etcd's
-/// tokens live their whole time from each use on.
+/// Renewals per TTL, by each member that sees the token in use. The TTL is extended by one renewal interval, so that a
+/// token lives its full TTL after each use, as in etcd.
 const RENEWALS_PER_LIFE: u32 = 16;
-/// How often the leader looks for tokens whose time is over. The cluster's clock must be read more often than
-/// `CLOCK_STEP_MILLIS_MAX`.
+/// Interval of the leader's scan for expired tokens. Must be below `CLOCK_STEP_MILLIS_MAX`, to keep the cluster clock
+/// advancing.
 const EXPIRY_TICK: Duration = Duration::from_millis(500);
 
-/// This member's hand on simple tokens.
+/// Issues, resolves and renews simple tokens on this member.
 #[derive(Debug)]
 pub(super) struct SimpleTokens {
     ttl: Duration,
-    /// When this member last issued or renewed a token. Entries without a living token are dropped as time goes by.
+    /// When this member last issued or renewed each token. Entries of expired tokens are pruned.
     renewed: Mutex<HashMap<TokenHash, Instant>>,
 }
 
@@ -50,7 +49,7 @@ impl SimpleTokens {
         u64::try_from(self.ttl.saturating_add(self.ttl / RENEWALS_PER_LIFE).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// A new token, and the command that makes it good.
+    /// A new token, and the command that registers it.
     pub fn issue(&self, view: &View, user: &str, checked_revision: u64) -> Result<(String, Command), Status> {
         let token = random_word()?;
         let hash = hash(&token);
@@ -69,7 +68,7 @@ impl SimpleTokens {
         Ok((token, Command::Auth(command)))
     }
 
-    /// Whose token this is, as `view` knows it. Renews it, if that is due.
+    /// The token's user according to `view`. Renews the token if that is due.
     pub fn user(&self, context: &Context, view: &View, token: &str) -> Option<String> {
         let hash = hash(token);
         let user = view.auth().token(&hash)?.user.clone();
@@ -86,7 +85,7 @@ impl SimpleTokens {
         Some(user)
     }
 
-    /// Whether a renewal is due. Notes it as done: who uses the token next need not ask again.
+    /// Whether a renewal is due. Records it as done, so that the next request does not renew again.
     fn is_due(&self, hash: TokenHash, view: &View) -> bool {
         let now = Instant::now();
         let mut renewed = self.renewed.lock();
@@ -99,7 +98,7 @@ impl SimpleTokens {
     }
 }
 
-/// Lets go of tokens that the cluster does not know any more, once they are many.
+/// Prunes the entries of expired tokens once there are many.
 fn forget_ended(renewed: &mut HashMap<TokenHash, Instant>, view: &View) {
     if renewed.len() > 2 * view.auth().token_count() + 1 {
         renewed.retain(|hash, _| view.auth().token(hash).is_some());
@@ -112,7 +111,7 @@ fn hash(token: &str) -> TokenHash {
 
 fn random_word() -> Result<String, Status> {
     const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-    // Bytes from here on would make some letters likelier than others.
+    // Bytes from this value up are discarded, to avoid modulo bias.
     const FAIR_BYTES: u8 = 52 * 4;
     let mut word = String::with_capacity(TOKEN_LETTERS);
     let mut bytes = [0; TOKEN_LETTERS];
@@ -124,7 +123,7 @@ fn random_word() -> Result<String, Status> {
     Ok(word)
 }
 
-/// Ends tokens whose time is over, while this member leads. Runs until the member stops.
+/// Removes expired tokens while this member is the leader. Runs until the member stops.
 pub(crate) async fn expire_tokens(member: Member) {
     loop {
         tokio::select! {
@@ -152,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_long_and_never_the_same() {
+    fn tokens_are_long_and_unique() {
         let (one, other) = (random_word().unwrap(), random_word().unwrap());
         assert_eq!(one.len(), TOKEN_LETTERS);
         assert!(one.bytes().all(|byte| byte.is_ascii_alphabetic()));

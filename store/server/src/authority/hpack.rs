@@ -1,5 +1,5 @@
-//! As much of HPACK (RFC 7541) as it takes to find where a request spells its `:authority` out. A decoder would give the fields, but not
-//! their places.
+//! The subset of HPACK (RFC 7541) needed to locate an `:authority` literal. A full decoder returns fields, but not
+//! their offsets.
 
 use std::ops::Range;
 
@@ -27,21 +27,21 @@ const CHARACTERS: [&[u8]; 15] = [
     b"<`{",
 ];
 
-/// Set in a byte of an integer that another follows, and in the first of a string that is Huffman-coded; the bits beside it.
+/// The continuation bit of an integer and the Huffman flag of a string; and the mask of the other bits.
 const HIGH_BIT: u8 = 0x80;
 const LOW_BITS: u8 = 0x7f;
-/// Bytes of an integer after its first: with more, it would be longer than any frame.
+/// Maximum continuation bytes of an integer; more would exceed any frame's length.
 const INTEGER_BYTES_MAX: usize = 3;
 
 /// A string in a header block.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Literal {
-    /// Its bytes there, with those that tell its length.
+    /// Its byte range, including the length prefix.
     pub place: Range<usize>,
     pub text: Vec<u8>,
 }
 
-/// The value of `:authority` among the fields that begin at `from`; `None` if it is not spelled out, or cannot be read.
+/// The `:authority` literal among the fields starting at `from`; `None` if it is indexed or malformed.
 pub fn authority(bytes: &[u8], from: usize) -> Option<Literal> {
     let mut fields = Fields { bytes, at: from };
     loop {
@@ -85,7 +85,7 @@ pub fn put_literal(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
 }
 
-/// A place in a header block.
+/// A cursor in a header block.
 struct Fields<'b> {
     bytes: &'b [u8],
     at: usize,
@@ -98,7 +98,7 @@ impl<'b> Fields<'b> {
         Some(taken)
     }
 
-    /// An integer that begins in the last so many bits of a byte (section 5.1).
+    /// Reads an integer with a prefix of `bits` bits (section 5.1).
     fn integer(&mut self, bits: u32) -> Option<usize> {
         let all_set = (1 << bits) - 1;
         let mut value = usize::from(self.take(1)?[0]) & all_set;
@@ -122,7 +122,7 @@ impl<'b> Fields<'b> {
     }
 }
 
-/// A string as it is sent.
+/// An encoded string.
 struct Coded<'b> {
     is_huffman: bool,
     bytes: &'b [u8],
@@ -166,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn other_fields_are_passed_over_and_a_name_may_be_spelled_out() {
-        // A new size of the table, a path that looks like the field, and a secret.
+    fn other_fields_are_skipped_and_the_name_may_be_a_literal() {
+        // A table size update, a path that looks like the field, and a never-indexed field.
         let before = b"\x3f\xe1\x1f\x04\x03\x41\x01x\x10\x01k\x01v";
         let block = [&before[..], b"\x00\x0a:authority\x01h"].concat();
         assert_eq!(authority(&block, 0), Some(Literal { place: block.len() - 2..block.len(), text: b"h".to_vec() }));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_of_any_length_read_back() {
+    fn strings_of_any_length_round_trip() {
         for length in [0, 126, 127, 128, 254, 255, 256, 16_510, 16_511] {
             let (mut block, text) = (vec![0x41], vec![b'x'; length]);
             put_literal(&mut block, &text);

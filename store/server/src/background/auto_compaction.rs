@@ -10,29 +10,29 @@ use xebec_store_core::{
 
 use crate::context::Context;
 
-/// Periodic compaction happens at least so often.
+/// Maximum interval of periodic compaction.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// Revisions are noted so many times an interval.
+/// Revision samples per interval.
 const NOTES_PER_INTERVAL: u32 = 10;
-/// How often a number of revisions is looked at (etcd `revInterval`).
+/// Interval of revision-based compaction (etcd `revInterval`).
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);
 
-/// What is kept.
+/// The retention policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compaction {
-    /// All revisions that are not older.
+    /// Keep all revisions within this period.
     Periodic(Duration),
-    /// That many revisions.
+    /// Keep this many revisions.
     Revisions(i64),
 }
 
-/// When periodic compaction compacts, and where.
+/// The schedule and target revision of periodic compaction.
 #[derive(Debug)]
 struct Window {
     period: Duration,
     revisions: VecDeque<Revision>,
     last_revision: Revision,
-    /// Time since the last compaction, or since the start, and how long it must become.
+    /// Time since the last compaction or the start, and the time at which the next is due.
     waited: Duration,
     due: Duration,
 }
@@ -46,7 +46,7 @@ impl Window {
         self.period.min(INTERVAL_MAX) / NOTES_PER_INTERVAL
     }
 
-    /// Notes the revision; the oldest note is one period old.
+    /// Samples the revision. The oldest sample is one period old.
     fn note(&mut self, revision: Revision) {
         let notes_max = (self.period.as_nanos() / self.note_interval().as_nanos().max(1)) as usize + 1;
         self.revisions.push_back(revision);
@@ -55,7 +55,8 @@ impl Window {
         }
     }
 
-    /// After `waited`: where to compact, if it is time, and this member leads.
+    /// Advances by `waited`, and returns the revision to compact at if a compaction is due and this member is the
+    /// leader.
     fn due(&mut self, waited: Duration, leads: bool) -> Option<Revision> {
         self.waited += waited;
         let revision = *self.revisions.front()?;
@@ -72,7 +73,7 @@ impl Window {
     }
 }
 
-/// Compacts while this member leads.
+/// Runs auto-compaction while this member is the leader.
 pub(super) async fn run(context: Context, compaction: Option<Compaction>) {
     match compaction {
         None => {}
@@ -106,7 +107,7 @@ async fn by_revisions(context: &Context, kept: i64) {
     }
 }
 
-/// Whether the revision is compacted now.
+/// Proposes a compaction; returns whether the revision is now compacted.
 async fn compact(context: &Context, revision: Revision) -> bool {
     match context.member.propose(Command::Compact { revision }.by(caller(context))).await {
         Ok(Ok(_) | Err(RequestError::Compacted)) => {
@@ -124,8 +125,8 @@ async fn compact(context: &Context, revision: Revision) -> bool {
     }
 }
 
-/// In whose name: root's while authentication is on, since a compaction without a caller could be any client's. Root
-/// is always there then, and always an administrator.
+/// The caller to compact as: root while authentication is enabled, because a command without a caller counts as
+/// anonymous. Root always exists then, with the root role.
 fn caller(context: &Context) -> Caller {
     let view = context.member.keyspace().view();
     match view.auth() {
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_lead_only_takes_notes_and_nothing_new_is_not_compacted_again() {
+    fn a_follower_only_samples_and_the_same_revision_is_not_compacted_twice() {
         let mut window = Window::new(10 * MINUTE);
         for _ in 0..20 {
             window.note(Revision(5));

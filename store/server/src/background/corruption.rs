@@ -1,12 +1,12 @@
-//! Whether members hold the same: compared at equal places of the log, through the cluster's own records.
+//! Consistency check: members compare their state at the same log position, through replicated cluster records.
 //!
-//! The leader chooses now and then what is compared: a revision, at which every member knows the digest of its living data, and a
-//! stretch of everything that members have in common (history, leases, users, roles and so on), which every member reads as it
-//! was after the very log entry of the choice. Every member publishes what it came to; every member compares. Who is not with the
-//! majority raises CORRUPT and stops serving, after a restart too as long as that alarm stands.
+//! The leader periodically chooses a revision, at which every member knows the digest of its live keys, and a range of
+//! all replicated state (history, leases, users, roles and so on), which every member hashes as of the log entry that
+//! carries the choice. Each member publishes its results and compares them with the others'. A member that differs from
+//! the majority raises CORRUPT and stops serving, also after a restart while the alarm is active.
 //!
-//! The digests find at the next choice who has applied something else. The readings find what has changed on disk, and what the
-//! digests leave out, when its turn comes: see [`HASH_RANGE_BYTES`].
+//! Digests detect a divergent apply in the next round. Range hashes detect on-disk changes and cover what the digests
+//! omit, when the scan reaches them: see [`HASH_RANGE_BYTES`].
 
 mod comparison;
 mod program;
@@ -25,21 +25,20 @@ use xebec_store_raft::{COMPARISON_RECORD, MemberId, blocking, periodic_yield};
 use crate::context::Context;
 use comparison::{Choice, Comparison, Published, Reading, Verdict, compare_digests, compare_readings};
 
-/// How often the leader chooses. A comparison of three members costs four small entries of the log.
+/// Interval between rounds. A round of three members costs four small log entries.
 const CHOICE_INTERVAL: Duration = Duration::from_secs(5);
-/// Of the choices that would come while nothing is written, so many are passed over between two: one a minute is left.
+/// Rounds skipped in a row while nothing is written, which leaves one per minute.
 const CHOICES_PASSED_OVER_MAX: u32 = 11;
-/// Bytes of everything that are read for one comparison, by every member: some milliseconds of a core every five seconds. Small
-/// clusters are read whole each time; a gibibyte takes 21 minutes, and every thousand versions from before the last compaction five seconds more.
+/// Bytes that each member hashes per round: a few milliseconds of CPU every five seconds. A small keyspace is covered
+/// in every round. A GiB takes 21 minutes, plus five seconds per thousand versions from before the last compaction.
 const HASH_RANGE_BYTES: u64 = 4 * 1024 * 1024;
-/// For so long at most a reading gives way to other threads. All members read at the same moment, so that no quorum is without one who does.
+/// How long hashing yields to other threads. All members hash at the same time, so every quorum is affected.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(100);
-/// How often a member looks whether there is something to publish or to compare: all must have done so before the next
-/// choice. Costs a few reads.
+/// Interval of publishing and comparing, which all members must finish before the next round. Costs a few reads.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PREFIX: &str = "digest/member/";
 
-/// What a pass has found.
+/// The error message for a failed full scan.
 pub(super) fn explain(scrub: &Scrub) -> String {
     format!(
         "this member's data is corrupt: at revision {} the digest of the live keys is {:016x}, expected {:016x}",
@@ -47,8 +46,9 @@ pub(super) fn explain(scrub: &Scrub) -> String {
     )
 }
 
-/// Compares for ever, and reads the member's own living data through every `pass_interval`, unless that is 0. From the call on, not
-/// only from when it is awaited, a member whose alarm stands serves nobody until it is known whether it still does.
+/// Runs the consistency check, and a full scan of the live keys every `pass_interval` unless that is 0. If this
+/// member's alarm is active, it stops serving as soon as this is called, before the future is polled, until the alarm's
+/// state is confirmed.
 pub(crate) fn run(context: Context, pass_interval: Duration) -> impl Future<Output = ()> + Send {
     let own = Alarm { member: context.member.id(), kind: AlarmKind::Corrupt };
     context.health.suspect.store(is_raised(&context, own), Ordering::Relaxed);
@@ -71,9 +71,9 @@ async fn compare(context: Context, own: Alarm, pass_interval: Duration) {
     loop {
         looks.tick().await;
         if context.health.is_corrupt() {
-            // Nobody compares it any more: it would only keep old data on disk.
+            // The marked view is no longer compared, and would only pin old data on disk.
             drop(context.member.keyspace().take_marked());
-            // Once it has stood, the alarm is the operator's to take back; a restart then makes this member serve.
+            // Raise the alarm only once. After the operator disarms it, a restart makes this member serve again.
             was_raised = was_raised || is_raised(&context, own) || raise(&context, own).await;
             if last_offer.is_none_or(|at: Instant| at.elapsed() >= CHOICE_INTERVAL) {
                 step_down(&context).await;
@@ -104,7 +104,7 @@ async fn pass(context: &Context) {
     }
 }
 
-/// Lets another member lead: what a leader's data says is the answer to everybody's writes, and what newcomers are sent.
+/// Transfers leadership: a leader's data determines write responses and the snapshots sent to followers.
 pub(super) async fn step_down(context: &Context) {
     let is_sound = |member| {
         let published: Option<Published> = read(&context.member.keyspace().view(), &member_name(member));
@@ -119,8 +119,8 @@ pub(super) async fn step_down(context: &Context) {
     }
 }
 
-/// Chooses what is compared next, at the leader, if something was written since the last time or enough choices were passed over.
-/// Answers with how many are now.
+/// On the leader, starts a round if anything was written or enough rounds were skipped. Returns the new number of
+/// skipped rounds.
 async fn choose(context: &Context, passed_over: u32) -> u32 {
     let view = context.member.keyspace().view();
     let revision = view.current_revision().0;
@@ -129,7 +129,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     if !context.member.leads() || (!is_news && passed_over < CHOICES_PASSED_OVER_MAX) {
         return passed_over.saturating_add(1);
     }
-    // On from where the last one ended, and then from the beginning again.
+    // Continue after the previous range, and wrap around at the end.
     let from = last.and_then(|last| last.stretch?.to).unwrap_or_default();
     let stretch =
         log_read_error(blocking(move || view.hash_range(from, HASH_RANGE_BYTES, periodic_yield(YIELD_TIME_MAX))).await);
@@ -137,7 +137,7 @@ async fn choose(context: &Context, passed_over: u32) -> u32 {
     0
 }
 
-/// What was read; what cannot be read is told. Should that be for damage, it is known by now: see [`damage`](super::damage).
+/// Unwraps a read and logs its error. The keyspace has already recorded any corruption: see [`damage`](super::damage).
 fn log_read_error<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>) -> Option<T> {
     match read {
         Ok(Ok(read)) => return Some(read),
@@ -147,28 +147,28 @@ fn log_read_error<T, E: std::fmt::Display>(read: Result<Result<T, DiskError>, E>
     None
 }
 
-/// This member's part in comparisons.
+/// This member's state in the consistency check.
 #[derive(Default)]
 struct ConsistencyChecker {
-    /// What was read after the newest choice.
+    /// The range hashes of the latest round.
     reading: Option<Reading>,
-    /// What was published last since the start. This member may see it much later: with a full disk it applies nothing, and would
-    /// publish the same over and over.
+    /// The record last published. Kept locally because a member with a full disk applies nothing, and would otherwise
+    /// publish it repeatedly.
     published: Option<Published>,
-    /// As many voters as were ever found to agree, in their digests and in what they have read.
+    /// The highest number of voters seen to agree, on digests and on range hashes.
     agreeing: usize,
     agreeing_readings: usize,
 }
 
 impl ConsistencyChecker {
-    /// Publishes what this member has come to, and compares what others have published.
+    /// Publishes this member's results and compares the others'.
     async fn look(&mut self, context: &Context) {
         if let Some(marked) = context.member.keyspace().take_marked() {
             self.reading = read_through(marked).await;
         }
         let view = context.member.keyspace().view();
         let Some(Choice { revision, .. }) = read(&view, COMPARISON_RECORD) else { return };
-        // A member that started later, or was sent a snapshot, does not know: it is asked again at the next choice.
+        // A member that just started or installed a snapshot lacks this digest, and joins the next round.
         let Some(digest) = context.member.keyspace().digest_at(Revision(revision)) else { return };
         let is_damaged = context.member.keyspace().damage().is_some();
         let own = Published { revision, digest, reading: self.reading.clone(), is_damaged };
@@ -207,7 +207,7 @@ impl ConsistencyChecker {
     }
 }
 
-/// Reads what is compared, as it was after the entry that chose it.
+/// Hashes the chosen range in the view marked at the entry that chose it.
 async fn read_through(marked: Arc<View>) -> Option<Reading> {
     let stretch = read::<Choice>(&marked, COMPARISON_RECORD)?.stretch?;
     let index = marked.position()?.index;
@@ -222,7 +222,7 @@ async fn read_through(marked: Arc<View>) -> Option<Reading> {
     }
 }
 
-/// Does what a judgement asks for; answers with how many voters agree.
+/// Acts on a comparison's verdict; returns the number of agreeing voters.
 fn act_on(context: &Context, comparison: &Comparison) -> usize {
     match comparison.verdict {
         Verdict::Sound => {}
@@ -241,7 +241,7 @@ fn member_name(id: MemberId) -> String {
     format!("{PREFIX}{id:016x}")
 }
 
-/// From here on this member answers nobody.
+/// Stops serving clients.
 fn mark_corrupt(context: &Context, reason: &str) {
     let member = format!("{:x}", context.member.id());
     tracing::error!(
@@ -257,9 +257,9 @@ fn is_raised(context: &Context, own: Alarm) -> bool {
     context.member.keyspace().view().alarms().contains(&own)
 }
 
-/// Whether this member's alarm stands since before it was started: a restart mends nothing.
+/// Whether this member's alarm was active before the start. A restart does not fix corruption.
 async fn was_corrupt_before_start(context: &Context, own: Alarm, looks: &mut Interval) -> bool {
-    // What was committed last may not be applied yet: it may have raised the alarm, or taken it back.
+    // The latest committed entries, which may raise or disarm the alarm, may not be applied yet.
     while context.member.linearizable().await.is_err() {
         looks.tick().await;
     }
@@ -268,7 +268,7 @@ async fn was_corrupt_before_start(context: &Context, own: Alarm, looks: &mut Int
     was_corrupt_before_start
 }
 
-/// Raises the alarm; whether it was.
+/// Raises the alarm; returns whether that succeeded.
 async fn raise(context: &Context, own: Alarm) -> bool {
     let raised = context.member.propose(Command::AlarmActivate(own)).await;
     if let Err(error) = &raised {
@@ -281,7 +281,7 @@ fn read<T: DeserializeOwned>(view: &View, name: &str) -> Option<T> {
     view.cluster_record(name).ok().flatten().and_then(|value| serde_json::from_slice(&value).ok())
 }
 
-/// Sets a cluster record; whether it was.
+/// Sets a cluster record; returns whether that succeeded.
 async fn record(context: &Context, name: String, value: &impl Serialize) -> bool {
     let Ok(value) = serde_json::to_vec(value) else { return false };
     let command = Command::SetClusterRecord { name, value: Some(value.into()) };

@@ -1,11 +1,11 @@
-//! Damage to this member's own disk that is found while it serves.
+//! Handles disk corruption that is detected while the member serves.
 //!
-//! Nobody is given anything wrong by it: whoever reads a damaged block notices that by its checksum, and gets an error. So it is no
-//! reason to stop serving what is whole, nor to have all members refuse writes, as a CORRUPT alarm would. But the member says so and
-//! does not count as ready (`health.rs`), lets another lead, and leaves elections to the others (`store/raft/src/stall.rs`).
+//! A corrupt block fails its checksum, so a reader gets an error and never wrong data. The member therefore keeps
+//! serving intact data and raises no CORRUPT alarm, which would stop writes cluster-wide. It logs the corruption, fails
+//! readiness (`health.rs`), transfers leadership and stops campaigning (`store/raft/src/failover/stall.rs`).
 //!
-//! Whoever meets damage makes it known by that. What nobody reads is read through once after the start, where the keyspace was too
-//! large for that to be done before.
+//! Reads report the corruption they hit. SST files that were too large to verify at startup are verified once in the
+//! background.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,22 +15,22 @@ use xebec_store_raft::blocking;
 use super::corruption;
 use crate::context::Context;
 
-/// How often is looked whether anybody has met damage.
+/// Interval of polling for detected corruption.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a leader with a damaged disk looks for another that could lead.
+/// Interval at which a leader with a corrupt disk retries the leader transfer.
 const OFFER_INTERVAL: Duration = Duration::from_secs(5);
-/// Bytes a second at which tables are read through: a gibibyte takes a minute, and fsyncs find the disk free.
+/// Rate of background verification: a GiB per minute, which leaves the disk free for fsyncs.
 const READ_BYTES_PER_SECOND: u64 = 16 << 20;
-/// Bytes of them that are read at once.
+/// Bytes per verification read.
 const READ_BYTES: usize = 1 << 20;
 const READ_INTERVAL: Duration = Duration::from_millis(1_000 * READ_BYTES as u64 / READ_BYTES_PER_SECOND);
 
-/// Looks for damage for ever.
+/// Runs background verification and corruption monitoring.
 pub(super) async fn run(context: Context) {
     tokio::join!(read_through(&context), watch(&context));
 }
 
-/// Says what was found, once, and lets another lead.
+/// Logs corruption once, and transfers leadership.
 async fn watch(context: &Context) {
     let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -61,7 +61,7 @@ fn tell(damage: Option<&str>) {
     }
 }
 
-/// Reads through what was not read at the start.
+/// Verifies the SST files that were not verified at startup.
 async fn read_through(context: &Context) {
     let keyspace = context.member.keyspace().clone();
     let Ok(Some(mut unverified)) = blocking(move || keyspace.unverified()).await else { return };
@@ -73,7 +73,7 @@ async fn read_through(context: &Context) {
             let read = unverified.read_on(READ_BYTES);
             (unverified, read)
         });
-        // Fails only when the member ends.
+        // Fails only when the member shuts down.
         let Ok((rest, read)) = reading.await else { return };
         unverified = rest;
         match read {

@@ -1,4 +1,4 @@
-//! What a member does for itself, unasked: compaction, space, and whether its data is what the others have.
+//! Background tasks: auto-compaction, disk space monitoring and corruption checks.
 
 mod auto_compaction;
 mod corruption;
@@ -21,25 +21,25 @@ use crate::{Error, Flags, context::Context};
 pub(crate) use auto_compaction::Compaction;
 pub(crate) use corruption::run as compare;
 
-/// From one look for lists that answer nobody any more to the next.
+/// Interval of evicting outdated entries from the list cache.
 const LISTS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the services must know of it.
+/// The background tasks' findings, as the services need them.
 #[derive(Debug)]
 pub(crate) struct Health {
-    /// This member's data contradicts the others', or itself: it answers no one any more.
+    /// Cancelled when this member's data is found corrupt. It then serves no clients.
     corrupt: CancellationToken,
-    /// Its alarm stood when it was started, and may have been taken back by what it has not applied yet.
+    /// The CORRUPT alarm was active at startup, and entries not yet applied may have disarmed it.
     suspect: AtomicBool,
-    /// This member has no space: the NOSPACE alarm in its name is its own to take back when there is some.
+    /// This member ran out of space, and clears its own NOSPACE alarm when space returns.
     no_space_raised: AtomicBool,
-    /// Bytes of living data when that was for want of quota; `u64::MAX` for want of disk.
+    /// Live bytes when the quota was exceeded; `u64::MAX` if the disk was full.
     full_at_bytes: AtomicU64,
-    /// Space is being given back to the file system right now.
+    /// Whether disk space is being reclaimed.
     reclaiming: AtomicBool,
-    /// Bytes that one deletion may take, as the disk was when it was last looked at.
+    /// Disk space that one deletion may use, as of the last measurement.
     spare_bytes: AtomicU64,
-    /// Bytes that may be written before NOSPACE is raised, as of then; `u64::MAX` before the first look.
+    /// Bytes that may be written before NOSPACE, as of the last measurement; `u64::MAX` before the first.
     available_bytes: AtomicU64,
 }
 
@@ -62,22 +62,22 @@ impl Health {
         self.corrupt.is_cancelled()
     }
 
-    /// Whether it may be, so that nobody is served until that is known.
+    /// Whether the data may be corrupt. Clients are not served until that is resolved.
     pub fn is_suspect(&self) -> bool {
         self.suspect.load(Ordering::Relaxed)
     }
 
-    /// Cancelled once that is known.
+    /// Cancelled when the data is found corrupt.
     pub fn corrupt(&self) -> &CancellationToken {
         &self.corrupt
     }
 
-    /// This member's disk lacks room, for which it raises NOSPACE, or the leader does in its name.
+    /// Records that this member's disk is full, for which it or the leader raises NOSPACE.
     pub fn note_no_space(&self) {
         self.note_full_at(u64::MAX);
     }
 
-    /// This member raises NOSPACE for want of quota, with so many bytes of living data.
+    /// Records that this member raises NOSPACE because `live_bytes` reached the quota.
     pub fn note_full_at(&self, live_bytes: u64) {
         self.full_at_bytes.store(live_bytes, Ordering::Relaxed);
         self.no_space_raised.store(true, Ordering::Relaxed);
@@ -87,23 +87,23 @@ impl Health {
         self.spare_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes that may be written before the disk counts as full, once it was looked at.
+    /// Bytes that may be written before the disk counts as full; `None` before the first measurement.
     pub fn available_bytes(&self) -> Option<u64> {
         Some(self.available_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
 
-    /// Whether it counts as full.
+    /// Whether the disk counts as full.
     pub fn is_disk_full(&self) -> bool {
         self.available_bytes() == Some(0)
     }
 
-    /// Whether space is being given back to the file system right now.
+    /// Whether disk space is being reclaimed.
     pub fn is_reclaiming(&self) -> bool {
         self.reclaiming.load(Ordering::Relaxed)
     }
 }
 
-/// Starts the member's background; it ends with the member.
+/// Starts the background tasks. They stop with the member.
 pub(crate) fn spawn(context: &Context, flags: &Flags) {
     let stopped = context.member.stopped().clone();
     let (for_space, for_compaction, for_corruption) = (context.clone(), context.clone(), context.clone());
@@ -127,7 +127,7 @@ pub(crate) fn spawn(context: &Context, flags: &Flags) {
     });
 }
 
-/// Gives back the memory of lists that too much was written after for them to answer anybody.
+/// Periodically evicts outdated entries from the list cache.
 async fn forget_lists(context: Context) {
     let mut looks = interval(LISTS_INTERVAL);
     loop {
@@ -136,7 +136,7 @@ async fn forget_lists(context: Context) {
     }
 }
 
-/// With `--initial-corrupt-check`, reads the keyspace through before anybody is served.
+/// With `--initial-corrupt-check`, verifies the live keys before clients are served.
 pub(crate) async fn initial_check(member: &Member, flags: &Flags) -> Result<(), Error> {
     if !flags.upkeep.initial_corrupt_check && !flags.feature_gates.initial_corrupt_check() {
         return Ok(());
@@ -150,7 +150,7 @@ pub(crate) async fn initial_check(member: &Member, flags: &Flags) -> Result<(), 
     }
 }
 
-/// Gives space back to the file system in the background; at once if that is going on already.
+/// Reclaims disk space in the background; does nothing if that is already running.
 pub(crate) fn reclaim(context: &Context) {
     if context.health.reclaiming.swap(true, Ordering::AcqRel) {
         return;

@@ -1,9 +1,8 @@
-//! What the members' full disks mean for the cluster. The leader decides: it hears of disks whose own members apply nothing
-//! any more.
+//! The cluster-wide NOSPACE policy. It runs on the leader, because members with full disks no longer apply entries.
 //!
-//! As long as the voters that have room are a majority, writes go on, the others follow as far as they can, and none of them
-//! leads. (In etcd a full disk ends its member, and the cluster goes on, too.) Only without such a majority NOSPACE is raised:
-//! what is written then would leave nobody the room to delete it.
+//! While a quorum of voters has free disk space, writes continue; the other members follow as far as they can and do
+//! not lead. (In etcd a full disk stops its member, and the cluster also continues.) NOSPACE is raised only without
+//! such a quorum, because further writes would leave no space for deletions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,36 +13,35 @@ use xebec_store_raft::MemberId;
 use super::space::{is_within_quota, propose};
 use crate::context::Context;
 
-/// So long a member leads before it hands over for want of space, and before it tries that again: writes wait for every change,
-/// and where all disks are nearly full they would be passed on without end. Should this one be full before, the member steps
-/// aside for that.
+/// Minimum time as leader before a transfer for lack of space, and between attempts. Each transfer pauses writes, and
+/// with all disks nearly full leadership would rotate endlessly. If the disk fills up sooner, the stall monitor
+/// transfers leadership.
 const LEADS_MIN: Duration = Duration::from_secs(10);
 
-/// What the leader does.
+/// The leader's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
     /// Nothing.
     Rest,
-    /// Raise NOSPACE in the name of this member.
+    /// Raise NOSPACE for this member.
     Raise(MemberId),
-    /// Take that back.
+    /// Clear this member's NOSPACE alarm.
     TakeBack(MemberId),
-    /// Let this member lead.
+    /// Transfer leadership to this member.
     HandOver(MemberId),
 }
 
-/// What it knows.
+/// The leader's view of the cluster's disk space.
 #[derive(Debug, Clone, Default)]
 struct ClusterSpace {
     /// Voters whose disks are nearly full.
     short: Vec<MemberId>,
-    /// Whether the others are a majority.
+    /// Whether the remaining voters are a quorum.
     can_take_writes: bool,
-    /// Whose NOSPACE is raised, and whether that is the leader's to take back: its member has no room, or has left, and so does
-    /// not do it.
+    /// Active NOSPACE alarms, and whether the leader must clear each because its member is out of space or removed.
     raised: BTreeMap<MemberId, bool>,
     is_within_quota: bool,
-    /// Who has room and could lead, if the leader has none.
+    /// A transfer target with free space, if the leader has none.
     successor: Option<MemberId>,
 }
 
@@ -74,15 +72,15 @@ fn look(context: &Context) -> ClusterSpace {
     }
 }
 
-/// Sees to it that full disks stop writes only where they must, while this member leads.
+/// Raises and clears NOSPACE for the cluster while this member is the leader.
 #[derive(Debug, Default)]
 pub(super) struct NoSpaceMonitor {
-    /// Since when it leads, or when it last tried to hand over.
+    /// When this member became leader, or last attempted a transfer.
     leads_since: Option<Instant>,
 }
 
 impl NoSpaceMonitor {
-    /// Does what is to be done now.
+    /// Takes the next action, if any.
     pub async fn look(&mut self, context: &Context) {
         if !context.member.leads() {
             self.leads_since = None;
@@ -124,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn one_full_disk_of_three_costs_its_member_the_lead_and_nobody_writes() {
+    fn one_full_disk_of_three_transfers_leadership_and_stops_no_writes() {
         let one =
             ClusterSpace { short: vec![1], can_take_writes: true, is_within_quota: true, ..ClusterSpace::default() };
         assert_eq!(decide(&one), Order::Rest);
@@ -132,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn nospace_is_raised_for_each_full_disk_while_no_majority_has_room() {
+    fn nospace_is_raised_for_each_full_disk_while_no_quorum_has_free_space() {
         let two =
             ClusterSpace { short: vec![1, 3], is_within_quota: true, successor: Some(2), ..ClusterSpace::default() };
         assert_eq!(decide(&two), Order::Raise(1));
@@ -141,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_takes_back_what_those_without_room_and_those_that_left_cannot() {
+    fn the_leader_clears_the_alarms_of_full_and_removed_members() {
         let again = ClusterSpace {
             short: vec![3],
             can_take_writes: true,

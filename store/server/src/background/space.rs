@@ -1,7 +1,7 @@
-//! Want of space on this member's disk, and of quota: what the member does about it by itself.
+//! Monitors this member's disk space and quota.
 //!
-//! A disk that is nearly full is its member's own trouble as long as most voters have room. So the others are told, and the
-//! leader sees what it means for all of them: see [`shortage`](super::shortage).
+//! A nearly full disk affects only its member while a quorum has free space. The member publishes its state, and the
+//! leader decides for the cluster: see [`nospace`](super::nospace).
 
 use std::{io, path::PathBuf, sync::atomic::Ordering, time::Duration};
 
@@ -12,55 +12,55 @@ use xebec_store_raft::{DiskSpace, Reserve, blocking, low_disk_space_command};
 use super::nospace::NoSpaceMonitor;
 use crate::context::Context;
 
-/// How often the disk is looked at.
+/// Interval of disk measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// While the alarm is raised, space is reclaimed again after so many looks (10 s): what RocksDB had no room to merge before
-/// may fit by now, and where nothing is left to merge it costs nothing.
+/// Polls between reclaims while the alarm is active (10 s). A RocksDB compaction that lacked space may fit by now, and
+/// the reclaim is free if there is nothing to compact.
 const LOOKS_PER_RECLAIM: u32 = 50;
-/// One deletion may take so much of the space that is left, the reserve included: merging tables needs the rest.
+/// One deletion may use this fraction (1/n) of the free space, reserve included. RocksDB compactions need the rest.
 const DELETION_SPARE_PART: u64 = 4;
-/// Free bytes below which a large disk counts as nearly full; a smaller one below its [`MARGIN_DISK_PART`]th. What was
-/// proposed already, flushes and compactions must fit in here.
+/// Free space below which a disk is nearly full; on a small disk, 1/[`MARGIN_DISK_PART`] of it. Pending proposals,
+/// flushes and compactions must fit in this margin.
 const MARGIN_BYTES_MAX: u64 = 128 << 20;
 const MARGIN_DISK_PART: u64 = 8;
-/// The alarm is taken back when live data is below this part of the quota, so that it does not come and go.
+/// The alarm clears below this percentage of the quota. The hysteresis prevents flapping.
 const QUOTA_CLEAR_PERCENT: u64 = 90;
-/// An alarm stands for so long at least: who was refused a write wants to see why, and may take it back by hand.
+/// Minimum duration of an alarm, so that a rejected client can see it and may disarm it manually.
 const ALARM_MIN: Duration = Duration::from_secs(5);
-/// A disk has room again when so much of the margin is free, reserve included.
+/// A disk stops being nearly full when this percentage of the margin is free, plus the reserve.
 const MARGIN_CLEAR_PERCENT: u64 = 150;
 
-/// For how long the others count this disk as nearly full at least: merging tables takes space and gives it back every few seconds,
-/// and the lead would change hands with it.
+/// Minimum duration of the nearly-full state. RocksDB compactions take and free space every few seconds, and leadership
+/// would flap with them.
 const SHORT_MIN: Duration = Duration::from_secs(10);
 
-/// What to do about the disk.
+/// The monitor's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Nothing.
     Rest,
-    /// Give the reserve up: there is hardly any space for deletions and compaction.
+    /// Release the reserve: there is hardly any space for deletions and compaction.
     GiveUpReserve,
     /// Allocate the reserve.
     TakeReserve,
-    /// Allocate the reserve for a start on a full disk: last, since it is worth less than taking writes again.
+    /// Allocate the startup reserve. This comes last, because accepting writes matters more.
     TakeStartReserve,
-    /// Tell the others that this disk is nearly full.
+    /// Publish that this disk is nearly full.
     TellShort,
-    /// Tell them that it has room again.
+    /// Publish that this disk has free space again.
     TellRoom,
-    /// Take this member's NOSPACE back.
+    /// Clear this member's NOSPACE alarm.
     Clear,
 }
 
-/// What is known when deciding.
+/// The inputs of [`decide`].
 #[derive(Debug, Clone, Copy)]
 struct Facts {
     disk: DiskSpace,
-    /// Whether the others know that this disk is nearly full, and were told so a moment ago.
+    /// Whether the nearly-full state is published, and whether that was recent.
     is_told: bool,
     is_just_told: bool,
-    /// Whether this member's alarm is raised, and whether for a reason of its own.
+    /// Whether this member's alarm is active, and whether this member caused it.
     is_raised: bool,
     is_own: bool,
     is_just_raised: bool,
@@ -76,7 +76,7 @@ fn decide(facts: &Facts) -> Step {
     let Facts { disk, is_told, is_just_told, is_raised, is_own, is_just_raised, is_within_quota } = *facts;
     let margin = margin_bytes(&disk);
     let reserve = Reserve::size_bytes(disk.total_bytes);
-    // Before anything that needs the others, who may not answer.
+    // First, because the other actions need a quorum.
     if disk.free_bytes < margin / 2 && disk.reserved_bytes > 0 {
         return Step::GiveUpReserve;
     }
@@ -106,13 +106,13 @@ fn is_below(quota_bytes: Option<u64>, live_bytes: u64) -> bool {
     quota_bytes.is_none_or(|quota| live_bytes < quota / 100 * QUOTA_CLEAR_PERCENT)
 }
 
-/// Whether so little is stored that an alarm for want of quota may end.
+/// Whether usage is low enough to clear a quota alarm.
 pub(super) fn is_within_quota(context: &Context) -> bool {
     let quota_bytes = u64::try_from(context.limits.quota_bytes).ok().filter(|quota| *quota > 0);
     is_below(quota_bytes, context.member.keyspace().view().live_bytes())
 }
 
-/// Proposes a command; whether it was carried out. Whoever sees no reason to give up tries again at the next look.
+/// Proposes a command; returns whether it was applied. The caller retries at the next poll.
 pub(super) async fn propose(context: &Context, command: Command) -> bool {
     match context.member.propose(command).await {
         Ok(Ok(_)) => true,
@@ -127,7 +127,7 @@ pub(super) async fn propose(context: &Context, command: Command) -> bool {
     }
 }
 
-/// Watches disk and quota.
+/// Monitors disk space and quota.
 pub(super) async fn run(context: Context, data_dir: PathBuf) {
     let own = Alarm { member: context.member.id(), kind: AlarmKind::NoSpace };
     let reclaimed = context.member.keyspace().view().compacted_revision();
@@ -137,8 +137,8 @@ pub(super) async fn run(context: Context, data_dir: PathBuf) {
     tokio::join!(find_old_alarm(&context, own), space.watch(nospace_monitor));
 }
 
-/// An alarm that was raised before a restart is this member's to take back. It may be in the log only: the keyspace comes back as it
-/// was last flushed.
+/// Adopts an alarm raised before a restart, so that this member clears it. The alarm may be in the Raft log only,
+/// because the keyspace reopens at its last flush.
 async fn find_old_alarm(context: &Context, own: Alarm) {
     while context.member.linearizable().await.is_err() {
         sleep(POLL_INTERVAL).await;
@@ -152,11 +152,11 @@ struct Space {
     context: Context,
     reserve: Reserve,
     own: Alarm,
-    /// What the others were told last since the start. This member's own roster may show it much later: with a full disk it
-    /// applies nothing.
+    /// The state last published. Kept locally because a member with a full disk applies nothing, not even its own
+    /// record.
     told: Option<bool>,
     told_short_at: Option<Instant>,
-    /// Since when this member's alarm has been seen.
+    /// When this member's alarm was first seen.
     raised_at: Option<Instant>,
     count: u32,
     /// The compaction after which space was last reclaimed.
@@ -189,7 +189,7 @@ impl Space {
         health.available_bytes.store(disk.free_bytes.saturating_sub(margin_bytes(&disk)), Ordering::Relaxed);
         let is_raised = member.keyspace().view().alarms().contains(&self.own);
         self.raised_at = is_raised.then(|| self.raised_at.unwrap_or_else(Instant::now));
-        // One large value may be refused while there is room for small ones: then the alarm would come and go.
+        // A large value may be rejected while small ones fit. Require less usage, or the alarm would flap.
         let is_less = member.keyspace().view().live_bytes() < health.full_at_bytes.load(Ordering::Relaxed);
         let facts = Facts {
             disk,
@@ -211,11 +211,12 @@ impl Space {
         blocking(move || reserve.measure()).await?
     }
 
-    /// Who deletes and compacts to get out of this should not have to wait for RocksDB's own time.
+    /// Reclaims space eagerly, so that deleting and compacting to clear NOSPACE does not wait for RocksDB's own
+    /// schedule.
     fn reclaim(&mut self, facts: &Facts) {
         let keyspace = self.context.member.keyspace();
         let compacted = keyspace.view().compacted_revision();
-        // Where writes go on there is always something to merge: then only a compaction makes it worth while.
+        // While writes continue RocksDB always has work, so reclaim only after an etcd compaction.
         let is_due = compacted != self.reclaimed || (facts.is_raised && self.count.is_multiple_of(LOOKS_PER_RECLAIM));
         if (facts.is_raised || facts.is_told) && is_due && keyspace.is_clean() {
             self.context.member.purge_log_soon();
@@ -232,7 +233,7 @@ impl Space {
             Step::TakeReserve => blocking(move || reserve.take()).await?,
             Step::TakeStartReserve => blocking(move || reserve.take_for_start()).await?,
             Step::TellShort => {
-                // Should the leader raise an alarm for it, it is this member's to take back.
+                // If the leader raises an alarm for this disk, this member must clear it.
                 self.context.health.note_no_space();
                 if self.tell(true).await {
                     self.told_short_at = Some(Instant::now());
@@ -242,7 +243,7 @@ impl Space {
             }
             Step::TellRoom => {
                 if self.tell(false).await {
-                    // The same, if the others were told before a restart.
+                    // The same if the state was published before a restart.
                     self.context.health.note_no_space();
                     tracing::info!(free_bytes, "disk has free space again");
                 }
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fills_is_told_of_and_then_gives_its_reserve_up() {
+    fn a_filling_disk_is_published_and_then_releases_its_reserve() {
         assert_eq!(decide(&facts(200, 0)), Step::TakeReserve);
         assert_eq!(decide(&facts(200, 16)), Step::Rest);
         assert_eq!(decide(&facts(31, 16)), Step::TellShort);
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_is_taken_back_by_who_has_room_and_quota() {
+    fn an_alarm_is_cleared_with_free_disk_space_and_quota() {
         let raised = Facts { is_raised: true, ..facts(40, 16) };
         assert_eq!(decide(&raised), Step::Clear);
         assert_eq!(decide(&Facts { is_own: false, ..raised }), Step::Rest, "an operator's alarm stays");
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_for_a_start_comes_last() {
+    fn the_startup_reserve_is_allocated_last() {
         let without = |facts: Facts| Facts { disk: DiskSpace { start_reserved_bytes: 0, ..facts.disk }, ..facts };
         assert_eq!(decide(&without(facts(200, 0))), Step::TakeReserve);
         assert_eq!(decide(&without(Facts { is_told: true, ..facts(65, 16) })), Step::TellRoom);

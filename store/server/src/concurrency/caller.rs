@@ -13,10 +13,10 @@ use xebec_proto::{
 
 use crate::{context::Context, kv::KvService, lease::LeaseService};
 
-/// Seconds that a lease lives which the server grants for a session (etcd `concurrency.defaultSessionTTL`).
+/// TTL of a session lease that the server grants (etcd `concurrency.defaultSessionTTL`).
 const SESSION_TTL_SECONDS: i64 = 60;
 
-/// A client, as the services below see it: its metadata (tokens, `hasleader`) and what its connection says of it.
+/// A client's identity for the inner requests: its metadata (token, `hasleader`) and connection extensions.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub context: Context,
@@ -24,14 +24,14 @@ pub(super) struct Caller {
     extensions: Extensions,
 }
 
-/// etcd's recipes run on a client inside the server, whose errors lose their code on the way out: `Unknown`, with the
-/// text kept.
+/// Maps an error to `Unknown` with the same text. etcd's recipes run on an in-process client, whose errors lose their
+/// code.
 pub(super) fn unknown(status: &Status) -> Status {
     Status::new(Code::Unknown, status.message())
 }
 
 impl Caller {
-    /// Takes a request apart.
+    /// Splits a request into caller and message.
     pub fn of<T>(context: &Context, request: Request<T>) -> (Self, T) {
         let (metadata, extensions, message) = request.into_parts();
         (Self { context: context.clone(), metadata, extensions }, message)
@@ -70,7 +70,7 @@ impl Caller {
     }
 }
 
-/// "This key was created at this revision"; 0: it is not there.
+/// A compare on the key's create revision; 0 means that the key does not exist.
 pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: compare::CompareResult::Equal.into(),

@@ -1,4 +1,4 @@
-//! A key that waits for its turn.
+//! A candidate's key in the queue of a lock or election.
 
 use bytes::Bytes;
 use tonic::Status;
@@ -21,7 +21,7 @@ pub(super) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// A candidate's key: `name/<lease in hex>`. A negative lease is written as Go writes one.
+/// A candidate's key: `name/<lease in hex>`. A negative lease ID is formatted as in Go.
 pub(super) fn key(prefix: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
@@ -35,7 +35,7 @@ pub(super) fn oldest(prefix: &Bytes) -> RangeRequest {
 fn edge(prefix: &Bytes, order: SortOrder) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),
-        // No key follows all keys of a prefix that ends in 0xff only; a prefix here ends in a slash.
+        // Only an all-0xff prefix has no end, and this one ends in a slash.
         range_end: KeyRange::prefix(prefix).end().unwrap_or_else(|| Bytes::from_static(b"\0")),
         limit: 1,
         sort_order: order.into(),
@@ -49,20 +49,20 @@ pub(super) struct Candidacy {
     pub caller: Caller,
     pub prefix: Bytes,
     pub key: Bytes,
-    /// The revision that created the key: its place in the queue.
+    /// The key's create revision, which is its position in the queue.
     pub revision: i64,
 }
 
-/// A candidacy that is withdrawn when it is dropped: the client went away while it waited.
+/// Guard that withdraws the candidacy if the client disconnects while waiting.
 pub(super) struct Waiting(Option<Candidacy>);
 
 impl Candidacy {
-    /// Withdraws the candidacy if the client goes away from here on.
+    /// Returns a guard that withdraws the candidacy if the client disconnects.
     pub fn waiting(self) -> Waiting {
         Waiting(Some(self))
     }
 
-    /// Removes the key, if it is still the one of this candidacy.
+    /// Deletes the key if it still belongs to this candidacy.
     pub async fn withdraw(&self) -> Result<TxnResponse, Status> {
         let txn = TxnRequest {
             compare: vec![caller::created_at(&self.key, self.revision)],
@@ -103,12 +103,12 @@ impl Waiting {
         self.0.as_ref()
     }
 
-    /// The wait is over, and the key stays.
+    /// Disarms the guard and keeps the key.
     pub fn done(mut self) -> Option<Candidacy> {
         self.0.take()
     }
 
-    /// The wait failed: the key goes.
+    /// Deletes the key after a failed wait.
     pub async fn failed(mut self) {
         if let Some(candidacy) = self.0.take() {
             leave(candidacy).await;
@@ -125,7 +125,8 @@ async fn leave(candidacy: Candidacy) {
 impl Drop for Waiting {
     fn drop(&mut self) {
         if let Some(candidacy) = self.0.take() {
-            // No `Waiting`: a runtime that is closing drops what it is given at once, and that would come back here without end.
+            // Not wrapped in `Waiting`: a runtime that is shutting down drops a spawned task at once, which would
+            // recurse into this `drop`.
             tokio::spawn(leave(candidacy));
         }
     }

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{context::Context, convert};
 
-/// Leaders that wait for a slow observer.
+/// Responses buffered for a slow observer.
 const LEADERS_AHEAD_MAX: usize = 16;
 
 pub(crate) struct ElectionService(pub Context);
@@ -119,13 +119,13 @@ impl Election for ElectionService {
         let (caller, request) = Caller::of(&self.0, request);
         let leader = request.leader.ok_or_else(missing_leader)?;
         let prefix = candidacy::prefix(&leader.name);
-        // Somebody else's leadership is left alone, and that is no error.
+        // Resigning another candidate's leadership has no effect and is not an error.
         let resigned = Candidacy { caller, prefix, key: leader.key, revision: leader.rev }.withdraw().await?;
         Ok(Response::new(ResignResponse { header: resigned.header }))
     }
 }
 
-/// Tells a client who leads, one after the other; what happens between two of them may be left out.
+/// Streams the current leader to a client. Intermediate states may be skipped.
 struct Observer {
     caller: Caller,
     prefix: Bytes,
@@ -159,7 +159,7 @@ impl Observer {
         }
     }
 
-    /// Sends the current leader, or waits for the first one. Answers its key and the revision up to which it was seen.
+    /// Sends the current leader, waiting for one if needed. Returns its key and the revision read.
     async fn find(&self) -> Result<Option<(mvccpb::KeyValue, i64)>, Status> {
         let read = self.caller.range(candidacy::oldest(&self.prefix)).await?;
         let mut header = read.header.unwrap_or_default();
@@ -182,7 +182,7 @@ impl Observer {
         Ok(self.leaders.send(Ok(leader)).await.is_ok().then_some((kv, seen)))
     }
 
-    /// Sends what a leader proclaims, until its key is gone. `false`: the client is gone.
+    /// Sends the leader's proclamations until its key is deleted. Returns `false` if the client disconnected.
     async fn follow(&self, key: Bytes, seen: i64) -> Result<bool, Status> {
         let mut watch = KeyWatch::new(&self.caller.context, KeyRange::Key(key), Revision(seen).next());
         loop {

@@ -10,7 +10,7 @@ use crate::{
     status::{self, IntoStatus},
 };
 
-/// Bytes of events taken at a time.
+/// Maximum bytes of events per delivery.
 const DELIVERY_BYTES_MAX: usize = 256 * 1024;
 
 /// Follows the changes of some keys from a revision on.

@@ -31,7 +31,7 @@ impl Lock for LockService {
         let entered = caller.txn(txn).await?;
         let mut revision = entered.header.as_ref().map_or(0, |header| header.revision);
         if !entered.succeeded {
-            // The session stands in the queue already, or even holds the lock.
+            // The session is already queued, or holds the lock.
             revision = caller::first_read(entered.responses.first()).map_or(revision, |kv| kv.create_revision);
         }
         let owner = caller::first_read(entered.responses.get(1));
@@ -48,7 +48,7 @@ impl Lock for LockService {
     }
 }
 
-/// Waits for the lock, and then looks whether the lease has outlived the wait.
+/// Waits for the lock, then checks that the lease did not expire meanwhile.
 async fn wait(candidacy: Candidacy) -> Result<LockResponse, Status> {
     let waiting = candidacy.waiting();
     let held = match waiting.candidacy() {

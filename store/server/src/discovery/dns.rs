@@ -1,21 +1,21 @@
-//! The first members out of DNS (etcd `server/embed/config.go`, `GetDNSClusterNames`; `client/pkg/srv/srv.go`): SRV records of
-//! `_etcd-server-ssl._tcp.DOMAIN` and `_etcd-server._tcp.DOMAIN` say where each member's peers reach it.
+//! DNS discovery (etcd `server/embed/config.go`, `GetDNSClusterNames`; `client/pkg/srv/srv.go`): the SRV records
+//! `_etcd-server-ssl._tcp.DOMAIN` and `_etcd-server._tcp.DOMAIN` list the members' peer addresses.
 
 use hickory_resolver::proto::rr::{RData, RecordType};
 
 use crate::{Flags, initial::is_same_place, resolver::resolver, run::Error};
 
-/// Services, and how their hosts are spoken to.
+/// SRV service names and their URL schemes.
 const SERVICES: [(&str, &str); 2] = [("etcd-server-ssl", "https"), ("etcd-server", "http")];
 
-/// The cluster as `--initial-cluster` has it.
+/// The discovered cluster in `--initial-cluster` form.
 ///
 /// # Errors
-/// DNS knows no members, or not this one.
+/// If DNS lists no members, or not this one.
 pub(super) async fn first_members(domain: &str, service_name: Option<&str>, flags: &Flags) -> Result<String, Error> {
     let urls = peer_urls(domain, service_name).await?;
     let (name, advertised) = (flags.name.clone(), flags.initial_advertise_peer_urls.clone());
-    // Names have to be resolved, by the C library as wherever else they are.
+    // Comparing URLs resolves names with the blocking system resolver.
     let named = tokio::task::spawn_blocking(move || {
         cluster(&urls, &name, |url| advertised.iter().any(|own| is_same_place(url, own)))
     });
@@ -45,7 +45,7 @@ async fn peer_urls(domain: &str, service_name: Option<&str>) -> Result<Vec<Strin
     }
 }
 
-/// Gives each URL a name: this member's own, or its place until the member there says what it is called.
+/// Names each URL: this member's with its own name, the others with their index until they publish theirs.
 fn cluster(urls: &[String], name: &str, is_own: impl Fn(&str) -> bool) -> Result<String, Error> {
     let mut found = false;
     let members = urls.iter().map(|url| match is_own(url) {

@@ -1,4 +1,4 @@
-//! Flags of what a member does for itself.
+//! Flags of the background tasks.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::{ArgAction, Args};
 use super::duration;
 use crate::background::Compaction;
 
-/// etcd's flags for upkeep (etcd `server/embed/config.go`).
+/// etcd's flags for auto-compaction and corruption checks (etcd `server/embed/config.go`).
 #[derive(Debug, Clone, Args)]
 pub struct BackgroundTaskFlags {
     /// Unit of --auto-compaction-retention: `periodic` for time, `revision` for a number of revisions.

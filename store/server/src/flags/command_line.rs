@@ -1,8 +1,8 @@
-//! Command lines and environments as they are written for etcd, in the words that clap takes.
+//! Normalizes etcd-style command lines and environment variables for clap.
 //!
-//! etcd reads its flags by Go's `flag`, its tools theirs by `pflag`, and operators write accordingly: `-name` for `--name`, a switch as
-//! `=1` or `=F`, a name of some release ago, a variable that is set to nothing. All that is settled here, before clap looks. What
-//! is not known goes on as it came, so that clap says so.
+//! etcd parses flags with Go's `flag` and its tools with `pflag`, so operators write `-name` for `--name`, `=1` or `=F`
+//! for booleans, names from earlier releases, and empty variables. These forms are rewritten here. Unknown arguments
+//! pass through unchanged for clap to report.
 
 use std::{
     collections::BTreeMap,
@@ -14,28 +14,28 @@ use clap::{Arg, ArgAction, Command};
 
 use super::etcd_compat::{current_name, older_names};
 
-/// Variables of the environment.
+/// Environment variables.
 pub(crate) type Environment = BTreeMap<OsString, OsString>;
 
-/// What the variables of a member's flags begin with.
+/// Prefix of a member's environment variables.
 pub(crate) const MEMBER_PREFIX: &str = "ETCD_";
 /// Flags whose variables etcd does not read (`server/etcdmain/config.go`, `configFromCmdLine`): images of it have `ETCD_VERSION`.
 const NO_VARIABLE: &[&str] = &["version"];
-/// Flags to which an empty value means something. `--auth-token=` is for no tokens at all (etcd `server/auth/store.go`,
-/// `NewTokenProvider`); any other flag is then as if it were not there.
+/// Flags for which an empty value is meaningful. `--auth-token=` disables tokens (etcd `server/auth/store.go`,
+/// `NewTokenProvider`); any other empty flag counts as unset.
 const EMPTY_COUNTS: &[&str] = &["auth-token"];
 
-/// A command line, read.
+/// A parsed command line.
 pub(crate) struct Line<'c> {
     command: &'c Command,
-    /// Each flag once: the last word on it counts.
+    /// Each flag once, with its last value.
     flags: Vec<(&'c Arg, OsString)>,
-    /// What is no flag, or none that is known.
+    /// Positional arguments and unknown flags.
     others: Vec<OsString>,
 }
 
 impl<'c> Line<'c> {
-    /// Reads the words behind a command's name, by the flags that the command has.
+    /// Parses the arguments after the command name against the command's flags.
     pub fn new(command: &'c Command, words: impl IntoIterator<Item = OsString>) -> Self {
         let (mut flags, mut others) = (Vec::new(), Vec::new());
         let mut words = words.into_iter();
@@ -56,7 +56,7 @@ impl<'c> Line<'c> {
             };
             match value {
                 Some(value) => set(&mut flags, arg, value),
-                // That the value is missing is clap's to say.
+                // Let clap report the missing value.
                 None => others.extend(arg.get_long().map(|long| OsString::from(format!("--{long}")))),
             }
         }
@@ -68,7 +68,7 @@ impl<'c> Line<'c> {
         self.others.is_empty()
     }
 
-    /// Adds what the environment says of flags that are not on the line. A variable that is set to nothing says nothing (etcd
+    /// Adds flags from the environment that are not on the command line. Empty variables are ignored (etcd
     /// `pkg/flags/flag.go`, `setFlagFromEnv`).
     pub fn with_environment(mut self, prefix: &str, environment: &Environment) -> Self {
         let command = self.command;
@@ -85,20 +85,20 @@ impl<'c> Line<'c> {
         self
     }
 
-    /// Leaves flags out that `command` does not have.
+    /// Drops flags that `command` does not have.
     pub fn only_of(mut self, command: &Command) -> Self {
         self.flags.retain(|(arg, _)| arg.get_long().is_some_and(|long| find(command, long).is_some()));
         self
     }
 
-    /// The line for clap.
+    /// The arguments for clap.
     pub fn into_words(self) -> Vec<OsString> {
         let flags = self.flags.into_iter().filter_map(|(arg, value)| flag(arg, &value));
         flags.chain(self.others).collect()
     }
 }
 
-/// A flag's name, and its value if it is in the same word: `--name`, `-name`, `--name=value`.
+/// Splits an argument into flag name and inline value: `--name`, `-name`, `--name=value`.
 pub(crate) fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
     let bytes = word.as_bytes();
     let text = bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-"))?;
@@ -114,12 +114,12 @@ pub(crate) fn find<'c>(command: &'c Command, name: &str) -> Option<&'c Arg> {
     command.get_arguments().find(|arg| arg.get_long() == Some(name) || is_letter(arg))
 }
 
-/// Whether a flag may come without a value, and then takes none from the next word.
+/// Whether a flag's value is optional, so that it does not consume the next argument.
 pub(crate) fn is_switch(arg: &Arg) -> bool {
     !arg.get_action().takes_values() || arg.get_num_args().is_some_and(|count| count.min_values() == 0)
 }
 
-/// A word that is not understood, as clap names it best: `-foo` is `--foo` to Go, and five flags to clap.
+/// Spells an unknown argument for clap's error message: `-foo` is `--foo` to Go, but separate short flags to clap.
 fn unknown(command: &Command, word: OsString) -> OsString {
     let Some((name, _)) = split(&word) else { return word };
     let has_one_dash = !word.as_bytes().starts_with(b"--");
@@ -138,7 +138,7 @@ fn set<'c>(flags: &mut Vec<(&'c Arg, OsString)>, arg: &'c Arg, value: OsString) 
     flags.push((arg, value));
 }
 
-/// A flag as clap takes it; nothing if it says nothing.
+/// A flag in clap's syntax; `None` if it counts as unset.
 fn flag(arg: &Arg, value: &OsStr) -> Option<OsString> {
     let long = arg.get_long()?;
     let switch = value.to_str().and_then(truth).filter(|_| is_switch(arg));
@@ -160,7 +160,7 @@ fn flag(arg: &Arg, value: &OsStr) -> Option<OsString> {
     Some(word)
 }
 
-/// Reads a truth value as Go does (`strconv.ParseBool`).
+/// Parses a boolean as Go does (`strconv.ParseBool`).
 pub(super) fn truth(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -174,7 +174,8 @@ fn variable(prefix: &str, name: &str) -> String {
     format!("{prefix}{}", name.to_uppercase().replace('-', "_"))
 }
 
-/// Variables that look like a member's flags, and are none's: misspelt, perhaps. Their values may be secrets.
+/// Names of `ETCD_*` variables that match no flag, such as misspellings. Their values are left out, since they may be
+/// secrets.
 pub(crate) fn unrecognized<'v>(command: &Command, names: impl IntoIterator<Item = &'v OsString>) -> Vec<&'v str> {
     let is_known = |flag: &str| find(command, &flag.to_lowercase().replace('_', "-")).is_some();
     let names = names.into_iter().filter_map(|name| name.to_str());
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_read_as_go_reads_them() {
+    fn arguments_are_parsed_as_go_parses_them() {
         for (line, expected) in [
             (&["-name", "m1", "--data-dir=x"][..], &["--name=m1", "--data-dir=x"][..]),
             (&["--name", "-m1", "-name=a=b"], &["--name=a=b"]),
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_counts_where_the_line_is_silent_and_nothing_is_nothing() {
+    fn variables_fill_in_unset_flags_and_empty_ones_are_ignored() {
         let environment = [
             ("ETCD_NAME", "m1"),
             ("ETCD_CERT_FILE", ""),
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_are_no_flags_are_found() {
+    fn unrecognized_variables_are_found() {
         let command = Flags::augment_args(Command::new("store"));
         let names =
             ["ETCD_NAME", "ETCD_NMAE", "ETCD_EXPERIMENTAL_MAX_LEARNERS", "ETCDCTL_API", "PATH"].map(OsString::from);
@@ -243,7 +244,7 @@ mod tests {
 
     #[test]
     fn clap_reads_no_variables_by_itself() {
-        // It would take one that is set to nothing for an empty value.
+        // clap would treat an empty variable as an empty value.
         let command = Flags::augment_args(Command::new("store"));
         let with_variable = command.get_arguments().filter(|arg| arg.get_env().is_some());
         assert_eq!(with_variable.map(|arg| arg.get_id().as_str()).collect::<Vec<_>>(), Vec::<&str>::new());

@@ -1,4 +1,4 @@
-//! Command lines and environments that are in use with etcd, and what they come to here.
+//! Real-world etcd command lines and environments, and the flags they parse to.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use clap::{Args, Command};
 
 use super::{Flags, check, find};
 
-/// What counts of a member's flags.
+/// The flag values that the tests compare.
 #[derive(Debug, PartialEq, Eq)]
 struct Essence {
     name: &'static str,
@@ -22,7 +22,7 @@ struct Essence {
     progress: Duration,
 }
 
-/// A member of etcd's without flags.
+/// etcd's defaults.
 const DEFAULTS: Essence = Essence {
     name: "default",
     data_dir: "default.etcd",
@@ -36,7 +36,7 @@ const DEFAULTS: Essence = Essence {
     progress: Duration::from_secs(600),
 };
 
-/// Behind this stands what kubeadm adds with each release (kubernetes `cmd/kubeadm/app/phases/etcd/local.go`).
+/// The flags that every kubeadm release sets (kubernetes `cmd/kubeadm/app/phases/etcd/local.go`).
 const KUBEADM: &str = "--name=m1 --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 \
     --advertise-client-urls=https://10.0.0.1:2379 --listen-peer-urls=https://10.0.0.1:2380 \
     --initial-advertise-peer-urls=https://10.0.0.1:2380 --data-dir=/var/lib/etcd --cert-file=/pki/server.crt \
@@ -143,7 +143,7 @@ fn assert_essence(what: &str, flags: &Flags, expected: &Essence) {
 }
 
 #[test]
-fn lines_in_use_with_etcd_come_to_the_same_here() {
+fn real_etcd_command_lines_parse_to_the_same_values() {
     let cluster = Some("m1=https://10.0.0.1:2380");
     for (what, line, environment, expected) in [
         ("no flags", String::new(), vec![], DEFAULTS),
@@ -219,7 +219,7 @@ fn lines_in_use_with_etcd_come_to_the_same_here() {
 #[test]
 fn every_flag_that_etcd_has_or_had_is_known() {
     let command = Flags::augment_args(Command::new("store"));
-    // Beside them, since it makes the member say what it is and end.
+    // Also `version`, which prints and exits.
     let unknown = FLAGS.split_whitespace().filter(|name| *name != "version" && find(&command, name).is_none());
     assert_eq!(unknown.collect::<Vec<_>>(), Vec::<&str>::new());
 }

@@ -9,7 +9,7 @@ use super::{CLIENT_URL_DEFAULT, Flags, etcd_compat::current_name};
 /// Sections, and the prefix that their keys have as flags.
 const SECTIONS: [(&str, &str); 3] =
     [("client-transport-security", ""), ("peer-transport-security", "peer-"), ("socket-options", "socket-")];
-/// Keys of a section that are named otherwise as flags: section, key, flag.
+/// Section keys whose flag has another name: section, key, flag.
 const RENAMED: [(&str, &str, &str); 4] = [
     ("client-transport-security", "allowed-cn", "client-cert-allowed-cn"),
     ("client-transport-security", "allowed-hostname", "client-cert-allowed-hostname"),
@@ -17,17 +17,17 @@ const RENAMED: [(&str, &str, &str); 4] = [
     ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
 ];
 
-/// Reads the flags that a file stands for. As with etcd, nothing else counts then: neither other flags nor the environment.
+/// Reads flags from a configuration file. As in etcd, other flags and the environment are then ignored.
 ///
 /// # Errors
-/// What cannot be read or is not known, in a sentence that names the file.
+/// A message with the file name, if it is unreadable or has unknown keys.
 pub(crate) fn read(path: &Path) -> Result<Flags, String> {
     let failed = |reason: String| format!("--config-file {}: {reason}", path.display());
     let text = fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
     parse(&text).map_err(failed)
 }
 
-/// Reads the flags that a file's text stands for.
+/// Parses flags from a configuration file's text.
 pub(crate) fn parse(text: &str) -> Result<Flags, String> {
     let values: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
     let mut arguments = vec!["store".to_owned()];
@@ -44,14 +44,15 @@ pub(crate) fn parse(text: &str) -> Result<Flags, String> {
         }
     }
     let mut flags = from_words(arguments)?;
-    // etcd takes this default away on the command line and in the environment only (`server/etcdmain/config.go`, `configFromCmdLine`).
+    // etcd removes this default only for the command line and the environment (`server/etcdmain/config.go`,
+    // `configFromCmdLine`).
     if flags.advertise_client_urls.is_empty() {
         flags.advertise_client_urls.push(CLIENT_URL_DEFAULT.to_owned());
     }
     Ok(flags)
 }
 
-/// Reads flags as they come on the command line, the program's name first; the environment does not count.
+/// Parses a command line that starts with the program name, ignoring the environment.
 pub(crate) fn from_words(words: Vec<String>) -> Result<Flags, String> {
     Flags::read(words.into_iter().skip(1), []).map_err(|error| error.to_string())
 }
@@ -63,7 +64,7 @@ fn entries(value: &Value) -> Result<impl Iterator<Item = (&String, &Value)>, Str
     }
 }
 
-/// A key as a flag; `None` if it is there without a value.
+/// A key as a flag; `None` if it has no value.
 fn argument(flag: &str, value: &Value) -> Result<Option<String>, String> {
     let text = match value {
         Value::Null => return Ok(None),
@@ -86,7 +87,7 @@ fn is_duration(flag: &str) -> bool {
         || matches!(current_name(flag), "watch-progress-notify-interval" | "corrupt-check-time")
 }
 
-/// Checks what clap cannot.
+/// Validates constraints between flags.
 pub(crate) fn check(flags: &Flags) -> Result<(), String> {
     /// The longest election timeout, in milliseconds (etcd `maxElectionMs`).
     const ELECTION_MILLIS_MAX: u64 = 50_000;
@@ -106,8 +107,8 @@ pub(crate) fn check(flags: &Flags) -> Result<(), String> {
             "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MILLIS_MAX}ms"
         ));
     }
-    // By its default, clients that ask where the members are would be sent to themselves (etcd `server/embed/config.go`,
-    // `ErrUnsetAdvertiseClientURLsFlag`).
+    // With the default, clients that sync endpoints would be sent to their own localhost (etcd
+    // `server/embed/config.go`, `ErrUnsetAdvertiseClientURLsFlag`).
     if flags.advertise_client_urls.is_empty() {
         return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".to_owned());
     }
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_etcds_is_read() {
+    fn an_etcd_configuration_file_is_parsed() {
         let text = "
 name: m1
 data-dir: /var/lib/etcd
@@ -160,7 +161,7 @@ peer-transport-security:
     }
 
     #[test]
-    fn what_is_unknown_or_contradicts_itself_is_refused() {
+    fn unknown_keys_and_contradictions_are_rejected() {
         for (text, reason) in [
             ("nmae: x", "--nmae"),
             ("peer-transport-security: {x: 1}", "--peer-x"),

@@ -1,4 +1,4 @@
-//! Flags of clients' connections.
+//! Flags for client connections.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use clap::Args;
 
 use super::duration;
 
-/// Streams one HTTP/2 connection may have, unless told otherwise; a kube-apiserver keeps its watches on few connections.
+/// Default limit on streams per HTTP/2 connection. kube-apiserver keeps many watches on few connections.
 pub const CONCURRENT_STREAMS_DEFAULT: u32 = 100_000;
 
-/// What a client's connection may do, and when it counts as dead.
+/// Limits and keep-alive of client connections.
 #[derive(Debug, Clone, Args)]
 pub struct ConnectionFlags {
     /// Maximum number of concurrent HTTP/2 streams per client connection.

@@ -1,4 +1,4 @@
-//! Durations as Go writes them: `1h2m3.5s`, `300ms`.
+//! Go duration syntax: `1h2m3.5s`, `300ms`.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use std::time::Duration;
 const UNITS: [(&str, f64); 8] =
     [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
 
-/// Reads a duration.
+/// Parses a duration.
 ///
 /// # Errors
-/// What is no duration, in a sentence.
+/// A message, if the text is not a duration.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let wrong = || format!("invalid duration {text:?}; use a value like 10s, 300ms or 1h30m");
     if text == "0" {
@@ -31,7 +31,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(nanos / 1e9).map_err(|_| wrong())
 }
 
-/// Reads a duration, or, as this store took it once, a number of seconds.
+/// Parses a duration or, for compatibility with earlier versions, a number of seconds.
 ///
 /// # Errors
 /// As [`parse`].

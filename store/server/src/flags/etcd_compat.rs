@@ -1,16 +1,17 @@
-//! etcd's flags that are no flags here, in one table: each is an older name of one, or accepted and said to be without effect, or
-//! refused with the reason. None is ignored in silence (etcd 3.4 to 3.7: `server/embed/config.go`, `server/etcdmain/config.go`).
+//! The table of etcd flags that are not regular flags here. Each is a former name of one, is accepted and logged as
+//! having no effect, or is rejected with a reason. None is ignored silently (etcd 3.4 to 3.7: `server/embed/config.go`,
+//! `server/etcdmain/config.go`).
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// What becomes of a flag.
+/// How a flag is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Handling {
-    /// What it is called today. That is settled before clap looks (`line`).
+    /// The current name. `command_line` substitutes it before clap parses.
     RenamedTo(&'static str),
     /// Accepted; why it has no effect.
     NoEffect(&'static str),
-    /// Accepted with one of these values, which ask for nothing; refused with any other, and why.
+    /// Accepted with one of these values, which disable the feature; otherwise rejected with this reason.
     Only(&'static [&'static str], &'static str),
 }
 
@@ -27,11 +28,11 @@ const NO_PROXY: &str = "there is no v2 proxy; connect clients to any member, or 
 const NO_V2: &str = "there is no v2 API; remove the flag once no client needs v2";
 const V2_DISCOVERY: &str = "there is no v2 discovery; list the members in --initial-cluster, or use v3 discovery with \
  --discovery-endpoints and --discovery-token";
-/// Flags that etcd itself passes over since its third version.
+/// Flags that etcd itself has ignored since version 3.
 const LONG_GONE: &str = "etcd ignores this flag too";
 const OFF: &[&str] = &["false"];
 
-/// Name, whether it may come without a value, and what becomes of it.
+/// Name, whether the value is optional, and handling.
 const TABLE: &[(&str, bool, Handling)] = &[
     ("snapshot-count", false, NoEffect(LOG_BY_BYTES)),
     ("snapshot-catchup-entries", false, NoEffect(LOG_BY_BYTES)),
@@ -135,7 +136,7 @@ const TABLE: &[(&str, bool, Handling)] = &[
     ("test.outputdir", true, NoEffect(LONG_GONE)),
 ];
 
-/// What a flag is called today.
+/// The current name of a flag.
 pub(super) fn current_name(name: &str) -> &str {
     match TABLE.iter().find(|row| row.0 == name) {
         Some((.., RenamedTo(today))) => today,
@@ -143,7 +144,7 @@ pub(super) fn current_name(name: &str) -> &str {
     }
 }
 
-/// What a flag was called in earlier releases.
+/// The former names of a flag.
 pub(super) fn older_names(name: &str) -> impl Iterator<Item = &str> {
     TABLE.iter().filter(move |row| matches!(row.2, RenamedTo(today) if today == name)).map(|row| row.0)
 }
@@ -155,10 +156,10 @@ pub struct EtcdCompatFlags {
 }
 
 impl EtcdCompatFlags {
-    /// Says what has no effect.
+    /// Logs the flags that have no effect.
     ///
     /// # Errors
-    /// The first flag that is refused, in a sentence.
+    /// A message for the first unsupported flag.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (name, value) in &self.given {
             let handling = TABLE.iter().find(|row| row.0 == *name).map(|row| row.2);
@@ -177,7 +178,7 @@ impl EtcdCompatFlags {
 impl FromArgMatches for EtcdCompatFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let given = TABLE.iter().filter_map(|(name, ..)| {
-            // An older name is no argument of its own.
+            // A former name is not a clap argument.
             let value = matches.try_get_one::<String>(name).ok()??;
             Some((*name, value.clone()))
         });
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_without_a_meaning_are_accepted_or_refused_by_name() {
+    fn flags_without_an_effect_are_accepted_or_rejected_by_name() {
         for accepted in
             ["--snapshot-count=10000", "-pre-vote=0", "--enable-pprof", "--enable-v2=F", "--proxy=off", "-vv"]
         {
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_stands_once_and_older_names_lead_to_a_flag() {
+    fn rows_are_unique_and_former_names_map_to_a_flag() {
         let mut names: Vec<&str> = TABLE.iter().map(|row| row.0).collect();
         names.sort_unstable();
         let count = names.len();

@@ -1,19 +1,19 @@
-//! `--feature-gates`: etcd's switches for what is new there (`server/features/etcd_features.go`), and what each means here.
+//! `--feature-gates`: etcd's gates (`server/features/etcd_features.go`) and their handling here.
 
 use std::str::FromStr;
 
 use super::command_line::truth;
 
-/// What becomes of a gate.
+/// How a gate is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Meaning {
     /// The same as `--initial-corrupt-check`.
     InitialCorruptCheck,
-    /// Nothing changes, either way; why.
+    /// No effect, with the reason.
     Settled(&'static str),
-    /// The same, where etcd's `/metrics` says whether it is on: its stage there, whether this store does it, and why.
+    /// No effect, but exposed in `/metrics` as in etcd: its stage, whether this store has the feature, and the reason.
     Shown(&'static str, bool, &'static str),
-    /// It cannot be turned on; why.
+    /// Cannot be enabled, with the reason.
     Never(&'static str),
 }
 
@@ -37,8 +37,8 @@ const TABLE: &[(&str, Meaning)] = &[
     ),
 ];
 
-/// Features by etcd's names, their stages there, and whether this store has them, whatever the flags say. What a flag decides is not
-/// among them, nor what is about bbolt.
+/// etcd's feature names, their stages, and whether this store has them. Excludes features that depend on a flag or
+/// concern bbolt.
 pub(crate) fn features() -> impl Iterator<Item = (&'static str, &'static str, bool)> {
     TABLE.iter().filter_map(|(name, meaning)| match meaning {
         Meaning::Shown(stage, is_on, _) => Some((*name, *stage, *is_on)),
@@ -71,13 +71,13 @@ impl FromStr for FeatureGates {
 }
 
 impl FeatureGates {
-    /// Whether the data is to be read through at start.
+    /// Whether the initial corruption check is enabled.
     pub(crate) fn initial_corrupt_check(&self) -> bool {
         let last = |name: &str| self.0.iter().rev().find(|gate| gate.0 == name).map(|gate| gate.1);
         last("InitialCorruptCheck").or_else(|| last("AllAlpha")).unwrap_or_default()
     }
 
-    /// Says what has no effect.
+    /// Logs the gates that have no effect.
     pub(crate) fn explain(&self) {
         for (name, on) in &self.0 {
             if let Some((_, Meaning::Settled(reason) | Meaning::Shown(_, _, reason))) =

@@ -1,8 +1,8 @@
-//! Flags of plain HTTP and of the gateway.
+//! Flags for the HTTP endpoints and the gateway.
 
 use clap::{ArgAction, Args};
 
-/// Where and how plain HTTP is served beside gRPC.
+/// HTTP listeners and access control.
 #[derive(Debug, Clone, Args)]
 pub struct HttpFlags {
     /// URLs to listen on for HTTP only, comma-separated. --listen-client-urls then serves gRPC only.

@@ -1,8 +1,8 @@
-//! Flags of the member's log. Whoever owns the process sets it up by them: a library does not.
+//! Logging flags. The binary sets up logging from them; this library does not.
 
 use clap::{Args, ValueEnum};
 
-/// What is logged, how, and where to.
+/// Log level, format and destinations.
 #[derive(Debug, Clone, Args)]
 pub struct LogFlags {
     /// Minimum log level. The variable `XEBEC_LOG` sets levels per module.
@@ -19,7 +19,7 @@ pub struct LogFlags {
     pub logger: String,
 }
 
-/// etcd's levels; those above `error` exist for its own crashes.
+/// etcd's log levels. Those above `error` map to `error`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogLevel {
     /// Debug messages of Xebec's own code.
@@ -34,7 +34,7 @@ pub enum LogLevel {
     Error,
 }
 
-/// How a line of the log looks.
+/// The log line format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// One JSON object per line.

@@ -1,11 +1,11 @@
-//! Flags of TLS beyond certificate, key and authorities.
+//! TLS flags other than certificate, key and CA.
 
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use xebec_pki::{TlsPolicy, TlsVersion};
 
-/// Who may connect with TLS, and how.
+/// TLS policy for client and peer connections.
 #[derive(Debug, Clone, Args)]
 pub struct TlsFlags {
     /// Serve clients with a generated self-signed certificate. Connections are encrypted, but the server is not
@@ -72,7 +72,7 @@ fn given(list: &[String]) -> Vec<String> {
 }
 
 impl TlsFlags {
-    /// For clients.
+    /// The policy for client connections.
     pub(crate) fn client_policy(&self) -> TlsPolicy {
         TlsPolicy {
             crl: self.client_crl_file.clone(),
@@ -82,7 +82,7 @@ impl TlsFlags {
         }
     }
 
-    /// For peers.
+    /// The policy for peer connections.
     pub(crate) fn peer_policy(&self) -> TlsPolicy {
         TlsPolicy {
             crl: self.peer_crl_file.clone(),

@@ -1,4 +1,4 @@
-//! Calls with one request and one response.
+//! Unary RPCs through the gateway.
 
 use std::convert::Infallible;
 
@@ -17,9 +17,10 @@ use super::{
 };
 use crate::{encode::CONTENT_TYPE, response_budget::covered};
 
-/// Headers that begin so become metadata without the prefix (grpc-gateway `runtime.MetadataHeaderPrefix`).
+/// Headers with this prefix become metadata without it (grpc-gateway `runtime.MetadataHeaderPrefix`).
 const METADATA_PREFIX: &str = "grpc-metadata-";
-/// Bytes of a response that are handed to its connection at a time. HTTP/1.1 makes a copy of each piece, which no share of the budget covers.
+/// Response bytes passed to the connection at a time. HTTP/1.1 copies each piece, and the response budget does not
+/// cover the copy.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// The gRPC headers for a client's HTTP headers. `Authorization` is etcd's token.
@@ -42,8 +43,8 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 }
 
 impl Gateway {
-    /// Calls a method. What the connection says of the client is left behind on purpose: as in etcd, a certificate's
-    /// common name does not count here.
+    /// Calls a method. Connection extensions are dropped on purpose: as in etcd, a certificate's common name does not
+    /// authenticate gateway requests.
     pub(super) async fn call(
         &self,
         method: &MethodDescriptor,
@@ -81,7 +82,7 @@ impl Gateway {
     }
 }
 
-/// The response's head, as grpc-gateway writes it.
+/// A response with grpc-gateway's headers.
 pub(super) fn respond(body: Body) -> Response {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
@@ -98,9 +99,9 @@ pub(super) async fn unary(gateway: &Gateway, method: &MethodDescriptor, request:
     let message = frames.next().await?.ok_or_else(|| Failure(Status::internal("the RPC returned no response")))?;
     let mut text = Vec::new();
     codec::print(&message, &mut text)?;
-    // The status comes behind the message.
+    // The status follows the message.
     frames.next().await?;
-    // The response keeps its share of the budget until its JSON is sent.
+    // The response keeps its budget reservation until the JSON is sent.
     let text = covered(text.into(), Some(frames));
     let length = text.len();
     let pieces = (0..length).step_by(PIECE_BYTES).map(move |at| text.slice(at..length.min(at + PIECE_BYTES)));

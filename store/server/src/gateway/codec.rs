@@ -1,4 +1,4 @@
-//! Between JSON, messages and gRPC's frames.
+//! Conversion between JSON, protobuf messages and gRPC frames.
 
 use axum::body::Bytes;
 use bytes::{Buf, BufMut, BytesMut};
@@ -12,7 +12,7 @@ use super::failure::Failure;
 /// Flag and length before each message.
 const FRAME_HEADER_BYTES: usize = 5;
 
-/// Reads a message as protojson does: unknown fields are passed over, names are the proto's or camel case.
+/// Parses a message as protojson does: unknown fields are ignored, and names may be proto or camel case.
 pub(super) fn parse(kind: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessage, Failure> {
     let invalid = |error: serde_json::Error| Failure(Status::invalid_argument(error.to_string()));
     let options = DeserializeOptions::new().deny_unknown_fields(false);
@@ -22,7 +22,7 @@ pub(super) fn parse(kind: &MessageDescriptor, json: &[u8]) -> Result<DynamicMess
     Ok(message)
 }
 
-/// Writes a message as etcd configures protojson: the proto's names, nothing that has its default.
+/// Prints a message as etcd configures protojson: proto names, default values omitted.
 pub(super) fn print(message: &DynamicMessage, into: &mut Vec<u8>) -> Result<(), Failure> {
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
     let mut writer = serde_json::Serializer::new(into);
@@ -44,10 +44,10 @@ pub(super) fn frame(message: &DynamicMessage) -> Result<Bytes, Failure> {
 
 /// Messages out of a gRPC response's body.
 pub(super) struct Frames {
-    /// Kept until the messages are used up: it holds what the response holds.
+    /// Kept until all messages are read, because it holds the response's budget reservation.
     body: axum::body::Body,
     buffered: BytesMut,
-    /// How the call ended, once that is known.
+    /// The RPC's final status, once known.
     status: Option<Status>,
     kind: MessageDescriptor,
 }
@@ -59,7 +59,7 @@ impl Frames {
         Self { body: response.into_body(), buffered: BytesMut::new(), status, kind }
     }
 
-    /// The next message; `None` when the call has ended well.
+    /// The next message; `None` after a successful end.
     pub async fn next(&mut self) -> Result<Option<DynamicMessage>, Failure> {
         loop {
             if let Some(message) = self.take()? {

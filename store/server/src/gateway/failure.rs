@@ -1,4 +1,4 @@
-//! Errors as grpc-gateway gives them.
+//! Errors in grpc-gateway's format.
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 /// "Client closed request", which has no name in HTTP.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// A call that failed.
+/// A failed RPC.
 pub(super) struct Failure(pub Status);
 
 impl From<Status> for Failure {

@@ -1,5 +1,5 @@
-//! Which path is which method (the `google.api.http` options of etcd `api/etcdserverpb/rpc.proto`, `v3lock.proto` and
-//! `v3election.proto`).
+//! The mapping from paths to methods (the `google.api.http` options of etcd `api/etcdserverpb/rpc.proto`,
+//! `v3lock.proto` and `v3election.proto`).
 
 /// Path below `/v3/`, service, method.
 pub(super) const PATHS: [(&str, &str, &str); 51] = [

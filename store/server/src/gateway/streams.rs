@@ -1,4 +1,4 @@
-//! Calls whose requests or responses are streams: JSON values one after the other, a line each on the way back.
+//! Streaming RPCs through the gateway: concatenated JSON values in, one JSON value per line out.
 
 use axum::{
     body::{Body, Bytes},
@@ -20,7 +20,7 @@ use super::{
     failure::{Failure, http_code},
 };
 
-/// JSON values out of a request's body, which may come in any pieces.
+/// Parses JSON values from a request body that may be split anywhere.
 struct Values {
     body: Body,
     buffered: BytesMut,
@@ -71,7 +71,7 @@ impl Values {
     }
 }
 
-/// The requests of a stream as gRPC frames. What comes behind a malformed one is not sent.
+/// The stream's requests as gRPC frames, up to the first malformed one.
 fn requests(first: Bytes, values: Values) -> Body {
     let rest = stream::unfold(values, |mut values| async move {
         let framed = match values.next().await {
@@ -109,7 +109,7 @@ pub(super) async fn stream(
         Body::from(codec::frame(&gateway.read_message(method, body).await?)?)
     };
     let mut frames = gateway.call(method, &head.headers, body).await?;
-    // As in grpc-gateway, the head waits for the first message: an error before it still has a code of its own.
+    // As in grpc-gateway, headers wait for the first message, so that an earlier error gets its own HTTP status.
     match frames.next().await {
         Ok(first) => Ok(respond(lines(first, frames))),
         Err(failure) => {

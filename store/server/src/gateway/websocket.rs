@@ -1,9 +1,8 @@
-//! WebSockets before the gateway: how browsers get at its streams.
+//! WebSocket access to the gateway, for streams in browsers.
 //!
-//! etcd puts a proxy there (`server/embed/serve.go`, `createMux`; github.com/tmc/grpc-websocket-proxy): each message of
-//! the client is a line of the request's body, and each line of the response's body is a message. The call is a POST,
-//! whatever the handshake was. One message waits for the call and one for the client: whoever does not read holds up
-//! nobody but themselves.
+//! Mirrors etcd's proxy (`server/embed/serve.go`, `createMux`; github.com/tmc/grpc-websocket-proxy): each client
+//! message is a line of the request body, and each line of the response body is a message. The request is always a
+//! POST. One message is buffered in each direction, so a slow client delays only itself.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -34,16 +33,16 @@ use tonic::Status;
 
 use super::{Gateway, failure::Failure};
 
-/// WebSockets that a port has at the same time. They do not count among its connections any more.
+/// Maximum open WebSockets per port. After the upgrade they no longer count as connections.
 pub(super) const WEBSOCKETS_MAX: usize = 1_000;
-/// Bytes that each has for reading from the beginning.
+/// Initial read buffer size.
 const READ_BUFFER_BYTES: usize = 4 << 10;
-/// How often a client is asked for a sign of life, and after which silence it is gone. Answering is its library's job.
+/// Ping interval, and the silence after which a client counts as gone.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// How long a client may take to agree to the end.
+/// Timeout of the close handshake.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
-/// The subprotocol behind which a token stands, for scripts in browsers: they can set no other header.
+/// The subprotocol that precedes a token. Browser scripts can set no other header.
 const BEARER: &str = "Bearer";
 
 /// Whether a request asks for a WebSocket.
@@ -51,8 +50,8 @@ pub(super) fn is_asked(headers: &HeaderMap) -> bool {
     headers.get(header::UPGRADE).is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// `Authorization` out of `Sec-WebSocket-Protocol: Bearer, TOKEN`. etcd's proxy also takes a cookie, which browsers send
-/// along with what a stranger's page asks: it counts for nothing here, as it does without a WebSocket.
+/// Derives `Authorization` from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Unlike etcd's proxy, this ignores cookies,
+/// which browsers also send with cross-site requests.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols = headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
     let token = protocols.strip_prefix(BEARER)?.strip_prefix(',')?.trim();
@@ -61,7 +60,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// Answers the handshake; the conversation goes on beside it.
+/// Responds to the handshake and serves the socket in a task.
 pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request: Request) -> Response {
     let mut response = match create_response_with_body(&request, Body::empty) {
         Ok(response) => response,
@@ -88,7 +87,7 @@ pub(super) fn open(gateway: &Arc<Gateway>, method: MethodDescriptor, mut request
     response
 }
 
-/// One call over one WebSocket.
+/// Serves one RPC over one WebSocket.
 async fn converse<S>(gateway: &Gateway, method: &MethodDescriptor, head: Parts, connection: S)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -108,7 +107,7 @@ where
         () = gateway.stopped.cancelled() => Some(CloseCode::Away),
     };
     let Some(code) = code else {
-        // The answer to a client that has closed may be on its way still.
+        // The reply to the client's close frame may still be unsent.
         let mut socket = to_client.reunite(from_client).expect("these are the halves of one socket");
         if !matches!(timeout(CLOSING_MAX, socket.get_mut().shutdown()).await, Ok(Ok(()))) {
             tracing::debug!("WebSocket client disconnected before the close frame");
@@ -117,7 +116,7 @@ where
     };
     let closing = async {
         to_client.send(Message::Close(Some(CloseFrame { code, reason: Utf8Bytes::default() }))).await?;
-        // Whoever closes a connection before all is read may take back what was said last.
+        // Closing with unread data can reset the connection and discard the last messages sent.
         while from_client.next().await.transpose()?.is_some() {}
         Ok::<_, Error>(())
     };
@@ -128,7 +127,7 @@ where
     }
 }
 
-/// Hands on what the client says, until it has nothing to say any more. Answers how to close, if that is left to do.
+/// Forwards the client's messages until it closes. Returns the close frame to send, if one is still needed.
 async fn hear(
     messages: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
     requests: mpsc::Sender<Bytes>,
@@ -142,7 +141,7 @@ async fn hear(
                 tracing::debug!(%error, "WebSocket read failed");
                 return code_of(&error);
             }
-            // Closed by the client, whose wish was answered while reading; or gone.
+            // The client disconnected, or sent a close frame that the read already answered.
             Ok(None) | Err(_) => return None,
         };
         if !message.is_text() && !message.is_binary() {
@@ -150,7 +149,7 @@ async fn hear(
         }
         if let Some(open) = &requests {
             let is_taken = open.send(message.into_data()).await.is_ok();
-            // A call with a single request begins when that is complete. What comes behind it is passed over.
+            // A unary RPC starts when its request is complete. Later messages are ignored.
             if !is_taken || !is_stream {
                 requests = None;
             }
@@ -167,7 +166,7 @@ fn code_of(error: &Error) -> Option<CloseCode> {
     }
 }
 
-/// Tells the client what is answered, to its end, and looks for signs of life meanwhile. Answers as [`hear`].
+/// Sends the responses to the client and pings it meanwhile. Returns as [`hear`] does.
 async fn tell(
     client: &mut (impl Sink<Message, Error = Error> + Unpin),
     answer: impl Future<Output = Response>,
@@ -216,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers each request of any call with the lease that it names, and the length of the token as its TTL.
+    /// Responds to each request with its lease ID, and the token's length as the TTL.
     async fn echo(request: Request) -> Response {
         let ttl = request.headers().get(header::AUTHORIZATION).map_or(0, |token| token.len() as i64);
         let answers = request.into_body().into_data_stream().map(move |frame| {
@@ -229,7 +228,7 @@ mod tests {
         Response::new(Body::new(StreamBody::new(answers.chain(stream::iter([Ok(Frame::trailers(status))])))))
     }
 
-    /// Calls that method: the client's end, a token that stops the server, and the conversation as the server has it.
+    /// Starts an RPC. Returns the client's socket, the server's stop token and the server's task.
     async fn call(
         path: &str,
         headers: HeaderMap,
@@ -241,7 +240,7 @@ mod tests {
         let conversation = tokio::spawn(async move {
             let (mut head, ()) = http::Request::new(()).into_parts();
             head.headers = headers;
-            // As a port has it.
+            // Wrapped as on a real port.
             converse(&gateway, &method, head, CoalescingStream::new(there)).await;
         });
         (WebSocketStream::from_raw_socket(here, Role::Client, None).await, stopped, conversation)
@@ -273,17 +272,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_with_one_request_begins_with_the_first_message_and_closes_behind_its_answer() {
+    async fn a_unary_rpc_starts_with_the_first_message_and_closes_after_its_response() {
         let token = HeaderMap::from_iter([(header::AUTHORIZATION, "Bearer t".parse().unwrap())]);
         let (mut socket, ..) = call("lease/grant", token).await;
-        // Its messages have the echo's fields, as far as that looks.
+        // Its messages have the fields that the echo service reads.
         socket.send(r#"{"TTL":5}"#.into()).await.unwrap();
         assert_eq!(next(&mut socket).await, r#"{"ID":"5","TTL":"8"}"#);
         assert_eq!(next(&mut socket).await, "closed: 1000");
     }
 
     #[tokio::test]
-    async fn errors_are_told_before_the_end_and_a_server_that_stops_says_so() {
+    async fn errors_and_shutdown_are_reported_before_the_close() {
         let (mut socket, ..) = call("lease/keepalive", HeaderMap::new()).await;
         socket.send("nonsense".into()).await.unwrap();
         let error: serde_json::Value = serde_json::from_str(&next(&mut socket).await).unwrap();
@@ -295,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_beyond_the_bound_is_refused_unread() {
+    async fn an_oversized_message_is_rejected_unread() {
         let (socket, ..) = call("lease/keepalive", HeaderMap::new()).await;
         let (mut to_server, mut from_server) = socket.split();
         let (_sent, heard) = tokio::join!(to_server.send("x".repeat(3 << 20).into()), from_server.next());
@@ -304,12 +303,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_gives_no_sign_of_life_is_given_up() {
+    async fn a_client_that_ignores_pings_is_disconnected() {
         let begun = Instant::now();
         let (mut socket, _stopped, conversation) = call("lease/keepalive", HeaderMap::new()).await;
         assert!(socket.next().await.unwrap().unwrap().is_ping());
         assert_eq!(begun.elapsed().as_secs(), PING_INTERVAL.as_secs());
-        // Its answer goes out when the client reads on, which it does not.
+        // The client would send its close reply on the next read, which never happens.
         conversation.await.unwrap();
         assert!((SILENCE_MAX..SILENCE_MAX * 2).contains(&begun.elapsed()));
     }
@@ -320,7 +319,7 @@ mod tests {
             HeaderMap::from_iter([(header::SEC_WEBSOCKET_PROTOCOL, protocols.parse().unwrap())])
         };
         assert_eq!(token(&headers("Bearer, a.7")).unwrap(), "Bearer a.7");
-        // Some leave the space out.
+        // Some clients omit the space.
         assert_eq!(token(&headers("Bearer,a.7")).unwrap(), "Bearer a.7");
         assert_eq!(token(&headers("v1.other")), None);
         assert!(!format!("{:?}", token(&headers("Bearer, secret"))).contains("secret"));

@@ -1,4 +1,4 @@
-//! Calls by method, as grpc-ecosystem's interceptors count them, and how long requests take.
+//! RPC counters by method, as in grpc-ecosystem's interceptors, and request latencies.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
@@ -54,7 +54,7 @@ impl Method {
         [("grpc_method", &self.name), ("grpc_service", &self.service), ("grpc_type", self.kind)]
     }
 
-    /// As grpc-ecosystem counts it, a call that is no stream gets one message, and sends one whatever comes of it.
+    /// As in grpc-ecosystem, a unary RPC counts one received and one sent message, even if it fails.
     fn received(&self) -> u64 {
         if self.is_stream { self.received.get() } else { self.started.total() }
     }
@@ -68,12 +68,12 @@ impl Method {
 #[derive(Debug)]
 pub(crate) struct Calls {
     methods: BTreeMap<String, Arc<Method>>,
-    /// Those of Txn that only read.
+    /// Read-only Txn requests.
     readonly_txns: Requests,
     versions: ClientVersions,
 }
 
-/// Packages that are not spoken on the client port.
+/// Protobuf packages that the client port does not serve.
 const OTHER_PACKAGES: [&str; 2] = ["xebec.peer", "runtime.v1"];
 
 impl Calls {
@@ -110,8 +110,8 @@ impl Calls {
         Self { methods: methods.collect(), readonly_txns, versions: ClientVersions::default() }
     }
 
-    /// What grpc-ecosystem's interceptors show, durations only if asked for, as etcd with `--metrics=extensive`. What etcd itself
-    /// measures of requests is always there.
+    /// Writes the grpc-ecosystem metrics, with latencies only under `--metrics=extensive` as in etcd, and etcd's own
+    /// request metrics.
     pub fn expose(&self, exposition: &mut Exposition, with_durations: bool) {
         let help = "Total number of RPCs completed on the server, regardless of success or failure.";
         exposition.family("grpc_server_handled_total", "counter", help);
@@ -147,12 +147,12 @@ impl Calls {
     }
 }
 
-/// One call, counted as handled when it ends, and as cancelled if its end is not seen.
+/// One RPC. It counts as handled when it ends, and as cancelled if it is dropped before.
 pub(crate) struct Call {
     metrics: Arc<Metrics>,
     pub method: Option<Arc<Method>>,
     begun: Instant,
-    /// Since when a Range reads.
+    /// When a Range started reading.
     reads_since: Option<Instant>,
     /// Whether it is a transaction that only reads.
     is_readonly_txn: bool,
@@ -162,7 +162,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// A call of the method with that path begins, with these headers.
+    /// Starts tracking an RPC with this path and these headers.
     pub fn begin(metrics: &Arc<Metrics>, path: &str, headers: &HeaderMap) -> Self {
         let method = metrics.calls.methods.get(path).cloned();
         if let Some(method) = &method {
@@ -180,18 +180,18 @@ impl Call {
         }
     }
 
-    /// A Range has waited for what it waits for, and reads.
+    /// Marks that a Range has finished waiting and starts reading.
     pub fn begin_range(&mut self) {
         self.reads_since = Some(Instant::now());
     }
 
-    /// This Txn only reads.
+    /// Marks this Txn as read-only.
     pub fn begin_readonly_txn(&mut self) {
         self.is_readonly_txn = true;
     }
 
-    /// There is an answer: an error if the call is over, a message if not. Here its time ends, as etcd and grpc-ecosystem measure it:
-    /// how fast the client reads is not the server's doing.
+    /// Stops the latency timer when the response or error is ready. As in etcd and grpc-ecosystem, the client's read
+    /// time is excluded.
     pub fn answered(&mut self) {
         self.is_answered = true;
         let (now, code) = (Instant::now(), if self.is_over { self.code } else { Code::Ok });
@@ -210,22 +210,22 @@ impl Call {
         }
     }
 
-    /// Counts what was answered.
+    /// Counts sent bytes.
     pub fn sent(&self, bytes: usize) {
         self.metrics.answers.sent_bytes.inc_by(bytes as u64);
     }
 
-    /// The call has ended so.
+    /// Records the final status.
     pub fn end(&mut self, code: Code) {
         (self.code, self.is_over) = (code, true);
     }
 
-    /// Whether its end was seen.
+    /// Whether the final status was recorded.
     pub fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Its end may stand in these headers or trailers.
+    /// Records the final status if these headers or trailers carry one.
     pub fn note(&mut self, headers: &HeaderMap) {
         if let Some(code) = headers.get("grpc-status") {
             self.end(Code::from_bytes(code.as_bytes()));
@@ -236,7 +236,7 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         if !self.is_answered {
-            // A stream, a refusal, or nobody waits for the answer any more.
+            // A stream, a rejection, or a cancelled request.
             self.is_over = true;
             self.answered();
         }

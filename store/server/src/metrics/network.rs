@@ -1,4 +1,4 @@
-//! What goes to and comes from the other members and clients (etcd `server/etcdserver/api/rafthttp/metrics.go`,
+//! Metrics of peer and client traffic (etcd `server/etcdserver/api/rafthttp/metrics.go`,
 //! `server/etcdserver/api/membership/metrics.go`).
 
 use xebec_store_raft::{MemberId, PeerCounts, TransferCounts};
@@ -16,8 +16,7 @@ pub(super) fn expose(context: &Context, out: &mut Exposition) {
     out.counter("etcd_network_client_grpc_sent_bytes_total", help, metrics.answers.sent_bytes.get());
 }
 
-/// Whether the connection to a member of the cluster is alive; `None` if this member cannot know: heartbeats go from the
-/// leader to the others, which have nothing to say to each other.
+/// Whether a peer is active; `None` if this member cannot know, because followers do not talk to each other.
 fn is_active(own: MemberId, leader: Option<MemberId>, peer: MemberId, answers: bool) -> Option<bool> {
     match leader? {
         leader if leader == own => Some(answers),
@@ -34,7 +33,7 @@ fn members(context: &Context, out: &mut Exposition) {
     let name = "etcd_network_known_peers";
     out.family(name, "gauge", "Whether a peer is a known member. 0 once it was removed.");
     let peers = context.member.peer_counts();
-    // As in etcd, only of those that were met since the start: the others that ever were are remembered for good.
+    // As in etcd, report only removed members seen since the start; the full list grows forever.
     let removed = peers.iter().map(|(id, _)| *id).filter(|id| cluster_members.is_removed(*id));
     let known = cluster_members.members().iter().map(|member| (member.id, 1)).chain(removed.map(|id| (id, 0)));
     known.for_each(|(id, value)| sample(out, name, id, value));
@@ -93,7 +92,8 @@ fn snapshots(context: &Context, out: &mut Exposition) {
     transfers("receive", "From", &counted(|peer: &PeerCounts| peer.snapshots_received.counts()), out);
 }
 
-/// Snapshots that went one way, by member. Go's clients show a label once there was something to count under it, and so does this.
+/// Writes the snapshot metrics of one direction, by member. As with Go's client library, a label appears after its
+/// first count.
 fn transfers(way: &str, label: &str, members: &[(String, TransferCounts)], out: &mut Exposition) {
     let mut each = |what: &str, kind: &str, help: &str, value: fn(&TransferCounts) -> Option<u64>| {
         let name = format!("etcd_network_snapshot_{way}_{what}");
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_tells_of_all_and_a_follower_of_its_leader_only() {
+    fn a_leader_reports_all_peers_and_a_follower_only_its_leader() {
         assert_eq!([true, false].map(|answers| is_active(1, Some(1), 2, answers)), [Some(true), Some(false)]);
         assert_eq!([2, 3].map(|peer| is_active(1, Some(2), peer, false)), [Some(true), None]);
         assert_eq!(is_active(1, None, 2, true), None);

@@ -1,4 +1,4 @@
-//! How long requests take, by etcd's names for them (etcd `server/etcdserver/v3_server.go`, `requestDurationSec`;
+//! Request latencies under etcd's names (etcd `server/etcdserver/v3_server.go`, `requestDurationSec`;
 //! `server/storage/mvcc/kvstore.go`, `hashSec`).
 
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Requests {
         Self::Hashes { name, help, took: HashTimes::default() }
     }
 
-    /// Counts one that was answered so.
+    /// Records a request with this status.
     pub fn note(&self, code: Code, took: Duration) {
         match self {
             Self::Typed { is_read, succeeded, failed, .. } => match has_succeeded(*is_read, code) {
@@ -80,7 +80,7 @@ impl Requests {
         }
     }
 
-    /// Shows all of these; of the types those that were asked for, as etcd.
+    /// Writes all of these metrics. As in etcd, a request type appears after its first request.
     pub fn expose(all: &[&Self], out: &mut Exposition) {
         let family = "etcd_server_request_duration_seconds";
         out.family(family, "histogram", "Response latency distribution in seconds for each type.");
@@ -102,13 +102,13 @@ impl Requests {
     }
 }
 
-/// Whether a request counts as a success; `None` if it does not count. For etcd a proposal has succeeded once it is applied, even if
-/// it is refused there, and what is refused before is not measured.
+/// Whether a request counts as a success; `None` if it is not counted. In etcd an applied proposal is a success even if
+/// the state machine rejects it, and a request rejected before proposing is not measured.
 fn has_succeeded(is_read: bool, code: Code) -> Option<bool> {
     match code {
         Code::Ok => Some(true),
         Code::InvalidArgument | Code::Unauthenticated => None,
-        // Writes are refused so before, reads for want of memory on the way.
+        // Writes get this code before proposing; reads get it from the response budget.
         Code::ResourceExhausted => is_read.then_some(false),
         Code::NotFound | Code::FailedPrecondition | Code::OutOfRange | Code::PermissionDenied => Some(!is_read),
         _ => Some(false),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_a_success_where_it_was_applied_and_a_failure_where_it_was_read() {
+    fn a_rejection_counts_as_success_for_a_write_and_as_failure_for_a_read() {
         let (reads, writes) = (Requests::readonly_txns(), Requests::writes("Put"));
         for code in [Code::OutOfRange, Code::InvalidArgument, Code::Unavailable] {
             for requests in [&reads, &writes] {

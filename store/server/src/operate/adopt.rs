@@ -1,8 +1,8 @@
-//! A member that is started on a data directory of etcd's: it goes on with what is there, if that is surely everything.
+//! Converts an etcd data directory in place at startup, if its database is known to be complete.
 //!
-//! That is so where `etcdutl snapshot restore` has made the directory, and where the only member of a cluster was stopped in
-//! good order. What other members of a cluster hold may differ by what one of them never heard of; and a member that was killed
-//! has requests in its log that are not in its database yet.
+//! That holds for a directory created by `etcdutl snapshot restore`, and for a cleanly stopped single-member cluster.
+//! Members of a larger cluster may each lack different entries, and a killed member has WAL entries that are not in its
+//! database.
 
 use std::{
     collections::BTreeMap,
@@ -15,11 +15,11 @@ use xebec_store_snapshot::{Contents, Database, WalSummary, check, contents_of, h
 
 use super::{OperateError, io_error, restore::create_data_dir};
 
-/// Takes the directory over if it is etcd's. etcd's own files stay beside ours, under [`ETCDS_MEMBER_DIR`], and under `--wal-dir`
-/// where it is given.
+/// Converts the directory if it is etcd's. etcd's files are kept under [`ETCDS_MEMBER_DIR`], and under `--wal-dir` if
+/// that is set.
 ///
 /// # Errors
-/// What keeps the directory from being taken over, and what to do instead.
+/// Why the directory cannot be converted, and what to do instead.
 pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Result<(), OperateError> {
     let [member, moving, kept] = ["member", ETCDS_MEMBER_DIR_MOVING, ETCDS_MEMBER_DIR].map(|name| data_dir.join(name));
     if moving.exists() && member.exists() {
@@ -36,7 +36,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     }
     if !moving.exists() && is_initialized(data_dir).map_err(crate::Error::from)? {
         if member.join("snap").join("db").exists() {
-            // It found no log of its own and began an empty cluster, within our directory.
+            // That etcd found no WAL and created an empty cluster inside this member's directory.
             tracing::warn!(
                 dir = %member.display(),
                 "etcd was started on this member's data directory; the files it created (snap, wal) are unused \
@@ -78,7 +78,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     }
     let own = contents.members.iter().find(|known| known.id == wal.member);
     let own = own.ok_or_else(|| {
-        // etcdctl 3.4 restores without them.
+        // etcdctl 3.4 restores without member records.
         OperateError::Plain(format!(
             "{}: member {:x} is not in the stored membership; restore the snapshot with `xebec store snapshot \
              restore`",
@@ -89,7 +89,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     let urls = |known: &xebec_store_snapshot::MemberRecord| (known.name.clone(), known.peer_urls.clone());
     let initial_cluster: BTreeMap<_, _> =
         contents.members.iter().filter(|known| !alone || known.id == own.id).map(urls).collect();
-    // The same at every member that was restored from the same snapshot, and at no other.
+    // Equal exactly for members restored from the same snapshot.
     let everything = hash(&contents, &mut |visit| read_versions(&database, visit))?;
     let token = format!("{:x}/{everything:08x}", wal.cluster);
     let restored_dir = RestoredDataDir {
@@ -100,7 +100,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         wal_dir: wal_dir.map(Path::to_owned),
         takes_over: true,
     };
-    // etcd's directory keeps its name until ours is complete, so that etcd goes on with it if this is interrupted.
+    // etcd's directory is renamed only when the new one is complete, so etcd can still use it after an interruption.
     let restored = create_data_dir(&restored_dir, &database, &contents, 0, false, || Ok(()))?;
     fs::rename(&moving, &kept).map_err(io_error(&moving))?;
     tracing::info!(
@@ -112,7 +112,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
     Ok(())
 }
 
-/// Why a directory cannot be taken over, and what helps.
+/// Why a directory cannot be converted, with the remedy.
 fn refusal(contents: &Contents, wal: WalSummary, alone: bool) -> Option<String> {
     if wal.last_request > contents.consistent_index {
         return Some(
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_surely_complete_is_taken_over() {
+    fn only_a_complete_database_is_converted() {
         let with = |members: usize, consistent_index: u64| Contents {
             consistent_index,
             members: vec![MemberRecord::default(); members],

@@ -13,8 +13,7 @@ pub struct CheckFlags {
     pub data_dir: PathBuf,
 }
 
-/// Verifies a data directory; changes nothing in it. The first problem of each part is printed with its file and
-/// offset.
+/// Verifies a data directory without changing it. Prints the first problem of each part, with file and offset.
 pub(super) fn check(flags: &CheckFlags) -> Result<(), OperateError> {
     let report = check_data(&flags.data_dir);
     for line in &report.sound {

@@ -16,7 +16,7 @@ use crate::{
     flags::parse_duration_or_seconds,
 };
 
-/// How to reach running members; etcdctl's flags.
+/// etcdctl's connection flags.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClientFlags {
     /// Client URLs of the members, comma-separated; the first reachable one is used.
@@ -54,7 +54,7 @@ pub struct ClientFlags {
     pub command_timeout: Option<Duration>,
 }
 
-/// A connection to one member, authenticated if that was asked for.
+/// A connection to one member, authenticated if credentials were given.
 pub(crate) type Connection = InterceptedService<Channel, AddToken>;
 
 /// Puts the token into every request.
@@ -71,7 +71,7 @@ impl Interceptor for AddToken {
 }
 
 impl ClientFlags {
-    /// Connects to the first member that takes a connection; says which.
+    /// Connects to the first reachable endpoint, and returns its URL too.
     pub(crate) async fn connect(&self) -> Result<(String, Connection), OperateError> {
         let mut last = OperateError::Plain("no --endpoints".to_owned());
         for endpoint in &self.endpoints {
@@ -88,7 +88,7 @@ impl ClientFlags {
         Err(last)
     }
 
-    /// An endpoint that does not say how it is spoken to is spoken to with TLS if any other flag is about that (etcd
+    /// Adds a scheme to an endpoint that has none: `https` if any TLS flag is set (etcd
     /// `client/v3/internal/endpoint/endpoint.go`, `CredsOptional`).
     fn url(&self, endpoint: &str) -> String {
         let is_named = self.cacert.is_some() || self.cert.is_some() || self.key.is_some();
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_without_a_scheme_has_tls_if_anything_is_said_about_it() {
+    fn an_endpoint_without_a_scheme_uses_tls_if_any_tls_flag_is_set() {
         let plain = ClientFlags::default();
         assert_eq!(plain.url("m1:2379"), "http://m1:2379");
         assert_eq!(ClientFlags { cacert: Some("ca".into()), ..plain.clone() }.url("m1:2379"), "https://m1:2379");

@@ -1,5 +1,4 @@
-//! The command line of `xebec store`, which is etcd's, etcdctl's or etcdutl's: what a member or an operator's command is given is
-//! read as these would read it (`flags::Line`).
+//! Normalizes the command line of `xebec store`, which follows the syntax of etcd, etcdctl or etcdutl (`flags::Line`).
 
 use std::ffi::OsString;
 
@@ -8,10 +7,10 @@ use clap::{Arg, Args, Command};
 use super::{ClientFlags, StoreCommand};
 use crate::flags::{Environment, Line, MEMBER_PREFIX, find, is_switch, split};
 
-/// The command that etcd's tools have, too, and what the variables of their flags begin with.
+/// The subcommand that etcd's tools also have, and the prefix of their environment variables.
 const TOOLS_COMMAND: &str = "snapshot";
 const TOOLS_PREFIX: &str = "ETCDCTL_";
-/// Flags of etcd's tools that ask for nothing here, and whether they may come without a value (etcd `etcdctl/ctlv3/ctl.go`,
+/// Flags of etcd's tools that have no effect here, and whether their value is optional (etcd `etcdctl/ctlv3/ctl.go`,
 /// `etcdutl/ctl.go`, `etcdutl/etcdutl/snapshot_command.go`).
 const IGNORED_FLAGS: &[(&str, bool)] = &[
     ("debug", true),
@@ -23,13 +22,13 @@ const IGNORED_FLAGS: &[(&str, bool)] = &[
     // A snapshot comes in parts of 32 KiB.
     ("max-request-bytes", false),
     ("max-recv-bytes", false),
-    // Of bbolt, and for a lock on its file.
+    // bbolt's mmap size and file lock timeout.
     ("initial-memory-map-size", false),
     ("timeout", false),
 ];
 
-/// The arguments of `xebec` as clap takes them. Those of `xebec store` may be written as for etcd or its tools, and are joined by what
-/// the environment says; all others stay as they are.
+/// The arguments of `xebec` for clap. Those of `xebec store` are normalized from etcd's syntax and completed from the
+/// environment; all others are unchanged.
 pub fn command_line(
     words: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -55,7 +54,7 @@ pub fn command_line(
 
 fn of_member(store: &Command, words: Vec<OsString>, environment: &Environment) -> Vec<OsString> {
     let line = Line::new(store, words);
-    // What is wrong or asks for help needs no more.
+    // An invalid command line or a help request needs no environment.
     let line = if line.has_only_flags() { line.with_environment(MEMBER_PREFIX, environment) } else { line };
     line.into_words()
 }
@@ -66,7 +65,7 @@ fn of_tool(command: &Command, tools: &Command, words: Vec<OsString>, environment
     Line::new(&all, words).with_environment(TOOLS_PREFIX, environment).only_of(command).into_words()
 }
 
-/// The flags that etcd's tools take before and behind each of their commands.
+/// The global flags of etcd's tools, accepted before and after a subcommand.
 fn tools() -> Command {
     let command = ClientFlags::augment_args(Command::new("etcdctl"));
     let command = command.arg(Arg::new("write-out").short('w').long("write-out"));
@@ -76,16 +75,16 @@ fn tools() -> Command {
     })
 }
 
-/// What a line calls for.
+/// The subcommand that a command line selects.
 struct Called<'c> {
     command: &'c Command,
-    /// The names that lead to the command; none for the member itself.
+    /// The subcommand path; empty when running a member.
     names: Vec<OsString>,
-    /// All other words.
+    /// All other arguments.
     words: Vec<OsString>,
 }
 
-/// Finds an operator's command, whatever flags stand before it.
+/// Finds the subcommand, skipping any flags before it.
 fn called<'c>(store: &'c Command, tools: &Command, words: impl IntoIterator<Item = OsString>) -> Called<'c> {
     let mut called = Called { command: store, names: Vec::new(), words: Vec::new() };
     let mut words = words.into_iter();
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_stores_lines_are_read() {
+    fn only_the_arguments_of_xebec_store_are_rewritten() {
         let environment = [("ETCD_NAME", "m1"), ("ETCDCTL_USER", "root")];
         for text in ["xebec", "xebec master -name x --cert-dir= y", "xebec cluster store", "xebec --help"] {
             assert_eq!(line(text, &environment), text);
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_etcdctls_may_stand_before_the_command() {
+    fn etcdctl_flags_may_precede_the_subcommand() {
         let environment =
             [("ETCDCTL_API", "3"), ("ETCDCTL_CACERT", "ca"), ("ETCDCTL_KEY", ""), ("ETCDCTL_INSECURE_TRANSPORT", "0")];
         assert_eq!(

@@ -1,8 +1,8 @@
-//! A keyspace copied key by key, from a source that gives no snapshot away: one that does not know the call (kine, some
-//! proxies), or where the user is no administrator.
+//! Copies a keyspace key by key, from a source that lacks the Snapshot RPC (kine, some proxies) or when the user lacks
+//! the root role.
 //!
-//! What a client can read is kept: every living key with its revisions, version and lease, as of one revision. What it cannot
-//! is not, and is said: history, users and roles, and leases that cannot be asked for.
+//! Every live key is copied with its revisions, version and lease, as of one revision. History, users, roles and
+//! unreadable leases are not, which the command reports.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -23,24 +23,24 @@ use super::{
     client::{Connection, refused},
 };
 
-/// Keys asked for at once, and bytes of an answer that are taken: as many values of etcd's usual largest size.
+/// Keys per page, and a message size limit that fits as many values of etcd's default maximum size.
 const PAGE_KEYS: i64 = 100;
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Pages read ahead of the disk.
 const PAGES_AHEAD_MAX: usize = 1;
 
-/// A source's state, being read.
+/// The source being read.
 struct Source {
     endpoint: String,
     kv: KvClient<Connection>,
     leases: LeaseClient<Connection>,
-    /// What is copied: from the first key up to the second, in etcd's way of saying it.
+    /// The key range to copy, as `key` and `range_end`.
     range: (Bytes, Bytes),
-    /// What was found out about leases so far: granted and left seconds, if they could be asked for.
+    /// Leases seen so far, with granted and remaining seconds if they could be read.
     known: BTreeMap<i64, Option<(i64, i64)>>,
 }
 
-/// On its way to the disk.
+/// A batch for the loader.
 enum Part {
     Keys(Vec<mvccpb::KeyValue>),
     Lease(Lease),
@@ -54,8 +54,8 @@ struct Totals {
     leases: u64,
 }
 
-/// Copies what begins with `prefix` into a new member's data directory, if `final_check` allows it, which comes when
-/// everything is read and nothing counts yet.
+/// Copies the keys with `prefix` into a new data directory. `final_check` runs after everything is read and before the
+/// directory becomes valid.
 pub(super) async fn copy(
     client: &ClientFlags,
     member: NewMemberFlags,
@@ -72,7 +72,8 @@ pub(super) async fn copy(
     };
     let first = source.page(source.range.0.clone(), 0).await?;
     let header = first.header.unwrap_or_default();
-    // A watch may still begin at the compacted revision itself, and what was deleted at the source's last one is not known.
+    // One past the source's revision: a watch may start at the compacted revision, and the deletions of the source's
+    // last revision are unknown.
     let revision = Revision(header.revision.saturating_add(1));
     let origin: Vec<u8> = header.cluster_id.to_be_bytes().into_iter().chain(revision.0.to_be_bytes()).collect();
     let restored_dir = member.restored_dir(&origin)?;
@@ -133,7 +134,7 @@ fn tell(endpoint: &str, data_dir: &std::path::Path, revision: i64, totals: &Tota
     }
 }
 
-/// Everything with a prefix, in etcd's way of saying it.
+/// The `key` and `range_end` of a prefix.
 fn range_of(prefix: &[u8]) -> (Bytes, Bytes) {
     let everything = Bytes::from_static(b"\0");
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX);
@@ -159,7 +160,7 @@ fn load(part: Part, loader: &mut Loader, sub: &mut u32) -> Result<(), OperateErr
                     value: kv.value,
                     lease: LeaseId(kv.lease),
                 };
-                // Changes of one transaction must differ in this; their order within it is not known.
+                // Changes of one revision need distinct sub-revisions; their original order is unknown.
                 loader.put(*sub, kv)?;
                 *sub = sub.checked_add(1).ok_or_else(|| OperateError::Plain("too many keys".to_owned()))?;
             }
@@ -179,7 +180,7 @@ impl Source {
         }
     }
 
-    /// Hands everything over, from the first page on.
+    /// Sends all pages to the loader, starting with `first`.
     async fn read(
         &mut self,
         first: RangeResponse,
@@ -213,7 +214,7 @@ impl Source {
         }
     }
 
-    /// A lease that keys have, if it is still there.
+    /// Reads a lease, if it still exists.
     async fn lease(&mut self, id: i64) -> Option<Lease> {
         if !self.known.contains_key(&id) {
             let request = LeaseTimeToLiveRequest { id, keys: false };

@@ -1,9 +1,8 @@
-//! Taking over from a running etcd or Xebec.
+//! Migration from a running etcd or Xebec cluster.
 //!
-//! A migration makes one member, and all others join it. Members that were each made from the source would each be of another
-//! moment: their identities say so, and they never find together. And a migration expects that nobody writes to the source any
-//! more: what comes after the copy is nowhere else. So the last look at the source comes before the member counts: of a
-//! migration that fails nothing is left that could be started.
+//! A migration creates one member, which the others then join. Members migrated separately would hold different data
+//! and get different cluster IDs. The source must receive no more writes, since they would be lost. That is checked
+//! before the data directory becomes valid, so a failed migration leaves nothing that can be started.
 
 mod source;
 
@@ -43,7 +42,7 @@ pub struct MigrateFlags {
     pub member: NewMemberFlags,
 }
 
-/// How to reach the source.
+/// Connection flags for the source.
 #[derive(Debug, Clone, Args)]
 pub struct SourceFlags {
     /// CA certificates for verifying the source (PEM).
@@ -69,7 +68,7 @@ pub struct SourceFlags {
     pub dial_timeout: Duration,
 }
 
-/// What is added when a source refuses to give a snapshot away.
+/// Adds advice to the error of a source that rejects the snapshot request.
 fn with_advice(error: OperateError) -> OperateError {
     match error {
         OperateError::Refused { endpoint, status }
@@ -81,7 +80,7 @@ fn with_advice(error: OperateError) -> OperateError {
     }
 }
 
-/// Makes the first member of a new cluster from what the source has: keys, revisions, history, leases, users and roles.
+/// Creates the first member of a new cluster with the source's keys, revisions, history, leases, users and roles.
 pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
     let MigrateFlags { from, without_history, prefix, allow_source_writes, client, member } = flags;
     require_one_member(&member)?;
@@ -89,7 +88,7 @@ pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
     let known = ClientFlags { endpoints: from, cacert, cert, key, ..ClientFlags::default() };
     let client = ClientFlags { insecure_skip_tls_verify, user, password, dial_timeout, ..known };
     let steps = next_steps(&member, &client.endpoints.join(","));
-    // Who copies a part need not be allowed to see everything, and others may go on with the rest.
+    // A prefix copy may lack permission to watch all keys, and writes to other keys may continue.
     let expects_writes = allow_source_writes || !prefix.is_empty();
     let advised = |error| if without_history { error } else { with_advice(error) };
     let mut source = match expects_writes {
@@ -108,7 +107,7 @@ pub(super) async fn migrate(flags: MigrateFlags) -> Result<(), OperateError> {
     Ok(())
 }
 
-/// Takes a snapshot of the source and makes a member from it. The snapshot lies beside the data directory meanwhile.
+/// Creates a member from a snapshot of the source. The snapshot is stored temporarily next to the data directory.
 async fn restore_from(
     client: &ClientFlags,
     member: NewMemberFlags,
@@ -120,12 +119,12 @@ async fn restore_from(
     println!("Took a snapshot of {} (storage version {storage})", client.endpoints.join(","));
     let file = snapshot.0.clone();
     let restore = RestoreFlags { file, member, bump_revision: 0, mark_compacted: false, skip_hash_check: false };
-    // Restoring takes long, and may be in vain already.
+    // Check before the slow restore, too.
     require_no_writes(source.as_deref_mut()).await?;
     let (loaded, is_loaded) = oneshot::channel();
     let (answer, answered) = oneshot::channel();
     let final_check = move || -> Result<(), OperateError> {
-        // Whoever stops the command drops the other ends.
+        // Cancelling the command drops the other ends of the channels.
         let stopped = || OperateError::Plain("stopped".to_owned());
         loaded.send(()).map_err(|()| stopped())?;
         answered.blocking_recv().map_err(|_| stopped())?
@@ -144,7 +143,7 @@ fn data_dir(member: &NewMemberFlags) -> PathBuf {
     member.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", member.name).into())
 }
 
-/// Refuses what would look like a cluster and could never be one.
+/// Rejects an `--initial-cluster` with several members, which could never form a cluster.
 fn require_one_member(member: &NewMemberFlags) -> Result<(), OperateError> {
     let members = member.initial_cluster.as_deref().map(parse_cluster).transpose()?.unwrap_or_default();
     if members.len() <= 1 {
@@ -159,7 +158,7 @@ fn require_one_member(member: &NewMemberFlags) -> Result<(), OperateError> {
     )))
 }
 
-/// As [`require_no_writes`], when everything is copied.
+/// [`require_no_writes`] after the copy, once the source has been observed long enough.
 async fn final_source_check(source: Option<&mut Source>) -> Result<(), OperateError> {
     if let Some(source) = &source {
         source.wait_minimum().await;
@@ -167,7 +166,7 @@ async fn final_source_check(source: Option<&mut Source>) -> Result<(), OperateEr
     require_no_writes(source).await
 }
 
-/// Refuses to go on if somebody has written to the source, where that matters.
+/// Fails if the source was written to, unless writes are allowed.
 async fn require_no_writes(source: Option<&mut Source>) -> Result<(), OperateError> {
     let Some(source) = source else { return Ok(()) };
     let Some(write) = source.first_write().await? else { return Ok(()) };
@@ -177,7 +176,7 @@ async fn require_no_writes(source: Option<&mut Source>) -> Result<(), OperateErr
     )))
 }
 
-/// What is to be done now, for people.
+/// The instructions printed after a migration.
 fn next_steps(member: &NewMemberFlags, source: &str) -> String {
     let (name, data_dir) = (&member.name, data_dir(member));
     let known: Vec<String> = member.initial_advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn one_member_is_made_and_the_others_are_told_how_to_join_it() {
+    fn one_member_is_created_and_the_output_explains_how_to_add_others() {
         assert!(require_one_member(&member(None)).is_ok());
         assert!(require_one_member(&member(Some("a=http://h:1,a=http://i:1"))).is_ok(), "two addresses of one member");
         let refused = require_one_member(&member(Some("a=http://h:1,b=http://j:1"))).unwrap_err().to_string();

@@ -27,7 +27,7 @@ pub use migrate::MigrateFlags;
 pub use restore::RestoreFlags;
 pub(crate) use restore::{NewMemberFlags, restore};
 
-/// What is said below `--help`.
+/// The text after `--help`.
 const ENVIRONMENT_HELP: &str = "Every flag can be set in the environment: --data-dir as ETCD_DATA_DIR, and the flags of `snapshot` and \
  `migrate` as ETCDCTL_USER and so on. The flags and variables of etcd 3.4 to 3.7 are accepted.";
 
@@ -45,7 +45,7 @@ pub struct StoreCommand {
 }
 
 impl StoreCommand {
-    /// How a member is to log; `None` if this is a command whose log is for whoever typed it.
+    /// The member's logging flags; `None` for an operator command.
     #[must_use]
     pub fn log(&self) -> Option<LogFlags> {
         match (&self.operation, &self.flags.config_file) {
@@ -91,7 +91,7 @@ pub enum SnapshotOperation {
     Restore(RestoreFlags),
 }
 
-/// How a command prints.
+/// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WriteOut {
     /// One line, comma-separated.
@@ -104,48 +104,48 @@ pub enum WriteOut {
     Table,
 }
 
-/// Why an operator's command failed. The text says everything; the exit code is 1.
+/// The failure of an operator command. The exit code is 1.
 #[derive(Debug, thiserror::Error)]
 pub enum OperateError {
     /// The member could not run.
     #[error(transparent)]
     Run(#[from] crate::Error),
-    /// A snapshot cannot be read or made.
+    /// A snapshot could not be read or written.
     #[error(transparent)]
     Snapshot(#[from] xebec_store_snapshot::SnapshotError),
-    /// A data directory cannot be made.
+    /// A data directory could not be created.
     #[error(transparent)]
     Seed(#[from] xebec_store_raft::RestoreError),
-    /// A keyspace cannot be read or filled.
+    /// A keyspace could not be read or loaded.
     #[error(transparent)]
     Keyspace(#[from] xebec_store_disk::DiskError),
-    /// A member refused.
+    /// A member rejected a request.
     #[error("{}: {}", endpoint, status.message())]
     Refused {
-        /// Which.
+        /// The member's endpoint.
         endpoint: String,
-        /// Its answer.
+        /// The status it returned.
         status: Box<tonic::Status>,
     },
-    /// A source gives no snapshot away.
+    /// The source rejected the snapshot request.
     #[error(
         "{endpoint} rejected the snapshot request: {} (a snapshot needs the root role; --without-history copies \
          key by key instead, keeping revisions and leases of live keys, but not history, users and roles)",
         status.message()
     )]
     NoSnapshot {
-        /// Which.
+        /// The member's endpoint.
         endpoint: String,
-        /// Its answer.
+        /// The status it returned.
         status: Box<tonic::Status>,
     },
     /// Certificates cannot be used.
     #[error("certificates: {0}")]
     Certificates(#[from] xebec_pki::Error),
-    /// Damage was found; all of it is printed.
+    /// The check found this many problems, which were printed.
     #[error("{0} problems found")]
     Damaged(usize),
-    /// Anything else that needs no more than words.
+    /// Any other failure.
     #[error("{0}")]
     Plain(String),
     /// A file operation failed.
@@ -153,7 +153,7 @@ pub enum OperateError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -169,13 +169,13 @@ fn io_error(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> OperateErr
 /// # Errors
 /// [`OperateError`].
 pub fn command(command: StoreCommand, stop: CancellationToken) -> BoxFuture<'static, Result<(), OperateError>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
+    // Boxed, so that the future is compiled here once and not in every caller.
     dispatch(command, stop).boxed()
 }
 
 async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), OperateError> {
     if command.version {
-        // The first line is read by programs that look which etcd this is.
+        // Scripts parse the first line for the etcd version.
         println!("etcd Version: {SERVER_VERSION}\nXebec Version: {}", env!("CARGO_PKG_VERSION"));
         return Ok(());
     }
@@ -187,7 +187,7 @@ async fn dispatch(command: StoreCommand, stop: CancellationToken) -> Result<(), 
         }
         return Ok(crate::run(command.flags, stop).await?);
     };
-    // A command that is stopped leaves nothing that counts.
+    // An interrupted command leaves no usable partial result.
     tokio::select! {
         () = stop.cancelled() => Err(OperateError::Plain("stopped".to_owned())),
         outcome = operate(operation) => outcome,

@@ -13,8 +13,7 @@ use xebec_store_snapshot::{Contents, Database, SnapshotError, SnapshotFile, chec
 use super::OperateError;
 use crate::{auth_records, initial::parse_cluster};
 
-/// How far a restored store's revisions are from those of the lost one, unless somebody says otherwise (the same as
-/// etcd's documentation of disaster recovery has it): ten years of 3 writes a second.
+/// Default of `--bump-revision`, as recommended by etcd's disaster recovery guide: ten years at 3 writes per second.
 const BUMP_DEFAULT: u64 = 1_000_000_000;
 
 /// `xebec store snapshot restore`; etcdutl's flags.
@@ -38,7 +37,7 @@ pub struct RestoreFlags {
     pub skip_hash_check: bool,
 }
 
-/// The new cluster, and which of its members is made.
+/// The new cluster, and the member to create.
 #[derive(Debug, Clone, Args)]
 pub struct NewMemberFlags {
     /// Data directory to create; must be missing or empty [default: ${name}.etcd].
@@ -63,12 +62,12 @@ pub struct NewMemberFlags {
     pub initial_cluster_token: String,
 }
 
-/// Makes a member from a snapshot.
+/// Creates a member's data directory from a snapshot.
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<(), OperateError> {
     restore_unless_refused(flags, || Ok(()))
 }
 
-/// Makes a member from a snapshot, if `final_check` allows it, which comes when everything is loaded and nothing counts yet.
+/// Like [`restore`]. `final_check` runs after everything is loaded and before the directory becomes valid.
 pub(super) fn restore_unless_refused(
     flags: &RestoreFlags,
     final_check: impl FnOnce() -> Result<(), OperateError>,
@@ -80,7 +79,7 @@ pub(super) fn restore_unless_refused(
         .map_err(|_| OperateError::Plain("--bump-revision is too large".to_owned()))?;
     let contents = contents_of(&database)?;
     let mark_compacted = bump > 0 || flags.mark_compacted;
-    // Members with other revisions must never find each other.
+    // Members restored with different revisions must get different cluster IDs.
     let origin = [&file.sha256[..], &bump.to_be_bytes(), &[u8::from(mark_compacted)]].concat();
     let restored_dir = flags.member.restored_dir(&origin)?;
     let restored = create_data_dir(&restored_dir, &database, &contents, bump, mark_compacted, final_check)?;
@@ -102,14 +101,14 @@ pub(super) fn restore_unless_refused(
     Ok(())
 }
 
-/// What has become of a snapshot.
+/// The result of a restore.
 pub(super) struct Restored {
     pub identity: Identity,
     pub versions: u64,
     pub revision: Revision,
 }
 
-/// Makes a member's directory from a database, its revision raised by `bump`, if `final_check` allows it.
+/// Creates a data directory from a database, with its revision raised by `bump`, unless `final_check` fails.
 pub(super) fn create_data_dir(
     restored_dir: &RestoredDataDir,
     database: &Database,
@@ -132,7 +131,7 @@ pub(super) fn create_data_dir(
 }
 
 impl NewMemberFlags {
-    /// The member to be; `origin` names what it is made from.
+    /// The data directory to create. `origin` identifies its source, and goes into the cluster token.
     pub(super) fn restored_dir(&self, origin: &[u8]) -> Result<RestoredDataDir, OperateError> {
         let initial_cluster = match &self.initial_cluster {
             Some(text) => parse_cluster(text)?,
@@ -166,7 +165,7 @@ fn load_versions(database: &Database, loader: &mut Loader) -> Result<u64, Operat
         count += 1;
         let key = &record.key;
         match &record.kv {
-            // What etcdutl leaves to hold a bumped revision; the compacted revision says the same.
+            // etcdutl's placeholder for a bumped revision, which the compacted revision already covers.
             None => Ok(()),
             Some(kv) if key.is_tombstone => loader.delete(key.revision, key.sub, &kv.key),
             Some(kv) => loader.put(key.sub, kv.clone()),
@@ -189,7 +188,7 @@ pub(super) fn load_contents(contents: &Contents, path: &Path, loader: &mut Loade
     for alarm in &contents.alarms {
         match alarm.alarm {
             2 => loader.add(Write::AlarmSet(Alarm { member: alarm.member, kind: AlarmKind::Corrupt }))?,
-            // The member that had no space is not one of the new cluster's.
+            // The member that was out of space is not part of the new cluster.
             _ => println!("Skipped the NOSPACE alarm of member {:x}", alarm.member),
         }
     }

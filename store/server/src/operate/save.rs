@@ -11,10 +11,10 @@ use xebec_store_snapshot::SnapshotFile;
 
 use super::{ClientFlags, OperateError, client::refused, io_error};
 
-/// Bytes of one message that are taken at most; servers send 32 KiB.
+/// Message size limit; servers send 32 KiB.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Saves a snapshot, and checks its sum before the file gets its name.
+/// Saves a snapshot, and verifies its checksum before renaming it into place.
 pub(super) async fn save(path: &Path, client: &ClientFlags) -> Result<(), OperateError> {
     let saving = download(path, client);
     let version = match client.command_timeout {
@@ -30,14 +30,14 @@ pub(super) async fn save(path: &Path, client: &ClientFlags) -> Result<(), Operat
     Ok(())
 }
 
-/// Saves a snapshot; says the source's storage version, if it has one.
+/// Saves a snapshot, and returns the source's storage version, which may be empty.
 pub(super) async fn download(path: &Path, client: &ClientFlags) -> Result<String, OperateError> {
     let (endpoint, connection) = client.connect().await?;
     let mut maintenance = MaintenanceClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let unfinished = Unfinished(path.with_added_extension("part"));
     let answer = maintenance.snapshot(SnapshotRequest {}).await;
     let mut stream = answer.map_err(|status| refused(&endpoint, status))?.into_inner();
-    // All the store's secrets are in it: nothing that is there already, and perhaps open to others, becomes that file.
+    // The snapshot contains all secrets, so never reuse an existing file, which others may have open.
     remove(&unfinished.0).map_err(io_error(&unfinished.0))?;
     let mut file = create_private(&unfinished.0).map_err(io_error(&unfinished.0))?;
     let mut version = String::new();

@@ -1,4 +1,4 @@
-//! Clients whose certificate says who they are.
+//! Client certificate authentication.
 
 use std::{path::Path, time::Duration};
 
@@ -64,7 +64,7 @@ async fn a_certificate_names_its_user_unless_a_token_does() {
     assert_eq!(refusal(with("stranger", None).get("a/1").await), denied());
     with("root", None).put("conf").await.unwrap();
     with("root", None).add_user("cert-only", true).await.unwrap();
-    // A token says more than a certificate.
+    // A token takes precedence over a certificate.
     let token = login(&cluster, 0, "ann").await.unwrap();
     assert_eq!(refusal(with("root", Some(&token)).put("conf").await), denied());
     // What comes through the JSON gateway comes with the gateway's certificate.

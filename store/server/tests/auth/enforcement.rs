@@ -1,4 +1,4 @@
-//! Every call, by nobody, by ann and by root.
+//! Every call as an anonymous user, as ann and as root.
 
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,7 +14,7 @@ use pb::{
     alarm_request::AlarmAction, cluster_client::ClusterClient, request_op::Request as Op, watch_request::RequestUnion,
 };
 
-/// What a call answers to nobody, to ann and to root.
+/// Who may make a call: anonymous users, ann or root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum For {
     Anybody,
@@ -158,7 +158,7 @@ async fn call(client: &Client, name: &str) -> Result<(), Status> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_asks_who_calls() {
+async fn every_call_is_authorized() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
     let (root, ann) = (login(&cluster, 0, "root").await.unwrap(), login(&cluster, 0, "ann").await.unwrap());
@@ -171,7 +171,7 @@ async fn every_call_asks_who_calls() {
             refusal(call(&callers[1], name).await),
             refusal(call(&callers[2], name).await),
         ];
-        // Whoever may call may still be told that what they ask for makes no sense.
+        // An authorized call may still fail validation.
         let right = match whom {
             For::Anybody => !is_refusal(&by_nobody) && !is_refusal(&by_ann),
             For::Known => by_nobody == nobody() && !is_refusal(&by_ann),
@@ -208,7 +208,7 @@ impl Watching {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_is_checked_when_it_is_made_and_outlives_what_comes_then() {
+async fn watch_is_authorized_at_creation_only() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost=4"]);
     cluster.ready(0).await;
     let mut before = Watching::of(&Client::new(&cluster, 0, None)).await;
@@ -250,7 +250,7 @@ async fn a_watch_is_checked_when_it_is_made_and_outlives_what_comes_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_is_as_guarded_as_its_keys() {
+async fn lease_needs_the_permissions_of_its_keys() {
     let cluster = Cluster::with_flags(1, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
     let root = Client::new(&cluster, 0, Some(&login(&cluster, 0, "root").await.unwrap()));
@@ -266,7 +266,7 @@ async fn a_lease_is_as_guarded_as_its_keys() {
     assert_eq!(refusal(ann.lease().lease_leases(LeaseLeasesRequest {}).await), denied());
     assert_eq!(refusal(ann.lease().lease_revoke(LeaseRevokeRequest { id }).await), denied());
     assert_eq!(refusal(ann.kv().put(leased("a/2")).await), denied());
-    // Without its keys, the time it has left is for everybody known.
+    // Without keys, any authenticated user may read the remaining TTL.
     assert_eq!(ann.lease().lease_time_to_live(life(false)).await.unwrap().into_inner().granted_ttl, 60);
     let seen = root.lease().lease_time_to_live(life(true)).await.unwrap().into_inner();
     assert_eq!(seen.keys, ["a/1", "secret"]);

@@ -1,4 +1,4 @@
-//! Clients that say who they are, and what administrators do to set the scene.
+//! Authenticated clients and auth setup helpers.
 
 use tonic::{
     Code, Request, Status,
@@ -32,7 +32,7 @@ impl Interceptor for Bearer {
 
 pub type As = InterceptedService<Channel, Bearer>;
 
-/// Somebody who talks to one member.
+/// A client of one member.
 #[derive(Clone)]
 pub struct Client {
     pub channel: Channel,
@@ -95,7 +95,7 @@ impl Client {
     }
 }
 
-/// Waits until that member serves linearizable reads, or refuses them for want of a caller.
+/// Waits until that member serves linearizable reads or rejects them as unauthenticated.
 pub async fn ready(cluster: &Cluster, number: usize) {
     let client = Client::new(cluster, number, None);
     wait_for("a member that answers", || async {
@@ -129,7 +129,7 @@ pub async fn set_up(cluster: &Cluster) {
     nobody.auth().auth_enable(AuthEnableRequest {}).await.unwrap();
 }
 
-/// Code and text of a refusal.
+/// The code and text of an error.
 pub fn refusal<T>(result: Result<T, Status>) -> Option<(Code, String)> {
     result.err().map(|status| (status.code(), status.message().to_owned()))
 }

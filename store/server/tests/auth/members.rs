@@ -1,4 +1,4 @@
-//! Three members: what one was told, all go by.
+//! Auth changes take effect on all three members.
 
 use tonic::Code;
 use xebec_proto::etcdserverpb::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_is_good_and_a_revocation_holds_at_every_member_at_once() {
+async fn tokens_and_revocations_apply_immediately_on_every_member() {
     let cluster = Cluster::with_flags(3, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
     for issuer in 0..3 {
@@ -20,7 +20,7 @@ async fn a_token_is_good_and_a_revocation_holds_at_every_member_at_once() {
         let token = login(&cluster, issuer, "ann").await.unwrap();
         for number in 0..3 {
             let ann = Client::new(&cluster, number, Some(&token));
-            // The first thing another member hears of this token may be a read of what it has.
+            // Another member may first see this token in a serializable read.
             let serializable = xebec_proto::etcdserverpb::RangeRequest { serializable: true, ..get(b"a/1") };
             ann.kv().range(serializable).await.unwrap();
             ann.put("a/1").await.unwrap();
@@ -51,7 +51,7 @@ async fn a_change_holds_at_once_at_the_member_that_acknowledged_it() {
     for number in (0..3).cycle().take(15) {
         ready(&cluster, number).await;
         let root = Client::new(&cluster, number, Some(&login(&cluster, number, "root").await.unwrap()));
-        // Judged by the state of the member that is asked.
+        // Authorized against the state of the serving member.
         let unknown = Client::new(&cluster, number, None);
         let look = async || unknown.maintenance().status(StatusRequest {}).await;
         root.auth().auth_disable(AuthDisableRequest {}).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_change_holds_at_once_at_the_member_that_acknowledged_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_and_tokens_survive_a_change_of_leader_and_the_death_of_all() {
+async fn users_and_tokens_survive_a_leader_change_and_a_full_restart() {
     let mut cluster = Cluster::with_flags(3, &["--bcrypt-cost=4"]);
     set_up(&cluster).await;
     let token = login(&cluster, 0, "ann").await.unwrap();
@@ -96,7 +96,7 @@ async fn users_and_tokens_survive_a_change_of_leader_and_the_death_of_all() {
     for number in 0..3 {
         let after = status(number).await;
         assert_eq!((after.enabled, after.auth_revision), (false, before.auth_revision + 1));
-        // Off means off: tokens of before are not even looked at.
+        // With authentication disabled, old tokens are ignored.
         Client::new(&cluster, number, Some(&token)).put("anything").await.unwrap();
     }
     for number in 0..3 {

@@ -1,4 +1,4 @@
-//! The life of tokens.
+//! Token lifetimes.
 
 use std::{
     fs,
@@ -38,7 +38,7 @@ async fn a_simple_token_lives_while_it_is_used_and_no_longer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signed_tokens_carry_user_revision_and_end() {
+async fn signed_tokens_carry_user_revision_and_expiry() {
     let secrets = tempfile::TempDir::new().unwrap();
     let secret = secrets.path().join("secret");
     fs::write(&secret, "a secret that all members share").unwrap();
@@ -56,7 +56,7 @@ async fn signed_tokens_carry_user_revision_and_end() {
         assert_eq!(refusal(Client::new(&cluster, number, Some(&forged)).get("a/1").await), bad_token());
         assert_eq!(refusal(Client::new(&cluster, number, None).get("a/1").await), nobody());
     }
-    // Any change of users or roles makes earlier tokens old; administrators are asked for their role only.
+    // Any change to users or roles makes earlier tokens stale; for admins only the role is checked.
     let root = Client::new(&cluster, 1, Some(&login(&cluster, 1, "root").await.unwrap()));
     for role in ["one", "two"] {
         root.auth().role_add(AuthRoleAddRequest { name: role.into() }).await.unwrap();

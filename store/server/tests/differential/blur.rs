@@ -1,11 +1,11 @@
-//! What answers lose before they are compared: what is each server's own, and orders that nobody promises.
+//! Normalizes responses before comparison, removing server-specific values and unspecified orders.
 
 use xebec_proto::etcdserverpb::{
     AlarmResponse, AuthRoleListResponse, AuthUserListResponse, HashKvResponse, HashResponse, Member, MemberAddResponse,
     MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse, StatusResponse,
 };
 
-/// Of etcd: major, minor.
+/// An etcd version: major, minor.
 type Version = (u32, u32);
 
 /// Sizes, versions and Raft's progress are each server's own.

@@ -1,4 +1,4 @@
-//! Somebody who calls one of the servers and writes down what comes back, so that two servers' answers can be compared.
+//! A client that calls one server and records the responses for comparison.
 
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -12,20 +12,20 @@ use crate::step::brief;
 
 pub struct Caller {
     pub channel: Channel,
-    /// The version of the etcd: scenes leave out what it did otherwise then.
+    /// The etcd version. Scenarios skip what that version did differently.
     pub etcd: (u32, u32),
-    /// Says who calls; without one it is nobody.
+    /// The auth token; anonymous without one.
     pub token: Option<String>,
     /// The server, as it lists itself.
     pub member: Member,
     /// The latest revision that the server has told.
     pub revision: i64,
-    /// Names that only this server knows, and what is written down instead.
+    /// Server-specific names and their replacements in the record.
     aliases: Vec<(String, String)>,
     record: Vec<Line>,
 }
 
-/// A call, and what it came to.
+/// A call and its outcome.
 struct Line {
     call: String,
     outcome: String,
@@ -79,19 +79,19 @@ impl Caller {
         caller
     }
 
-    /// Somebody who has no aliases yet.
+    /// A caller without aliases.
     pub fn new(channel: Channel, etcd: (u32, u32), member: Member) -> Caller {
         Caller { channel, etcd, token: None, member, revision: 0, aliases: Vec::new(), record: Vec::new() }
     }
 
-    /// The same on another connection, where it is nobody yet.
+    /// The same on another connection, unauthenticated.
     pub fn on(&self, channel: Channel) -> Caller {
         let Caller { etcd, member, aliases, .. } = self;
         let (member, aliases) = (member.clone(), aliases.clone());
         Caller { channel, etcd: *etcd, token: None, member, revision: 0, aliases, record: Vec::new() }
     }
 
-    /// Writes `alias` from now on for what only this server calls so: a member's id, a URL.
+    /// Records `alias` from now on in place of a server-specific name, such as a member ID or URL.
     pub fn call_it(&mut self, name: String, alias: impl Into<String>) {
         self.aliases.push((name, alias.into()));
     }
@@ -105,7 +105,7 @@ impl Caller {
         request
     }
 
-    /// Makes a call, and writes down what came back.
+    /// Makes a call and records the response.
     pub async fn call<C: Call>(&mut self, request: C) -> Option<C::Answer> {
         self.call_but(request, |_| {}).await
     }
@@ -117,14 +117,14 @@ impl Caller {
         }
     }
 
-    /// Makes a call, and writes down what `blur` leaves of the answer: what is the same for all servers.
+    /// Makes a call and records the response as normalized by `blur`.
     pub async fn call_but<C: Call>(&mut self, request: C, blur: impl FnOnce(&mut C::Answer)) -> Option<C::Answer> {
         let call = brief(&format!("{request:?}"));
         let answered = self.ask(request).await;
         self.note_blurred(&call, answered, blur)
     }
 
-    /// Makes a call again for as long as it is refused in these words, which pass, and writes down what comes then.
+    /// Retries a call while it fails with this transient error, and records the final response.
     pub async fn call_past<C: Call + Clone>(&mut self, passing: &str, request: C) -> Option<C::Answer> {
         let caller = &*self;
         let answered = wait_for(&format!("another answer than {passing:?}"), || async {
@@ -155,7 +155,7 @@ impl Caller {
         self.note(call, blurred)
     }
 
-    /// Writes down what a call came to.
+    /// Records a call's outcome.
     pub fn note<T: Answer>(&mut self, call: &str, answered: Result<Response<T>, Status>) -> Option<T> {
         let mut revision = None;
         let (outcome, answer) = match answered {
@@ -176,7 +176,7 @@ impl Caller {
         answer
     }
 
-    /// What the last call came to, for those who compare by themselves: it is not written down any more.
+    /// Removes the last call's outcome from the record and returns it for a custom comparison.
     pub fn last(&mut self) -> String {
         self.record.pop().expect("a call was made").shown()
     }
@@ -185,7 +185,7 @@ impl Caller {
         self.aliases.iter().fold(text.to_owned(), |text, (name, alias)| text.replace(name.as_str(), alias))
     }
 
-    /// The calls that this server answered otherwise than the etcd did, which was asked the same.
+    /// The calls for which this server's response differs from etcd's.
     pub fn differences(&self, etcd: &Caller) -> Vec<String> {
         assert_eq!(self.record.len(), etcd.record.len(), "a scene must not depend on what is answered");
         let is_same = |theirs: &Line, ours: &Line| {

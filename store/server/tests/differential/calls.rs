@@ -1,4 +1,4 @@
-//! Which call a request belongs to, for every call that answers once, and what carries a header.
+//! Maps each unary request to its RPC, and each response to its header.
 
 use std::{fmt, fmt::Debug, pin::Pin, rc::Rc};
 
@@ -18,19 +18,19 @@ use pb::{
 
 use crate::{blur, caller::Caller};
 
-/// A request that says by itself what is called.
+/// A request that determines its RPC.
 pub trait Call: Debug + Sized {
     type Answer: Answer;
 
     fn send(channel: Channel, request: Request<Self>) -> impl Future<Output = Result<Response<Self::Answer>, Status>>;
 }
 
-/// What a server answers.
+/// A server response.
 pub trait Answer: Debug {
     /// Takes the header out, which names the server.
     fn take_header(&mut self) -> Option<ResponseHeader>;
 
-    /// Leaves what servers that do the same say alike, one of them an etcd of that version.
+    /// Normalizes the response for comparison with an etcd of that version.
     fn blur(&mut self, _etcd: (u32, u32)) {}
 }
 
@@ -38,7 +38,7 @@ pub trait Answer: Debug {
 #[derive(Clone)]
 pub struct AnyCall(Rc<dyn Callable>);
 
-/// A call under way; what it comes to is the caller's to note.
+/// A call in flight; the caller records its outcome.
 type Calling<'c> = Pin<Box<dyn Future<Output = ()> + 'c>>;
 
 trait Callable: Debug {

@@ -1,5 +1,4 @@
-//! What the sequences of a run hold: every call and every kind of step, or nobody would notice that some are never made. Takes no
-//! servers.
+//! Checks that a run's sequences include every call and every kind of step. Needs no servers.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Where etcd's versions differ from each other, or Xebec means to differ: everything that the comparison lets pass.
+//! The differences that the comparison allows: between etcd versions, or intended by Xebec.
 
 use crate::{step::Step, users::UserStep, watches::BESIDE_COMPACTED};
 
@@ -9,7 +9,7 @@ struct Known {
     /// Why, and why Xebec answers as it does.
     #[allow(dead_code, reason = "for readers, and for Debug")]
     reason: &'static str,
-    /// Whether this is it: the step, etcd's outcome, Xebec's.
+    /// Matches the step, etcd's outcome and Xebec's.
     is_it: fn(&Step, &str, &str) -> bool,
 }
 
@@ -86,7 +86,7 @@ const KNOWN: &[Known] = &[
     },
 ];
 
-/// What a call came to, without the revision in its header.
+/// A call's outcome without the header revision.
 fn without_revision(outcome: &str) -> &str {
     outcome.rsplit_once(" at ").map_or(outcome, |(answer, _)| answer)
 }

@@ -1,4 +1,4 @@
-//! Sequences at random, dense in collisions: few keys, few leases, revisions near the store's.
+//! Random sequences with many collisions: few keys, few leases, and revisions near the current one.
 
 use bytes::Bytes;
 use xebec_proto::etcdserverpb::{
@@ -24,8 +24,8 @@ const LEASES: [i64; 5] = [1, 2, 3, -7, i64::MAX];
 /// The most operations of a transaction (etcd `--max-txn-ops`).
 const TXN_OPS_MAX: usize = 128;
 
-/// What a sequence is about, beside keys, leases and watches. Each has its own: one that turned authentication on, raised alarms and
-/// let candidates wait would meet faults of older versions, which check one of these only while the others are off.
+/// A sequence's focus besides keys, leases and watches. Each has only one, since combining authentication, alarms and
+/// waiting candidates would hit bugs in older etcd versions, which check one only while the others are off.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Subject {
     Keys,
@@ -39,14 +39,14 @@ enum Subject {
 
 const SUBJECTS: [Subject; 4] = [Subject::Keys, Subject::Queues, Subject::Upkeep, Subject::Users];
 const ALARMS: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
-/// So many steps in a hundred are the subject's own.
+/// The percentage of steps on the subject.
 const SUBJECT_PERCENT: usize = 45;
 
 pub struct Generator {
     random: Random,
     subject: Subject,
     version: (u32, u32),
-    /// The one alarm of the sequence: before 3.6 the end of one kind ends the effect of the other.
+    /// The sequence's only alarm type. Before 3.6, clearing one type also ends the effect of the other.
     alarm: AlarmType,
     /// About where the store's revision is, counted from the beginning.
     revision: i64,
@@ -67,7 +67,7 @@ impl Generator {
             version,
             alarm: ALARMS[seed as usize / SUBJECTS.len() % ALARMS.len()],
             revision: 0,
-            // Who waits in line watches for those before him, and a compaction might overtake him.
+            // Waiters watch their predecessors, and a compaction could cancel that watch.
             with_overlaps: subject == Subject::Queues,
             with_bad_input: version >= (3, 5),
         }
@@ -91,7 +91,7 @@ impl Generator {
         (0..steps).map(turn).collect()
     }
 
-    /// A step, and who takes it.
+    /// A step and its client.
     fn anything(&mut self) -> (usize, Step) {
         let client = self.random.below(CLIENTS);
         let is_own = self.random.percent(SUBJECT_PERCENT);
@@ -255,7 +255,7 @@ impl Generator {
     }
 
     fn guarded_txn(&mut self) -> TxnRequest {
-        // etcd does not count the puts of nested transactions, and lets them through while there is no space (`quota.go`, `costTxn`).
+        // etcd does not count the puts of nested transactions and accepts them under NOSPACE (`quota.go`, `costTxn`).
         let is_short = self.subject == Subject::Upkeep && self.alarm == AlarmType::Nospace;
         let mut txn = self.txn(if is_short { 0 } else { 3 });
         if has_delete_from_key(&txn) {
@@ -304,8 +304,8 @@ fn has_delete_from_key(txn: &TxnRequest) -> bool {
     })
 }
 
-/// Takes out what makes etcd stop (`unexpected error during txn with writes`): a put that keeps the value or lease of a
-/// key which an overlapping deletion has taken. Without `with_overlaps`, takes out such deletions.
+/// Removes what crashes etcd (`unexpected error during txn with writes`): a put that keeps the value or lease of a key
+/// removed by an overlapping deletion. Without `with_overlaps`, also removes such deletions.
 fn tame(txn: &mut TxnRequest, with_overlaps: bool) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {

@@ -1,9 +1,9 @@
-//! The same sequences to a real etcd and to Xebec, and the answers compared: responses, codes and messages, exactly, but
-//! for identities and times (`differences.rs` has what else may differ, and why).
+//! Differential tests: sends the same sequences to a real etcd and to Xebec, and compares responses, codes and messages
+//! exactly, except for IDs and times (`differences.rs` lists the other allowed differences).
 //!
-//! The etcd is `$ETCD_BIN`, or the one in the path; without one these tests fail. Sequences follow from a seed, which is
-//! printed with a failure together with the shortest sequence that still fails. `XEBEC_DIFFERENTIAL_SEED` replays a seed,
-//! `XEBEC_DIFFERENTIAL_SECONDS` gives more time.
+//! The etcd is `$ETCD_BIN` or the one in the path; without one these tests are reported as skipped. Sequences derive
+//! from a seed, which a failure prints together with the shortest failing sequence. `XEBEC_DIFFERENTIAL_SEED` replays a
+//! seed, and `XEBEC_DIFFERENTIAL_SECONDS` allows more time.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{cell::Cell, env};
@@ -45,10 +45,10 @@ const SECONDS_DEFAULT: u64 = 25;
 const SEQUENCES_MIN: u64 = 35;
 /// The seed of the first sequence, unless one is named.
 const FIRST_SEED: u64 = 1;
-/// Pairs of servers that play at the same time. Each often waits: etcd brings watches that lag up to date ten times a second.
+/// Server pairs that run concurrently. Each waits often, since etcd syncs lagging watches ten times a second.
 const PAIRS: usize = 3;
 
-/// Where the servers' answers part.
+/// The first difference between the servers' responses.
 pub struct Difference {
     /// How many turns it takes.
     pub turns: usize,
@@ -88,7 +88,7 @@ impl Pair {
         let outcomes = theirs.outcomes.iter().zip(&ours.outcomes);
         for (index, (turn, (theirs, ours))) in turns.iter().chain([&end]).zip(outcomes).enumerate() {
             let differs = theirs != ours && !differences::is_known(self.version, &turn.step, theirs, ours);
-            // What both get wrong alike is wrong still: watches that have not seen what happened.
+            // A watch that missed events is an error even if both servers agree.
             if differs || (matches!(turn.step, Step::Settle) && !ours.is_empty()) {
                 let step = script(std::slice::from_ref(turn));
                 let text = format!("{step}\n  etcd:  {theirs}\n  Xebec: {ours}");
@@ -147,7 +147,7 @@ async fn play<'p>(pair: &'p Pair, seeds: &Seeds) -> Result<(), Found<'p>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn xebec_answers_any_sequence_as_etcd_does() {
+async fn random_sequences_match_etcd() {
     if !crate::server::has_etcd() {
         return;
     }

@@ -1,4 +1,4 @@
-//! Members in a sequence. There is one that works; others are learners that never start.
+//! Members in a sequence: one running member, and learners that never start.
 
 use xebec_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
@@ -72,8 +72,8 @@ impl Learners {
         caller.last()
     }
 
-    /// One that no learner has had. etcd makes a member's id of its URLs and the second, and takes nobody in whose id was removed
-    /// (`server/etcdserver/api/membership/member.go`).
+    /// A URL that no learner has had. etcd derives a member ID from the URLs and the current second, and rejects a
+    /// removed ID (`server/etcdserver/api/membership/member.go`).
     fn url(&mut self) -> String {
         self.added += 1;
         let [.., second, third] = self.base.to_be_bytes();

@@ -1,4 +1,4 @@
-//! Plays a sequence against one server and writes down what came back, without identities and times.
+//! Runs a sequence against one server and records the responses, without IDs and times.
 
 use std::fmt::Debug;
 
@@ -22,7 +22,7 @@ use crate::step::{Step, Turn};
 use crate::users::{self, ROOT};
 use crate::watches::Stream;
 
-/// What a sequence came to.
+/// The results of a sequence.
 pub struct Transcript {
     /// One line for each turn.
     pub outcomes: Vec<String>,
@@ -182,7 +182,7 @@ impl Player {
         }
     }
 
-    /// Compacts, once every watch has what it is owed: whether one that lags is cancelled is a matter of timing.
+    /// Compacts once every watch is synced, since whether a lagging one is canceled depends on timing.
     async fn compact(&mut self, client: usize, request: CompactionRequest) -> String {
         let settled = self.settle().await;
         let caller = &self.callers[client];
@@ -193,7 +193,7 @@ impl Player {
         format!("{settled}{}", shown(result, |response| &mut response.header))
     }
 
-    /// The server's revision, as somebody reads it who always may.
+    /// The server's revision, read by a client that is always authorized.
     async fn revision(&self) -> i64 {
         let root = &self.callers[ROOT];
         revision_told(&root.channel, root.signed(get(b"revision"))).await

@@ -1,7 +1,7 @@
-//! Locks and elections of a sequence, in which some stand in line behind others.
+//! Locks and elections in a sequence, including waiters.
 //!
-//! A call that has to wait is answered in a later step, whichever makes room for it: a revocation, a deletion, a resignation.
-//! Who still waits when the sequence ends gives up.
+//! A blocked call completes in the later step that unblocks it: a revocation, a deletion or a resignation. Remaining
+//! waiters are canceled when the sequence ends.
 
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -40,7 +40,7 @@ pub enum QueueStep {
     Resign {
         lease: i64,
     },
-    /// Looks who leads, if anybody does: nobody would be an answer that never comes.
+    /// Observes the leader if there is one; otherwise the call would block forever.
     Observe,
 }
 
@@ -50,7 +50,7 @@ pub fn candidate(queue: &str, lease: i64) -> String {
     format!("{queue}/{sign}{:x}", lease.unsigned_abs())
 }
 
-/// Who stands in line.
+/// The waiters.
 async fn candidates(caller: &Caller, queue: &str) -> Vec<KeyValue> {
     // A slash, and what follows it.
     let range = RangeRequest { range_end: format!("{queue}0").into(), ..get(format!("{queue}/").as_bytes()) };
@@ -92,7 +92,7 @@ struct Waiting {
     answer: JoinHandle<Answered>,
 }
 
-/// Everybody who waits.
+/// All waiters.
 #[derive(Default)]
 pub struct Queues(Vec<Waiting>);
 
@@ -164,7 +164,7 @@ impl Queues {
         }
     }
 
-    /// What has become of those whose turn has come, a line each.
+    /// The outcomes of the calls that were unblocked, one line each.
     pub async fn served(&mut self, caller: &mut Caller) -> String {
         let mut lines = String::new();
         for waiting in std::mem::take(&mut self.0) {
@@ -179,7 +179,7 @@ impl Queues {
         lines
     }
 
-    /// All who still wait give up, one after the other.
+    /// Cancels the remaining waiters in order.
     pub async fn leave(&mut self, caller: &Caller) {
         for waiting in self.0.drain(..) {
             waiting.answer.abort();

@@ -1,4 +1,4 @@
-//! What a sequence leaves behind beside keys and leases, and what would be in the way of the next one.
+//! Cleans up the state that a sequence leaves besides keys and leases.
 
 use tonic::{Request, transport::Channel};
 use xebec_proto::etcdserverpb::{

@@ -1,4 +1,4 @@
-//! Scenes that no random sequence reaches: a store that is new, limits of size, leases that run out.
+//! Scenarios that random sequences do not reach: a new store, size limits and lease expiry.
 
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
@@ -54,7 +54,7 @@ async fn a_new_store(server: &Server) -> Vec<(Code, String)> {
     outcomes
 }
 
-/// What is around a request counts, and validation comes before size.
+/// The request's envelope counts, and validation precedes the size check.
 async fn requests_around_the_limit(server: &Server) -> Vec<(Code, String)> {
     let mut kv = kv(server);
     let mut outcomes = Vec::new();
@@ -69,7 +69,7 @@ async fn requests_around_the_limit(server: &Server) -> Vec<(Code, String)> {
     outcomes
 }
 
-/// A revision that is too large for one response comes in parts to whom takes parts, whole to others.
+/// A revision too large for one response is fragmented only for clients that asked for fragments.
 async fn large_revisions(server: &Server) -> Vec<(usize, bool)> {
     let request = |fragment| WatchCreateRequest {
         key: "part".into(),
@@ -101,7 +101,7 @@ async fn large_revisions(server: &Server) -> Vec<(usize, bool)> {
     found
 }
 
-/// A lease that runs out takes its keys along, all at one revision and in order.
+/// An expired lease deletes its keys at one revision and in order.
 async fn a_lease_that_runs_out(server: &Server) -> Vec<String> {
     let mut leases = LeaseClient::new(server.channels[0].clone());
     let granted = leases.lease_grant(LeaseGrantRequest { id: 77, ttl: 1 }).await.unwrap().into_inner();
@@ -127,7 +127,7 @@ async fn a_lease_that_runs_out(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_stores_large_requests_and_leases_that_run_out_are_as_etcds() {
+async fn new_store_large_requests_and_lease_expiry_match_etcd() {
     if !crate::server::has_etcd() {
         return;
     }

@@ -44,7 +44,7 @@ pub fn etcd_binary() -> PathBuf {
     found.expect("no etcd to compare with: install the package etcd-server (`cargo xtask test` does), or set ETCD_BIN")
 }
 
-/// Room for so many etcds, none of them started. In memory where possible: this compares answers, not disks.
+/// Slots for etcd members, none started. In memory where possible, since this compares responses and not disks.
 pub fn etcds(size: usize, more_flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepared(size, more_flags);
     let shm = Path::new("/dev/shm");

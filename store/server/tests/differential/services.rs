@@ -1,4 +1,4 @@
-//! Every service in fixed scenes: what each call answers, rightly made or not. Random sequences mix them (`generate.rs`).
+//! Fixed scenarios for every service, with valid and invalid calls. Random sequences mix them (`generate.rs`).
 
 use tempfile::TempDir;
 use xebec_proto::etcdserverpb::{RequestOp, TxnRequest, request_op::Request as Op};
@@ -23,7 +23,7 @@ fn txn(success: Vec<Op>, failure: Vec<Op>) -> TxnRequest {
 }
 
 impl Pair {
-    /// Plays a scene on both, from empty stores at one revision: the calls that they answer differently.
+    /// Runs a scenario on both servers, from empty stores at one revision, and returns the calls that differ.
     async fn differences(&self, scene: impl AsyncFn(&mut Caller)) -> Vec<String> {
         self.reset().await;
         let (mut theirs, mut ours) =
@@ -34,7 +34,7 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_service_answers_as_etcds_does() {
+async fn every_service_matches_etcd() {
     if !crate::server::has_etcd() {
         return;
     }
@@ -55,7 +55,7 @@ async fn every_service_answers_as_etcds_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signed_tokens_that_are_old_are_refused_where_etcd_refuses_them() {
+async fn stale_signed_tokens_are_rejected_as_in_etcd() {
     if !crate::server::has_etcd() {
         return;
     }

@@ -1,4 +1,4 @@
-//! Makes a failing sequence short, as proptest does: parts are left out for as long as it still fails.
+//! Shrinks a failing sequence, as proptest does, by removing parts while it still fails.
 
 use tokio::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Three members of each kind, call for call: what a lone one never answers, which has nobody to hand over to or to promote.
+//! Compares three-member clusters call by call, for leader transfer and learner promotion, which a single member cannot
+//! do.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const VOTERS: usize = 3;
 const LEARNER: usize = VOTERS;
 /// Long enough that a busy machine makes nobody else lead while calls are compared.
 const TIMINGS: [&str; 2] = ["--heartbeat-interval=100", "--election-timeout=3000"];
-/// Longest wait for a new leader that nobody compares: etcd gives a transfer up without a word.
+/// Timeout for a leader transfer that is not compared. etcd abandons a transfer silently.
 const TRANSFER_MAX: Duration = Duration::from_secs(10);
 
 /// Members must have been in contact for 5 s before one may come or go (etcd `HealthInterval`).
@@ -74,7 +75,7 @@ impl Trio {
         Some(listed.into_inner().members)
     }
 
-    /// Waits until each of the first `count` members knows of such members. etcd 3.4 lists what the asked one knows in any case.
+    /// Waits until each of the first `count` members lists such members. etcd 3.4 always lists from local state.
     async fn agree(&self, count: usize, are_such: impl Fn(&[Member]) -> bool) {
         for number in 0..count {
             wait_for(&format!("m{number} to know the members as they are"), || async {
@@ -259,7 +260,7 @@ impl Trio {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_answer_as_three_etcds_do() {
+async fn three_members_match_three_etcd_members() {
     if !crate::server::has_etcd() {
         return;
     }

@@ -1,11 +1,11 @@
-//! Who the clients of a sequence are, while authentication is on.
+//! The identities of a sequence's clients while authentication is enabled.
 
 use xebec_proto::etcdserverpb::{AuthDisableRequest, AuthEnableRequest, WatchCreateRequest};
 
 use crate::caller::Caller;
 use crate::services::authentication::{authenticate, watch_briefly};
 
-/// The client that is root whenever authentication is on, so that somebody can always look, and turn it off.
+/// The client that is root whenever authentication is enabled, so that it can always inspect and disable it.
 pub const ROOT: usize = 0;
 /// The password of root, which no sequence changes.
 pub const PASSWORD: &str = "pw";
@@ -14,12 +14,12 @@ pub const PASSWORD: &str = "pw";
 pub enum UserStep {
     Enable,
     Disable,
-    /// From now on the client is this user, if the password is right, and nobody otherwise.
+    /// Authenticates the client as this user if the password is right; otherwise it is anonymous.
     SignIn {
         name: &'static str,
         password: &'static str,
     },
-    /// Watches as whoever the client is now, up to the first answer: streams that are there were opened by nobody in particular.
+    /// Watches as the client's current user, up to the first response. Existing streams are anonymous.
     Watch(WatchCreateRequest),
 }
 
@@ -40,7 +40,7 @@ pub async fn play(callers: &mut [Caller], client: usize, step: UserStep) -> Stri
             let is_off = caller.call(AuthDisableRequest {}).await.is_some();
             let outcome = caller.last();
             if is_off {
-                // 3.4 refuses a token even when it asks nobody for one.
+                // 3.4 rejects a token even when authentication is disabled.
                 callers.iter_mut().for_each(|caller| caller.token = None);
             }
             return outcome;

@@ -1,7 +1,7 @@
-//! Watch streams of a sequence: what came back, and whether it is what a watch must see.
+//! A sequence's watch streams: the responses and their verification.
 //!
-//! One more stream, the journal, watches every key from the beginning. It says what happened; what every other watch must
-//! have seen follows from it.
+//! An extra stream, the journal, watches every key from the start. The expected events of every other watch derive from
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use xebec_proto::mvccpb::{Event, event::EventType};
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The same once a sequence is known to fail.
 const PATIENCE_SHRINKING: Duration = Duration::from_secs(2);
-/// After this a request for progress is repeated: etcd forgets it while a watch is behind.
+/// The interval for repeating a progress request, which etcd drops while a watch is unsynced.
 const PROGRESS_AGAIN: Duration = Duration::from_millis(150);
 /// The id of responses that belong to no watch.
 const NO_WATCH: i64 = -1;
@@ -34,7 +34,7 @@ pub const BESIDE_COMPACTED: &str = ", beside a watch that compaction cancelled";
 
 static IS_SHRINKING: AtomicBool = AtomicBool::new(false);
 
-/// From now on, responses that do not come are not waited for so long.
+/// Shortens the response timeout from now on.
 pub fn be_brief() {
     IS_SHRINKING.store(true, Ordering::Relaxed);
 }
@@ -255,8 +255,8 @@ impl Stream {
         }
     }
 
-    /// Waits until watches that begin in the past have caught up, also those that get nothing. etcd brings all such
-    /// watches up to date together, so one more that does get something shows when (`watchableStore.syncWatchers`).
+    /// Waits until unsynced watches have caught up, including those without events. etcd syncs them all together, so an
+    /// extra watch that does get an event signals completion (`watchableStore.syncWatchers`).
     async fn catch_up(&mut self, journal: &[Event]) {
         let Some(last) = journal.last().filter(|_| self.may_lag) else { return };
         let request = WatchCreateRequest {
@@ -297,7 +297,7 @@ impl Stream {
     }
 }
 
-/// What is wrong with how events lie in responses: a revision in two of them, or a header behind its events.
+/// Framing errors: a revision split across responses, or a header older than its events.
 fn torn(responses: &[WatchResponse]) -> Option<String> {
     let with_events: Vec<&WatchResponse> = responses.iter().filter(|response| !response.events.is_empty()).collect();
     for pair in with_events.windows(2) {

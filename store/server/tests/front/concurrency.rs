@@ -36,7 +36,7 @@ async fn keys_become(channel: &Channel, prefix: &'static str, expected: &[String
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_passes_to_the_next_in_line_and_clients_that_vanish_leave_it() {
+async fn lock_passes_to_the_next_waiter_and_disconnected_clients_leave_the_queue() {
     let cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -61,7 +61,7 @@ async fn a_lock_passes_to_the_next_in_line_and_clients_that_vanish_leave_it() {
     let mut all = vec![name(first), name(second), name(third)];
     all.sort();
     keys_become(&channels[0], "jobs/", &all).await;
-    // The second in line goes away: its key goes, and its place with it.
+    // The second waiter disconnects, which deletes its key and its place.
     vanishing.abort();
     let mut expected = vec![name(first), name(third)];
     expected.sort();
@@ -78,7 +78,7 @@ async fn a_lock_passes_to_the_next_in_line_and_clients_that_vanish_leave_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_refused_to_leases_that_are_gone() {
+async fn lock_with_a_revoked_lease_is_rejected() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
@@ -138,7 +138,7 @@ async fn an_election_has_one_leader_after_the_other_and_observers_see_them() {
     assert_eq!((deposed.code(), deposed.message()), (Code::Unknown, "election: not leader"));
     let missing = elections_two.proclaim(proclaim(None)).await.unwrap_err();
     assert_eq!((missing.code(), missing.message()), (Code::Unknown, "\"leader\" field must be provided"));
-    // Resigning twice hurts nobody: the successor stays.
+    // Resigning twice is harmless: the successor stays.
     elections_two.resign(ResignRequest { leader: Some(leader) }).await.unwrap();
     keys_become(&channel, "chief/", &[format!("chief/{two:x}")]).await;
     // A candidate with a deadline gives up its place.

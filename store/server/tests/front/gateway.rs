@@ -18,7 +18,7 @@ async fn post(cluster: &Cluster, path: &str, body: &str) -> (u16, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn json_goes_in_and_out_as_with_etcd() {
+async fn json_requests_and_responses_match_etcd() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let (code, put) = post(&cluster, "/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await;

@@ -48,7 +48,7 @@ async fn fetch(url: &str) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_is_told_as_etcd_tells_it() {
+async fn health_endpoints_match_etcd() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;

@@ -1,4 +1,4 @@
-//! What a client may ask for, and members without a leader.
+//! Request limits, and members without a leader.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ fn with_leader<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_wants_a_leader_is_sent_away_by_a_member_that_has_none() {
+async fn require_leader_is_rejected_by_a_leaderless_member() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -53,7 +53,7 @@ async fn who_wants_a_leader_is_sent_away_by_a_member_that_has_none() {
     }
     let refused = kv.range(serializable()).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "etcdserver: no leader"));
-    // Who does not care is served.
+    // A client without require-leader is served.
     kv.range(RangeRequest { serializable: true, ..get(b"key") }).await.unwrap();
     let mut maintenance = MaintenanceClient::new(cluster.channel(leader));
     let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -78,7 +78,7 @@ async fn leaderless(cluster: &Cluster, number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_want_a_leader_outlive_a_short_time_without_and_end_after_three_election_timeouts() {
+async fn require_leader_streams_survive_a_short_outage_and_end_after_three_election_timeouts() {
     const ELECTION_TIMEOUT: Duration = Duration::from_millis(2_000);
     let cluster = Cluster::with_flags(3, &["--heartbeat-interval=200", "--election-timeout=2000"]);
     for number in 0..3 {
@@ -135,14 +135,14 @@ async fn a_follower_that_has_lost_its_leader_says_so_while_it_cannot_be_elected(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_have_a_largest_size() {
+async fn request_size_is_limited() {
     let cluster = Cluster::with_flags(1, &["--max-request-bytes=1000", "--max-concurrent-streams=7"]);
     cluster.ready(0).await;
     let mut kv = KvClient::new(cluster.channel(0));
     kv.put(put(b"key", &[0; 900])).await.unwrap();
     let large = kv.put(put(b"key", &[0; 1_000])).await.unwrap_err();
     assert_eq!((large.code(), large.message()), (Code::InvalidArgument, "etcdserver: request is too large"));
-    // What is far too large is not even read; the code and the words are grpc-go's.
+    // A far oversized request is not read at all; the code and text are grpc-go's.
     let max = 1_000 + 512 * 1024;
     let request = put(b"key", &vec![0; max]);
     let length = request.encoded_len();
@@ -159,7 +159,7 @@ async fn requests_have_a_largest_size() {
     let huge = auth.role_add(AuthRoleAddRequest { name }).await.unwrap_err();
     assert_eq!(huge.code(), Code::ResourceExhausted);
     kv.put(put(b"key", b"small")).await.unwrap();
-    // A stream that is asked too much of ends with the reason.
+    // An oversized request ends its stream with the reason.
     let asked = WatchCreateRequest { key: vec![0; max].into(), ..WatchCreateRequest::default() };
     let asked = WatchRequest { request_union: Some(RequestUnion::CreateRequest(asked)) };
     let mut watch = WatchClient::new(cluster.channel(0));

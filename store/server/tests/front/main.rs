@@ -1,4 +1,4 @@
-//! What stands in front of the store: locks and elections, range streams, HTTP, the JSON gateway, TLS, limits.
+//! The server's outer layers: locks and elections, range streams, HTTP, the JSON gateway, TLS and limits.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod concurrency;

@@ -94,7 +94,7 @@ async fn leases_watchers_and_clients_are_counted_under_etcds_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_tells_when_it_last_compacted() {
+async fn last_compaction_time_is_reported() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let name = "etcd_debugging_mvcc_db_compaction_last";
@@ -119,7 +119,7 @@ async fn seen(cluster: &Cluster, name: &str, member: &str) -> Option<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_tells_which_members_answer_it() {
+async fn leader_reports_which_peers_are_active() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -141,7 +141,7 @@ async fn a_leader_tells_which_members_answer_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_counts_the_learners_that_it_was_asked_to_promote() {
+async fn learner_promotions_are_counted() {
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     let members = ClusterClient::new(cluster.channel(0));

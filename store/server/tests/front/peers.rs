@@ -1,4 +1,4 @@
-//! Connections between members: where they may come from, which URLs are tried, and whose certificates are believed.
+//! Peer connections: allowed sources, which URLs are tried, and which certificates are trusted.
 
 use std::{
     fs,
@@ -75,7 +75,7 @@ impl Site {
         client
     }
 
-    /// Whether a peer port speaks HTTP/2 with who shows this certificate.
+    /// Whether a peer port speaks HTTP/2 with a client that presents this certificate.
     async fn lets_in(&self, port: u16, stem: &str) -> Option<()> {
         let tls = ClientTls {
             ca: self.file("ca.crt"),
@@ -111,7 +111,7 @@ async fn write(client: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_is_let_in_from_where_its_certificate_says() {
+async fn peer_address_must_match_its_certificate() {
     let mut site = Site::new();
     site.issue("elsewhere", &["10.1.2.3"], &[]);
     site.issue("nowhere", &[], &[]);
@@ -132,7 +132,7 @@ async fn a_peer_is_let_in_from_where_its_certificate_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_found_under_whichever_of_its_urls_it_answers() {
+async fn peer_is_reached_at_any_of_its_urls() {
     let mut site = Site::new();
     // Members keep their URLs in order, and begin with the first: nobody listens there.
     let mut ports = free_ports(4);
@@ -146,7 +146,7 @@ async fn a_member_is_found_under_whichever_of_its_urls_it_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_no_authorities_are_named_the_machines_own_count() {
+async fn system_roots_are_trusted_without_a_ca_file() {
     let mut site = Site::new();
     let cluster = free_ports(2).into_iter().map(|port| vec![format!("https://127.0.0.1:{port}")]).collect::<Vec<_>>();
     let authorities = site.file("ca.crt");

@@ -1,4 +1,4 @@
-//! Ports in all of etcd's ways: with and without TLS on one, certificates of the members' own making, sockets.
+//! Every etcd listener mode: TLS and plaintext on one port, self-signed certificates, and Unix sockets.
 
 use std::{path::Path, sync::Arc};
 
@@ -21,7 +21,7 @@ fn client(url: String, connector: TlsConnector) -> KvClient<Channel> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_port_serves_with_and_without_tls_and_members_make_their_own_certificates() {
+async fn one_port_serves_tls_and_plaintext_with_auto_tls() {
     let dir = tempfile::tempdir().unwrap();
     let ports = free_ports(4);
     let file = |name: &str| dir.path().join(name).display().to_string();

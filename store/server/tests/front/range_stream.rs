@@ -1,4 +1,4 @@
-//! RangeStream, and the budget for bytes of responses.
+//! RangeStream and the response memory budget.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ async fn chunks(kv: &mut KvClient<Channel>, request: RangeRequest) -> Result<Vec
     Ok(chunks)
 }
 
-/// What the chunks come to if they are merged, as etcd promises: the answer of Range.
+/// The merged chunks, which etcd guarantees to equal the Range response.
 fn merged(chunks: Vec<RangeResponse>) -> RangeResponse {
     let mut all = RangeResponse::default();
     for chunk in chunks {
@@ -118,7 +118,7 @@ async fn overtaken(cluster: &Cluster) -> (Streaming<RangeStreamResponse>, Vec<Ke
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_changes_nor_a_compaction_reach_a_stream_under_way() {
+async fn open_stream_is_unaffected_by_changes_and_compaction() {
     let cluster = Cluster::new(1);
     let (mut stream, mut seen) = overtaken(&cluster).await;
     while let Some(chunk) = stream.message().await.unwrap() {
@@ -128,9 +128,9 @@ async fn neither_changes_nor_a_compaction_reach_a_stream_under_way() {
     assert_eq!(sizes, [VALUE_BYTES; KEYS]);
 }
 
-/// Nobody may hold superseded data on the disk for as long as it likes.
+/// A client must not pin superseded data on disk indefinitely.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_that_is_too_slow_for_its_revision_is_told_that_it_was_compacted() {
+async fn slow_stream_reader_gets_a_compacted_error() {
     let cluster = Cluster::new(1);
     let (mut stream, _) = overtaken(&cluster).await;
     let mut kv = KvClient::new(cluster.channel(0));
@@ -151,7 +151,7 @@ async fn a_reader_that_is_too_slow_for_its_revision_is_told_that_it_was_compacte
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_streamed_is_refused_as_etcd_does() {
+async fn unstreamable_requests_are_rejected_as_in_etcd() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let mut kv = KvClient::new(cluster.channel(0));
@@ -223,7 +223,7 @@ async fn large_lists_share_a_budget_and_what_exceeds_it_is_refused() {
     let largest = streamed.iter().map(|chunk| chunk.kvs.len() * VALUE_BYTES).max().unwrap();
     assert!(largest <= 3 << 20, "{largest}");
     assert_eq!(merged(streamed).kvs.len(), KEYS * 2);
-    // Clients that ask and do not read hold their share; the next one waits, and is refused. Then they go.
+    // Clients that do not read hold their share, so the next request waits and is rejected. Then they disconnect.
     let mut idle = Vec::new();
     let mut refused = None;
     for _ in 0..40 {
@@ -265,7 +265,7 @@ async fn transactions_and_deletions_answer_within_the_budget_too() {
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
         assert!(refused.message().contains("larger than --max-response-bytes-in-flight"), "{refused}");
     }
-    // Whoever was refused has done nothing.
+    // A rejected request has no effect.
     assert!(kv.range(get(b"written")).await.unwrap().into_inner().kvs.is_empty());
     let counted = RangeRequest { count_only: true, ..all() };
     assert_eq!(kv.range(counted).await.unwrap().into_inner().count, VALUES as i64);

@@ -1,4 +1,4 @@
-//! What a member writes down may be anybody's secret: only its own user can read it.
+//! A member's files may contain secrets, so only its user can read them.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -9,7 +9,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_is_made_for_its_owner_only_and_closed_if_it_was_not() {
+async fn data_directory_is_created_or_made_owner_only() {
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     let (data_dir, member) = (cluster.data_dir(0), cluster.data_dir(0).join("member"));
@@ -27,7 +27,7 @@ async fn a_data_directory_is_made_for_its_owner_only_and_closed_if_it_was_not() 
     }
     cluster.start(0);
     cluster.ready(0).await;
-    // The directory above may be a mount point: it is left to whoever made it.
+    // The parent may be a mount point and is left unchanged.
     assert_eq!((mode(&data_dir), mode(&member)), (0o755, 0o700));
     assert!(cluster.log(0).contains("data directory is accessible to other users"));
 }

@@ -40,7 +40,7 @@ async fn a_range_holds_its_share_of_the_budget_until_it_is_read_or_given_up() {
         kv.put(put(format!("k{number}").as_bytes(), &vec![7; VALUE_BYTES])).await.unwrap();
     }
     let framed = framed(&RangeRequest { range_end: "l".into(), ..get(b"k") });
-    // The short way, the general one, and the gateway.
+    // The fast path, the general path and the gateway.
     let ways = [
         ("/etcdserverpb.KV/Range", "application/grpc", framed.clone()),
         ("/etcdserverpb.KV/Range", "application/grpc+proto", framed),

@@ -117,7 +117,7 @@ impl Members {
         endpoint.connect_with_connector_lazy(connector)
     }
 
-    /// Whether a member takes a connection of a client that has these files, down to the first bytes of HTTP/2.
+    /// Whether a member accepts a client with these files, up to the first HTTP/2 bytes.
     async fn takes(&self, number: usize, tls: &ClientTls) -> bool {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let dialer = TlsDialer::from(client_config(tls).unwrap());
@@ -148,14 +148,14 @@ async fn ready(kv: &mut KvClient<Channel>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn renewed_certificates_and_authorities_count_without_a_restart() {
+async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
     rustls::crypto::ring::default_provider().install_default().ok();
     let old = Authority::create("old").unwrap();
     let mut members = Members::new(&old);
     let mut spanning = KvClient::new(members.channel(0));
     ready(&mut spanning).await;
     spanning.put(put(b"key", b"old")).await.unwrap();
-    // What a client of the old days has.
+    // A client with the old files.
     let old_dir = tempfile::tempdir().unwrap();
     fs::write(old_dir.path().join("ca.crt"), old.certificate_pem()).unwrap();
     issue(&old, old_dir.path(), "client", "me");
@@ -169,7 +169,7 @@ async fn renewed_certificates_and_authorities_count_without_a_restart() {
     // Everything is replaced, the authority too.
     let new = Authority::create("new").unwrap();
     members.renew(&new);
-    // New connections: the server shows the new certificate, and believes the new authority only.
+    // New connections: the server presents the new certificate and trusts only the new CA.
     assert!(members.takes(0, &members.client_tls()).await);
     assert!(!members.takes(0, &old_client).await, "the old authority's client is a stranger now");
     let mut fresh = KvClient::new(members.channel(1));
@@ -193,7 +193,7 @@ async fn renewed_certificates_and_authorities_count_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flags_that_cannot_be_met_keep_the_member_from_starting() {
+async fn invalid_tls_flags_prevent_startup() {
     rustls::crypto::ring::default_provider().install_default().ok();
     let dir = tempfile::tempdir().unwrap();
     let refused = async |flags: &[&str]| {

@@ -1,4 +1,4 @@
-//! Space, corruption, compaction by itself, downgrades.
+//! Disk space, corruption, auto-compaction and downgrades.
 
 use std::{
     fs::{self, File},
@@ -41,7 +41,8 @@ pub fn noise(seed: u64) -> Vec<u8> {
     (0..VALUE_BYTES / 8).flat_map(|_| next().to_le_bytes()).collect()
 }
 
-/// Keys without values, whose ends need more room than a full disk has to spare, and how many are put at once.
+/// Keys without values, whose tombstones need more space than a full disk has left, and the batch size for putting
+/// them.
 const CROWD: usize = 40_000;
 const CROWD_AT_ONCE: usize = 100;
 
@@ -53,7 +54,7 @@ pub async fn gather_crowd(channel: &Channel) {
     }
 }
 
-/// Puts large values until they are refused for want of space: how many were acknowledged.
+/// Puts large values until NOSPACE, and returns the number acknowledged.
 pub async fn fill(channel: &Channel, limit: usize) -> usize {
     let mut kv = KvClient::new(channel.clone());
     for number in 0..limit {
@@ -100,7 +101,7 @@ pub struct SmallDisk(pub PathBuf);
 
 impl SmallDisk {
     /// # Panics
-    /// Where nothing may be mounted: who has not seen a full disk has tested nothing.
+    /// If mounting is not permitted, since the test proves nothing without a full disk.
     pub fn mount(path: &Path) -> SmallDisk {
         fs::create_dir_all(path).unwrap();
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", DISK, "tmpfs"]).arg(path).output().unwrap();
@@ -145,7 +146,7 @@ async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
     assert!(taken > 150, "{taken}");
     let there = (taken + CROWD) as i64;
     assert_eq!(count(&channel).await, there);
-    // Somebody else takes the rest.
+    // Another process fills the rest.
     let filler = disk.0.join("filler");
     cluster.pause(0);
     fill_all_but_the_reserve(&disk, &filler);
@@ -160,7 +161,7 @@ async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
     }
     compact(&channel, revision(&channel).await).await;
     assert_eq!(count(&channel).await, there - 5);
-    // Every key's end is written down, and of so many at once there is no room for that.
+    // Every deletion writes a tombstone, and there is no space for this many.
     let refused = try_delete(&channel, "crowd/", "crowd0").await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
     let crowd = DeleteRangeRequest { key: "crowd/".into(), range_end: "crowd0".into(), prev_kv: false };
@@ -179,7 +180,7 @@ async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
     fs::remove_file(&filler).unwrap();
-    // A deletion takes no room for the values that it ends.
+    // A deletion needs no space for the deleted values.
     let kept_from = format!("fill/{DELETED:05}");
     wait_for("room for a deletion", || async { try_delete(&channel, "fill/", &kept_from).await.ok() }).await;
     compact(&channel, revision(&channel).await).await;
@@ -211,7 +212,7 @@ async fn the_quota_counts_live_bytes_and_its_alarm_ends_when_they_are_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alarm_that_a_killed_member_had_in_its_log_only_ends_by_itself_too() {
+async fn unapplied_alarm_of_a_killed_member_also_clears_automatically() {
     let mut cluster = Cluster::with_flags(1, &["--quota-backend-bytes=5000000"]);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
@@ -224,7 +225,7 @@ async fn an_alarm_that_a_killed_member_had_in_its_log_only_ends_by_itself_too() 
     writes_again(&channel).await;
 }
 
-/// Watches a key, as soon as the member serves, until the member ends that: why.
+/// Watches a key as soon as the member serves, and returns the error that ends the watch.
 async fn end_of_a_watch(channel: &Channel) -> Status {
     wait_for("the end of a watch", || async {
         let create = WatchCreateRequest { key: Bytes::from_static(b"unwritten"), ..Default::default() };
@@ -238,7 +239,7 @@ async fn end_of_a_watch(channel: &Channel) -> Status {
     .await
 }
 
-/// Changes the value of a key behind the keyspace's back.
+/// Modifies a key's value, bypassing the keyspace.
 fn tamper(data_dir: &Path, key: &[u8]) {
     let keyspace = data_dir.join("member/keyspace");
     let database = fs::read_dir(&keyspace).unwrap().map(|entry| entry.unwrap().path()).find(|path| path.is_dir());
@@ -264,8 +265,8 @@ async fn stops_serving(channel: &Channel) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_data_was_changed_is_found_out_and_stops_serving() {
-    // No flag asks for it: members compare what they hold in any case.
+async fn member_with_modified_data_is_detected_and_stops_serving() {
+    // No flag is needed: members always compare their data.
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -309,7 +310,7 @@ async fn a_member_whose_data_was_changed_is_found_out_and_stops_serving() {
         answer.into_inner().alarms.first().cloned()
     })
     .await;
-    // As in etcd, who asks what ails it is told.
+    // As in etcd, Status still reports the problem.
     let ill = status(&victim).await;
     assert_eq!((alarm.member_id, alarm.alarm), (ill.header.unwrap().member_id, 2));
     wait_for("the victim to name its alarm", || async {
@@ -321,7 +322,7 @@ async fn a_member_whose_data_was_changed_is_found_out_and_stops_serving() {
     assert!(kv.range(get(b"k1")).await.is_ok(), "the others go on serving what they have");
     let refused = kv.put(PutRequest { ..put(b"k1", b"x") }).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::DataLoss, "etcdserver: corrupt cluster"));
-    // A restart mends nothing.
+    // A restart does not repair it.
     cluster.kill(2);
     cluster.start(2);
     stops_serving(&victim).await;
@@ -334,8 +335,8 @@ async fn bring_to_disk(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupt_member_stays_silent_after_a_restart_until_its_alarm_is_taken_back() {
-    // There is no other that it could be compared with: only its alarm can tell.
+async fn corrupt_member_does_not_serve_after_a_restart_until_its_alarm_is_cleared() {
+    // There is no peer to compare with, so only its alarm shows the corruption.
     let mut cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
@@ -370,7 +371,7 @@ async fn a_watch_waits_until_a_member_knows_whether_its_data_is_corrupt() {
     MaintenanceClient::new(channel.clone()).alarm(request).await.unwrap();
     bring_to_disk(&cluster).await;
     (0..3).for_each(|number| cluster.kill(number));
-    // Alone it cannot find out whether the alarm was taken back.
+    // Alone it cannot learn whether the alarm was cleared.
     cluster.start(0);
     let end = async || {
         let create = WatchCreateRequest { key: Bytes::from_static(b"key"), ..Default::default() };
@@ -384,8 +385,7 @@ async fn a_watch_waits_until_a_member_knows_whether_its_data_is_corrupt() {
     .await;
 }
 
-/// Waits until a member has found, so many times since its first start, that `members` voters hold the same, and that they have
-/// read the same.
+/// Waits until a member has logged the given number of successful comparisons with `members` voters.
 async fn agrees(cluster: &Cluster, number: usize, members: usize, times: usize) {
     let texts = ["consistency check passed: digests match", "consistency check passed: range hashes match"];
     let count = format!("members={members}");
@@ -398,7 +398,7 @@ async fn agrees(cluster: &Cluster, number: usize, members: usize, times: usize) 
     .await;
 }
 
-/// More than a log is kept for, in few keys.
+/// More data than the log retains, in few keys.
 async fn overwrite(channel: &Channel) {
     for number in 0..150u64 {
         let request = put(format!("large/{}", number % 10).as_bytes(), &noise(number));
@@ -455,7 +455,7 @@ async fn digests_agree_through_compactions_restarts_snapshots_and_new_members() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_compacts_by_itself() {
+async fn leader_auto_compacts() {
     let cluster = Cluster::with_flags(1, &["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"]);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
@@ -471,7 +471,7 @@ async fn the_leader_compacts_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_compacts_by_itself_while_authentication_is_on() {
+async fn leader_auto_compacts_with_authentication_enabled() {
     let cluster = Cluster::with_flags(1, &["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"]);
     cluster.ready(0).await;
     let channel = cluster.channel(0);
@@ -500,7 +500,7 @@ async fn the_leader_compacts_by_itself_while_authentication_is_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_downgrade_is_one_minor_version_and_can_be_called_off() {
+async fn downgrade_is_one_minor_version_and_can_be_canceled() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = cluster.channel(0);

@@ -1,4 +1,4 @@
-//! Members compare all that they hold: whoever has something else on disk than the others stops serving, and says what it is.
+//! Members compare all their data. One that diverges stops serving and reports what differs.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ impl Change {
         db.is_ok_and(|db| self.find(&db).is_some())
     }
 
-    /// Makes the change, behind the keyspace's back.
+    /// Makes the change, bypassing the keyspace.
     fn make(&self, database: &Path) {
         let options = rocksdb::Options::default();
         let columns = rocksdb::DB::list_cf(&options, database).unwrap();
@@ -67,9 +67,9 @@ async fn fill(cluster: &Cluster) {
     auth.role_grant_permission(request).await.unwrap();
 }
 
-/// Changes something on one member's disk, and waits until that member has found out; `named` is what it must say differs.
+/// Modifies one member's disk and waits until it detects that; `named` is the category that it must report.
 async fn is_found_out(change: Change, named: &str) {
-    // No flag asks for it: members compare what they hold in any case.
+    // No flag is needed: members always compare their data.
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -87,7 +87,7 @@ async fn is_found_out(change: Change, named: &str) {
     change.make(&database);
     cluster.start(2);
     wait_for("the member to stop serving", || async {
-        // While nothing is written, comparisons are seldom.
+        // Comparisons are rare while nothing is written.
         sound.clone().put(put(b"tick", b"tock")).await.ok();
         let answer = KvClient::new(victim.clone()).range(get(b"key")).await;
         answer.err().filter(|status| status.code() == Code::DataLoss)
@@ -99,10 +99,10 @@ async fn is_found_out(change: Change, named: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_members_that_know_each_other_by_other_names_hold_the_same() {
+async fn initial_members_with_differing_peer_names_are_consistent() {
     let mut cluster = Cluster::prepared(3, &[]);
     for number in 0..3 {
-        // As `--discovery-srv` has it: everybody knows no name but their own.
+        // As with `--discovery-srv`, each member knows only its own name.
         let name = |other| if other == number { format!("m{other}") } else { format!("host{other}") };
         let members: Vec<String> = (0..3).map(|other| format!("{}={}", name(other), cluster.peer_url(other))).collect();
         cluster.start_with(number, &[format!("--initial-cluster={}", members.join(","))]);
@@ -116,18 +116,18 @@ async fn first_members_that_know_each_other_by_other_names_hold_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_another_history_stops_serving_and_says_so() {
+async fn member_with_divergent_history_stops_serving_and_reports_it() {
     is_found_out(Change { column: "by_revision", from: b"first", to: b"worst" }, "history").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_another_lease_stops_serving_and_says_so() {
+async fn member_with_a_divergent_lease_stops_serving_and_reports_it() {
     // 600 seconds and 601.
     let change = Change { column: "leases", from: b"\x58\x02\0\0\0\0\0\0", to: b"\x59\x02\0\0\0\0\0\0" };
     is_found_out(change, "leases").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_another_role_stops_serving_and_says_so() {
+async fn member_with_a_divergent_role_stops_serving_and_reports_it() {
     is_found_out(Change { column: "meta", from: b"secret", to: b"public" }, "users and roles").await;
 }

@@ -1,4 +1,5 @@
-//! A disk that is damaged under a running member: the member says so, is not ready and lets others lead, and serves what is whole.
+//! Disk corruption under a running member: it reports it, becomes unready, gives up leadership and still serves intact
+//! data.
 
 use std::{
     fs::{self, File},
@@ -47,7 +48,7 @@ async fn fetch(url: &str) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_is_damaged_says_so_and_lets_others_lead() {
+async fn leader_with_a_corrupt_disk_reports_it_and_transfers_leadership() {
     let mut cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;
@@ -91,7 +92,7 @@ async fn a_leader_whose_disk_is_damaged_says_so_and_lets_others_lead() {
     assert_eq!(fetch(&format!("{}/readyz", cluster.client_url(successor))).await.0, 200, "the others are ready");
     let alarms = MaintenanceClient::new(cluster.channel(successor)).alarm(AlarmRequest::default()).await.unwrap();
     assert!(alarms.get_ref().alarms.is_empty(), "an alarm would stop writes everywhere: {alarms:?}");
-    // Of the two that are left the sound one leads, if not at once.
+    // Of the remaining two, the healthy one eventually leads.
     cluster.kill(successor);
     let last = (0..3).find(|number| ![victim, successor].contains(number)).unwrap();
     wait_for("the sound one to lead", || async { (cluster.leader().await == last).then_some(()) }).await;

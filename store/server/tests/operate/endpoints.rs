@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::{etcd::etcdctl, processes::Cluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stock_etcdctl_asks_every_member_by_its_url_and_moves_the_lead() {
+async fn stock_etcdctl_reaches_every_member_by_url_and_moves_the_leader() {
     if !crate::etcd::is_installed() {
         return;
     }

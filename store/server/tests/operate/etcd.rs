@@ -114,7 +114,7 @@ impl Etcd {
         dir.join("data")
     }
 
-    /// Stops it in good order, or kills it; what is left is its directory.
+    /// Stops it gracefully or kills it, leaving its directory.
     pub fn end(mut self, in_good_order: bool) -> TempDir {
         if in_good_order {
             let stopped = Command::new("kill").arg(self.child.id().to_string()).status().unwrap();

@@ -1,4 +1,4 @@
-//! Members without room: who is held up by them, and for how long.
+//! Members with full disks: what they block, and for how long.
 
 use std::{
     cell::Cell,
@@ -54,7 +54,7 @@ async fn nearly_fill(disk: &SmallDisk) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_full_disk_of_three_holds_up_nobody_and_its_member_catches_up() {
+async fn one_full_disk_of_three_blocks_nothing_and_its_member_catches_up() {
     const VALUES: u64 = 20;
     let mut cluster = Cluster::prepared(3, &[]);
     let disk = SmallDisk::mount(&cluster.data_dir(0));
@@ -85,7 +85,7 @@ async fn one_full_disk_of_three_holds_up_nobody_and_its_member_catches_up() {
     for number in 0..VALUES {
         cluster.write(1, &format!("more/{number}"), &noise(number)).await;
     }
-    // Who asks it to write is passed on.
+    // Writes sent to it are forwarded.
     wait_for("a write through the full member", || async {
         KvClient::new(full.clone()).put(put(b"passed on", b"value")).await.ok()
     })
@@ -157,7 +157,7 @@ async fn a_physical_compaction_waits_for_room_when_the_disk_runs_full_under_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_removed_takes_its_alarm_along() {
+async fn removing_a_member_clears_its_alarm() {
     let mut cluster = Cluster::prepared(3, &[]);
     (0..2).for_each(|number| cluster.start(number));
     let initial = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
@@ -168,7 +168,7 @@ async fn a_member_that_is_removed_takes_its_alarm_along() {
     let (stays, leaves) = (cluster.channel(0), cluster.channel(2));
     // Two halves of a megabyte are nearly its quota; it may not have applied the second when the third comes.
     assert!(fill(&leaves, 10).await >= 2);
-    // As in etcd, whoever exceeds its quota stops all.
+    // As in etcd, one member over its quota stops writes on all.
     refuses_for_want_of_space(&stays).await;
     let id = member_id(&leaves).await;
     cluster.kill(2);

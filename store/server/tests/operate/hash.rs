@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_hash_of_a_history_is_the_one_etcd_gives_at_every_revision() {
+async fn hash_kv_matches_etcd_at_every_revision() {
     if !crate::etcd::is_installed() {
         return;
     }
@@ -43,7 +43,7 @@ async fn the_hash_of_a_history_is_the_one_etcd_gives_at_every_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_hashes_are_the_same_at_all_members_and_the_one_of_everything_changes_with_anything() {
+async fn both_hashes_agree_across_members_and_the_full_hash_covers_everything() {
     let cluster = Cluster::new(3);
     for number in 0..3 {
         cluster.ready(number).await;

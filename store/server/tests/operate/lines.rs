@@ -1,4 +1,4 @@
-//! Members and snapshots by lines that were written for etcd and its tools.
+//! Members and snapshots with command lines written for etcd and its tools.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
 
@@ -27,7 +27,7 @@ fn is_apart(data_dir: &Path, wal_dir: &Path) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_on_a_disk_of_its_own_is_found_by_everybody() {
+async fn separate_wal_directory_is_found_by_all_commands() {
     let mut cluster = Cluster::prepared(1, &[]);
     let path = |name: &str| cluster.dir.path().join(name);
     let (disk, snapshot, restored, other_disk) = (path("disk"), path("x.db"), path("restored"), path("other"));
@@ -41,7 +41,7 @@ async fn a_log_on_a_disk_of_its_own_is_found_by_everybody() {
         cluster.client_url(0),
         snapshot.display()
     );
-    // An attempt that was killed, of a version that let everybody read.
+    // Left by a killed attempt of a version that made the file world-readable.
     let left = snapshot.with_added_extension("part");
     fs::write(&left, "").unwrap();
     fs::set_permissions(&left, fs::Permissions::from_mode(0o644)).unwrap();

@@ -1,4 +1,4 @@
-//! A cluster that is taken over becomes one cluster, and nobody loses what is written to the old one meanwhile without being told.
+//! A migration produces one cluster, and never silently loses concurrent writes to the source.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ async fn one_member_is_migrated_and_the_others_join_it() {
     play(&source.channel(0)).await;
     let mut cluster = Cluster::prepared(3, &[]);
     let arguments = arguments(&source, &cluster);
-    // What one is used to from restoring a snapshot would make three clusters of one member.
+    // The flags usual for a snapshot restore would create three single-member clusters.
     let all = format!("--initial-cluster={}", cluster.initial_cluster(0..3));
     let refused = migrate(&arguments, &[&all]).await.unwrap_err().to_string();
     assert!(refused.contains("then add the others"), "{refused}");
@@ -64,7 +64,7 @@ async fn one_member_is_migrated_and_the_others_join_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_that_is_written_to_is_not_taken_over_unless_somebody_insists() {
+async fn source_with_concurrent_writes_is_not_migrated_unless_forced() {
     let source = Cluster::new(1);
     source.ready(0).await;
     let mut kv = KvClient::new(source.channel(0));
@@ -91,7 +91,7 @@ fn is_untouched(data_dir: &Path) -> bool {
     !holds_anything && !data_dir.with_added_extension("migrate").exists()
 }
 
-/// A port that leads to another one for so many connections, and to nobody after that.
+/// A proxy port that forwards the given number of connections and then none.
 async fn way_for(connections: usize, to: u16) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -109,7 +109,7 @@ async fn way_for(connections: usize, to: u16) -> u16 {
     port
 }
 
-/// A migration whose last look at the source failed left a member that started.
+/// Regression: a migration whose final check of the source failed left a member that started.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_that_goes_away_leaves_nothing_that_starts() {
     let source = Cluster::new(1);

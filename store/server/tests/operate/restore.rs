@@ -34,7 +34,7 @@ pub async fn xebec_store(arguments: &[&str]) -> Result<(), OperateError> {
     xebec_store::command(line.store, CancellationToken::new()).await
 }
 
-/// By how much a revision is raised, unless somebody says otherwise.
+/// The default revision bump.
 const BUMP: i64 = 1_000_000_000;
 
 /// Restores every member of a cluster that is not started yet, and starts it.
@@ -94,7 +94,7 @@ async fn three_members_restored_from_one_snapshot_are_a_new_cluster_with_the_sam
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_takes_a_restored_cluster_for_the_lost_one() {
+async fn restored_cluster_is_not_mistaken_for_the_lost_one() {
     let source = Cluster::new(1);
     source.ready(0).await;
     play(&source.channel(0)).await;
@@ -186,7 +186,7 @@ async fn a_member_goes_on_where_the_only_etcd_was_stopped_and_refuses_what_may_l
     cluster.start(0);
     cluster.ready(0).await;
     assert_eq!(revision(&cluster.channel(0)).await, before + 1);
-    // An etcd that is started there by mistake begins an empty cluster, beside what is ours.
+    // An etcd started there by mistake creates an empty cluster beside Xebec's data.
     cluster.kill(0);
     let stranger = Etcd::start().await.end(true);
     for name in ["snap", "wal"] {
@@ -226,7 +226,7 @@ async fn living(channel: &Channel) -> Vec<KeyValue> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_that_gives_no_snapshot_away_is_copied_key_by_key_and_what_is_lost_is_said() {
+async fn source_without_snapshot_access_is_copied_by_key_and_losses_are_reported() {
     let source = Cluster::new(1);
     source.ready(0).await;
     let channel = source.channel(0);
@@ -308,7 +308,7 @@ async fn check_names_the_first_bad_file_of_log_and_keyspace() {
     fs::remove_file(&segment).unwrap();
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));
     assert_eq!(report.problems.len(), 1, "{report:?}");
-    // A log without the member's vote is no log to start on.
+    // A log without the member's vote must not start.
     fs::write(&segment, &sound).unwrap();
     fs::remove_file(member.join("log/state")).unwrap();
     let report = xebec_store_raft::check_data(&cluster.data_dir(0));

@@ -1,4 +1,4 @@
-//! Space: where it ends, and how compaction and defragmentation give it back.
+//! Space limits, and how compaction and defragmentation reclaim space.
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tonic::transport::Channel;
@@ -15,8 +15,8 @@ use crate::{
 
 /// Keys that a transaction overwrites, all of them at a time.
 const KEYS: usize = 125;
-/// How often. What is left to do in the background is done a hundred versions at a time, with rests in between
-/// (`store/raft/src/tidying.rs`): these twenty thousand take it seconds.
+/// The number of rounds. Background removal handles a hundred versions at a time with pauses (`store/raft/src/gc.rs`),
+/// so these twenty thousand take seconds.
 const ROUNDS: usize = 160;
 
 async fn status(channel: &Channel) -> StatusResponse {
@@ -75,7 +75,7 @@ async fn a_physical_compaction_beside_writes_is_answered_when_its_versions_are_g
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_shrink_after_a_compaction_though_nobody_writes_any_more() {
+async fn files_shrink_after_a_compaction_without_further_writes() {
     let cluster = Cluster::new(1);
     cluster.ready(0).await;
     let channel = cluster.channel(0);

@@ -29,7 +29,7 @@ use xebec_proto::etcdserverpb::{
 
 /// Longest wait for anything, generous because test machines are busy.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause between two looks at a condition that nothing announces.
+/// The poll interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Set for a process that is to be a member instead of running tests; holds its flags, one a line.
@@ -81,7 +81,8 @@ pub struct Cluster {
     pub clients: Vec<u16>,
     pub peers: Vec<u16>,
     pub members: Vec<Option<Child>>,
-    /// Added to every member's flags; a later flag does not replace an earlier one, so name only what is not set here.
+    /// Added to every member's flags. A later flag does not override an earlier one, so list only flags that are not
+    /// set here.
     pub more_flags: Vec<String>,
 }
 
@@ -132,7 +133,7 @@ impl Cluster {
         cluster
     }
 
-    /// Room for one more member: its number. Nothing is started.
+    /// Adds a slot for another member and returns its number. Nothing is started.
     pub fn add_slot(&mut self) -> usize {
         let ports = free_ports(2);
         self.clients.push(ports[0]);
@@ -227,7 +228,7 @@ impl Cluster {
         assert!(status.success());
     }
 
-    /// Waits until a member's process has ended by itself.
+    /// Waits until a member's process exits.
     pub async fn ended(&mut self, number: usize) -> ExitStatus {
         let deadline = Instant::now() + PATIENCE;
         let mut looks = interval(LOOK_AGAIN);
@@ -257,8 +258,7 @@ impl Cluster {
         }
     }
 
-    /// Writes as a client does that wants it written: whoever loses its leader leaves the fate of a put open, and the same
-    /// put once more does no harm.
+    /// Writes with retries. A put's outcome is unknown after a leader change, and repeating it is harmless.
     pub async fn write(&self, number: usize, key: &str, value: &[u8]) {
         let mut kv = KvClient::new(self.channel(number));
         while let Err(status) = kv.put(put(key.as_bytes(), value)).await {
@@ -304,7 +304,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Looks until the condition holds.
+/// Polls until the condition holds.
 pub async fn wait_for<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
     let deadline = Instant::now() + PATIENCE;
     let mut looks = interval(LOOK_AGAIN);

@@ -1,4 +1,4 @@
-//! What members tell each other in order to compare themselves, and what follows from it.
+//! The records of the consistency check, and their comparison. Field names are part of the stored JSON format.
 
 use std::collections::BTreeMap;
 
@@ -6,39 +6,39 @@ use serde::{Deserialize, Serialize};
 use xebec_store_disk::{HashRange, RangeHashes};
 use xebec_store_raft::MemberId;
 
-/// What is compared next. Builds that only compare digests know nothing of the stretch, and choose none.
+/// The leader's choice for a round. Builds that compare only digests neither read nor write `stretch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Choice {
-    /// At this revision the digests of the living data.
+    /// The revision at which digests are compared.
     pub revision: i64,
-    /// After the log entry of this choice so much of everything.
+    /// The range that is hashed, as of this record's log entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stretch: Option<HashRange>,
 }
 
-/// What a member holds.
+/// A member's results for a round.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Published {
-    /// At this revision.
+    /// The revision of the digest.
     pub revision: i64,
-    /// The digest of its living data.
+    /// The digest of its live keys.
     pub digest: u64,
-    /// What it has read; not from builds that only compare digests, nor from who could not.
+    /// Its range hashes; absent if hashing failed or the build compares only digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reading: Option<Reading>,
-    /// Whether it has met damage on its disk, so that nobody hands the lead to it for want of a sound one.
+    /// Whether it found corruption on its disk, so that it is not chosen for a leader transfer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_damaged: bool,
 }
 
-/// What a member has read of its state.
+/// A member's range hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Reading {
-    /// After this log entry, which is that of the choice.
+    /// The index of the log entry that carried the choice.
     pub index: u64,
-    /// The member's build. Another one may have the same in other bytes, and is not compared with.
+    /// The member's build. Different builds may encode the same state differently, and are not compared.
     pub version: String,
-    /// What it came to.
+    /// The hashes.
     pub sums: RangeHashes,
 }
 
@@ -48,28 +48,28 @@ impl Reading {
     }
 }
 
-/// What a comparison says of one member.
+/// The result of a comparison for one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It agrees with all that have published, or not enough have.
+    /// It agrees with all published results, or too few are published.
     Sound,
-    /// Others differ, and are fewer.
+    /// A minority of other members differs.
     OthersDiffer,
-    /// It differs from the majority, or from all with no majority anywhere.
+    /// It differs from the majority, or all have published and there is no majority.
     Differs,
 }
 
-/// A verdict and what it is about.
+/// A verdict with its details.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Comparison {
     pub verdict: Verdict,
-    /// Voters that hold the same as the member that is judged.
+    /// Number of voters that agree with this member.
     pub agreeing: usize,
-    /// What was compared, and who has what: for people.
+    /// A human-readable description of the results.
     pub found: String,
 }
 
-/// Judges `own` by what the voters have published, of which there are so many; absent ones have not published yet.
+/// Compares `own` with the results that the `voters` have published so far.
 fn verdict_of<T: Ord>(own: &T, published: &[T], voters: usize) -> Verdict {
     let mut counts: BTreeMap<&T, usize> = BTreeMap::new();
     for found in published {
@@ -82,13 +82,13 @@ fn verdict_of<T: Ord>(own: &T, published: &[T], voters: usize) -> Verdict {
     match counts.iter().find(|(_, count)| **count >= majority) {
         Some((found, _)) if *found == own => Verdict::OthersDiffer,
         Some(_) => Verdict::Differs,
-        // Nobody can be believed any more.
+        // Without a majority, no member can be trusted.
         None if published.len() == voters => Verdict::Differs,
         None => Verdict::Sound,
     }
 }
 
-/// Compares the digests of the living data at the revision that `own` is of.
+/// Compares the digests published for `own`'s revision.
 pub(super) fn compare_digests(own: &Published, published: &[(MemberId, Published)], voters: usize) -> Comparison {
     let comparable: Vec<(MemberId, u64)> =
         published.iter().filter(|(_, it)| it.revision == own.revision).map(|(id, it)| (*id, it.digest)).collect();
@@ -106,7 +106,7 @@ pub(super) fn compare_digests(own: &Published, published: &[(MemberId, Published
     }
 }
 
-/// Compares what was read of the whole state after the log entry that `own` is of.
+/// Compares the range hashes published for `own`'s log entry.
 pub(super) fn compare_readings(own: &Reading, published: &[(MemberId, Published)], voters: usize) -> Comparison {
     let readings = published.iter().filter_map(|(id, it)| Some((*id, it.reading.as_ref()?)));
     let comparable: Vec<(MemberId, &RangeHashes)> =
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_not_with_the_majority_differs() {
+    fn a_member_outside_the_majority_differs() {
         assert_eq!(verdict_of(&1, &[1, 1, 1], 3), Verdict::Sound);
         assert_eq!(verdict_of(&2, &[1, 1, 2], 3), Verdict::Differs);
         assert_eq!(verdict_of(&1, &[1, 1, 2], 3), Verdict::OthersDiffer);
@@ -154,13 +154,13 @@ mod tests {
         assert_eq!((comparison.verdict, comparison.agreeing), (Verdict::Differs, 1));
         assert_eq!(comparison.found, "after log entry 40 member a has other leases; member b has other leases");
         assert_eq!(compare_digests(&own, &others, 3).verdict, Verdict::Sound);
-        // During a rolling upgrade, and of a member that is behind.
+        // A member of another build, and a lagging member.
         let others = [(0xa, published(40, "1.1", 1)), (0xb, published(39, "1.0", 1)), (0xc, own)];
         assert_eq!(compare_readings(&reading, &others, 3).verdict, Verdict::Sound);
     }
 
     #[test]
-    fn builds_that_compare_digests_alone_are_understood_and_understand() {
+    fn records_are_compatible_with_builds_that_compare_only_digests() {
         let choice: Choice = from_str(r#"{"revision":5}"#).unwrap();
         assert_eq!(choice, Choice { revision: 5, stretch: None });
         let old: Published = from_str(r#"{"revision":9,"digest":7}"#).unwrap();

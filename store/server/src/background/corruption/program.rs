@@ -1,4 +1,4 @@
-//! Which program this is, to tell members that run another one.
+//! Identifies the running build, so that only members of the same build compare range hashes.
 
 use std::{
     fs::File,
@@ -8,17 +8,17 @@ use std::{
 
 use ring::digest::{Context, SHA256};
 
-/// The file that runs, also once an upgrade has put another one in its place (proc(5)).
+/// The running executable, even after an upgrade replaced the file (proc(5)).
 const OWN_FILE: &str = "/proc/self/exe";
-/// Bytes that are read at a time.
+/// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
-/// Bytes of the hash that are told: it has to differ between builds, not to withstand anybody.
+/// Published bytes of the hash. It only has to distinguish builds, not resist attacks.
 const HASH_BYTES: usize = 8;
 
 static OWN: LazyLock<io::Result<String>> = LazyLock::new(|| hash(File::open(OWN_FILE)?));
 
-/// A name that two members have in common if and only if they run the same build. The package's version does not do: two builds of
-/// one version may store the same in other bytes. Reads the program's file the first time, some tenths of a second.
+/// An ID that is equal exactly for equal builds. The package version is not enough: two builds of one version may
+/// encode state differently. The first call hashes the executable, which takes a few tenths of a second.
 ///
 /// # Errors
 /// If the file cannot be read.

@@ -1,4 +1,4 @@
-//! The source of a migration, and whether somebody goes on writing to it: nobody would ever see that again.
+//! Detects writes to the source during a migration, which would be lost.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use xebec_proto::{
 
 use crate::operate::{ClientFlags, Connection, OperateError, client::refused};
 
-/// Longest wait for changes that the source has made.
+/// Timeout for reading the source's changes.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// For how long a source is watched at least: a small one is copied between two writes.
+/// Minimum observation time, because a small source can be copied between two writes.
 const WATCHED_MIN: Duration = Duration::from_secs(1);
-/// Bytes of an answer that are taken: what etcd sends at once has no bound of its own.
+/// Message size limit. etcd does not bound the size of a watch response.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// etcd's way of saying "from the first key on", and "to the last".
+/// As `key` and `range_end`, selects all keys.
 const EVERYTHING: &[u8] = b"\0";
 
-/// A source that is expected to stand still.
+/// A source that must not change.
 pub(super) struct Source {
-    /// Reaches one of its members only: another one may be behind.
+    /// Pinned to one member, because another may lag.
     pub client: ClientFlags,
-    /// Up to this revision nobody has written since the beginning.
+    /// No write was seen up to this revision.
     unchanged_until: i64,
     began: Instant,
 }
@@ -40,14 +40,14 @@ impl Source {
         Ok(Source { client: ClientFlags { endpoints: vec![endpoint], ..client }, unchanged_until, began })
     }
 
-    /// Waits until the source was watched for long enough to look at it for the last time.
+    /// Waits until the minimum observation time has passed.
     pub async fn wait_minimum(&self) {
         sleep_until(self.began + WATCHED_MIN).await;
     }
 
-    /// The first change since the beginning that somebody made, if there is one.
+    /// Describes the first client write since the start, if there was one.
     pub async fn first_write(&mut self) -> Result<Option<String>, OperateError> {
-        // Anew: tokens do not live as long as a large snapshot takes.
+        // Reconnect: the token may have expired during a large snapshot.
         let (endpoint, connection) = self.client.connect().await?;
         let now = revision(&endpoint, &connection).await?;
         if now <= self.unchanged_until {
@@ -65,7 +65,7 @@ impl Source {
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The stream of requests stays open, or else the answers end.
+        // Keep the request stream open, or the response stream ends.
         let requests = stream::iter([request]).chain(stream::pending());
         let mut client = WatchClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answers = client.watch(requests).await;
@@ -90,7 +90,7 @@ impl Source {
     }
 }
 
-/// The revision with everything that was acknowledged.
+/// The current revision, read linearizably.
 async fn revision(endpoint: &str, connection: &Connection) -> Result<i64, OperateError> {
     let request = RangeRequest { key: Bytes::from_static(EVERYTHING), keys_only: true, ..RangeRequest::default() };
     let answer = KvClient::new(connection.clone()).range(request).await;
@@ -98,8 +98,8 @@ async fn revision(endpoint: &str, connection: &Connection) -> Result<i64, Operat
     Ok(answer.header.unwrap_or_default().revision)
 }
 
-/// What a change is, for people, if somebody made it. A key that goes with its lease, as events of Kubernetes do by the hour, goes
-/// from the new member as well.
+/// Describes a client's write. Deletions of leased keys, such as expiring Kubernetes events, are ignored: they expire
+/// on the new member too.
 fn write(event: &Event) -> Option<String> {
     let is_deletion = event.r#type == i32::from(EventType::Delete);
     if is_deletion && event.prev_kv.as_ref().is_some_and(|before| before.lease != 0) {
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_with_its_lease_was_written_by_nobody() {
+    fn a_deletion_by_lease_expiry_is_not_a_write() {
         let change = |kind: EventType, lease_before: i64| Event {
             r#type: kind.into(),
             kv: Some(KeyValue { key: "a".into(), mod_revision: 7, ..KeyValue::default() }),

@@ -14,7 +14,7 @@ use crate::members::{MemberStep, Who};
 use crate::services::NOBODY;
 use crate::step::Step;
 
-/// None of them is there, so that nobody takes their alarms back but who raised them.
+/// None of these members exists, so only the client that raised their alarms clears them.
 const ALARMED: [u64; 2] = [NOBODY, NOBODY + 1];
 const EVERYBODY: [Who; 3] = [Who::Itself, Who::Learner, Who::Nobody];
 /// No version, or one that is too far away for any server.
@@ -47,7 +47,7 @@ impl Generator {
         AlarmRequest { action: action.into(), member_id, alarm: alarm.into() }
     }
 
-    /// Nothing here begins one: etcd lowers the cluster's version a while later, Xebec at once.
+    /// Never starts a downgrade: etcd lowers the cluster version after a delay, Xebec immediately.
     fn downgrade(&mut self) -> DowngradeRequest {
         let action = *self.random.pick(&[DowngradeAction::Validate, DowngradeAction::Enable]);
         DowngradeRequest { action: action.into(), version: (*self.random.pick(&NO_VERSIONS)).to_owned() }

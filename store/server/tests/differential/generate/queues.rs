@@ -18,7 +18,7 @@ pub(super) fn opening() -> impl Iterator<Item = (usize, Step)> {
 
 impl Generator {
     pub(super) fn queue_step(&mut self) -> Step {
-        // Mostly one that is there. None is no choice here: the server's own would be in the name of a key.
+        // Usually an existing lease. Never none, since a server-chosen ID would appear in a key.
         let lease =
             if self.random.percent(90) { LEASES[self.random.below(GRANTED)] } else { *self.random.pick(&LEASES) };
         let value = *self.random.pick(&VALUES);
@@ -30,7 +30,7 @@ impl Generator {
             15..17 => Step::Queue(QueueStep::Resign { lease }),
             17 => Step::Queue(QueueStep::Observe),
             18 => Step::Call(AnyCall::new(LeaderRequest { name: ELECTION.into() })),
-            // Who loses the lease loses the place.
+            // Losing the lease loses the place in the queue.
             _ => Step::Revoke(lease),
         }
     }

@@ -1,4 +1,4 @@
-//! Users, roles and permissions at random, and requests in the name of whoever a client is.
+//! Random users, roles and permissions, and requests as each client's current user.
 
 use bytes::Bytes;
 use xebec_proto::{
@@ -24,7 +24,7 @@ const RANGES: [(&str, &str); 4] = [("a", "b"), ("b", "c"), ("c", ""), ("d", "\0"
 const KINDS: [Type; 3] = [Type::Read, Type::Write, Type::Readwrite];
 
 fn add_user(name: &str) -> AuthUserAddRequest {
-    // Somebody with a certificate, here without one.
+    // A certificate-only user, here without a certificate.
     let options = (name == "cert").then_some(UserAddOptions { no_password: true });
     AuthUserAddRequest { name: name.into(), password: PASSWORD.into(), options, ..Default::default() }
 }
@@ -38,7 +38,7 @@ fn permit(role: &str, kind: Type, (key, range_end): (&'static str, &'static str)
     AuthRoleGrantPermissionRequest { name: role.into(), perm: Some(perm) }
 }
 
-/// Somebody may do everything, somebody something, and authentication is on.
+/// One admin, one restricted user, and authentication enabled.
 pub(super) fn opening() -> impl Iterator<Item = (usize, Step)> {
     fn call(request: impl Call + Clone + 'static) -> (usize, Step) {
         (ROOT, Step::Call(AnyCall::new(request)))
@@ -63,7 +63,7 @@ pub(super) fn opening() -> impl Iterator<Item = (usize, Step)> {
     .into_iter()
 }
 
-/// A range as it must be for etcd to say who may read it: one that ends before it begins has no place in its tree of permissions.
+/// Fixes a range so that etcd can authorize it: an inverted range has no place in its permission tree.
 fn mend(key: &Bytes, range_end: &mut Bytes) {
     if range_end.as_ref() != b"\0" && *range_end <= *key {
         range_end.clear();
@@ -95,7 +95,7 @@ impl Generator {
         match self.random.below(kinds) {
             0..2 => AnyCall::new(add_user(user)),
             2 => AnyCall::new(AuthUserDeleteRequest { name: user.into() }),
-            // Whoever cleans up signs in as root.
+            // Cleanup authenticates as root.
             3 if user != "root" => {
                 let password = (*self.random.pick(&PASSWORDS)).to_owned();
                 AnyCall::new(AuthUserChangePasswordRequest { name: user.into(), password, ..Default::default() })
@@ -119,7 +119,7 @@ impl Generator {
         }
     }
 
-    /// A step on keys or leases, taken by whoever can take it alike in all versions.
+    /// A step on keys or leases, by a client for which all etcd versions behave the same.
     pub(super) fn permitted(&self, client: usize, step: Step) -> (usize, Step) {
         let asks_all = self.version >= (3, 7);
         match step {
@@ -146,15 +146,15 @@ impl Generator {
                 mend(&create.key, &mut create.range_end);
                 (client, Step::User(UserStep::Watch(create)))
             }
-            // Streams that were opened before there were users have nobody who may watch.
+            // Streams opened before users existed are anonymous and may not watch.
             Step::CancelWatch { .. } | Step::Progress { .. } => (client, Step::Settle),
-            // Before 3.7 leases and compactions are anybody's.
+            // Before 3.7, leases and compactions need no permission.
             _ => (if asks_all { client } else { ROOT }, step),
         }
     }
 }
 
-/// Before 3.7 nobody asks who may run a nested transaction, nor who may see the value before or join a lease in one.
+/// Before 3.7, nested transactions are not authorized, including prev_kv and lease attachments in them.
 fn mend_txn(txn: &mut TxnRequest, asks_all: bool) {
     txn.compare.iter_mut().for_each(|compare| mend(&compare.key, &mut compare.range_end));
     for ops in [&mut txn.success, &mut txn.failure] {

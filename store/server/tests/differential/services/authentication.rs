@@ -76,7 +76,7 @@ pub async fn life(caller: &mut Caller) {
         keys(caller).await;
         watches(caller).await;
         administration(caller).await;
-        // Earlier versions ask nobody who they are here; the last releases of 3.5 and 3.6 do as well.
+        // Earlier versions do not authenticate this call, except the last releases of 3.5 and 3.6.
         if caller.etcd >= (3, 7) {
             leases(caller).await;
             the_rest(caller).await;
@@ -129,7 +129,7 @@ async fn roles(caller: &mut Caller) {
     for (key, range_end) in [("", ""), ("", "\0"), ("b", "a"), ("b", "b")] {
         caller.call_since((3, 6), permit("app", Type::Read, key, range_end)).await;
     }
-    // 3.4 stops at this one.
+    // 3.4 crashes on this one.
     caller.call_since((3, 6), AuthRoleGrantPermissionRequest { name: "app".into(), perm: None }).await;
     for (role, key, range_end) in [("app", "x", "\0"), ("app", "x", "\0"), ("app", "a/", ""), ("none", "x", "")] {
         let request =
@@ -152,7 +152,7 @@ async fn roles_of_users(caller: &mut Caller) {
         caller.call(revoke(user, role)).await;
     }
     caller.call(AuthUserGetRequest { name: "ann".into() }).await;
-    // Whoever has a role loses it with the role.
+    // Deleting a role revokes it from its users.
     for role in ["other", "other"] {
         caller.call(AuthRoleDeleteRequest { role: role.into() }).await;
     }
@@ -180,7 +180,7 @@ async fn keys(caller: &mut Caller) {
     for key in ["a/2", "conf", "drop", ""] {
         caller.call(put(key.as_bytes(), b"v")).await;
     }
-    // The value before is for those who may read it.
+    // prev_kv requires read permission.
     caller.call(PutRequest { prev_kv: true, ..put(b"drop", b"v") }).await;
     for lease in [SECRET_LEASE, OPEN_LEASE, NO_LEASE] {
         caller.call(PutRequest { lease, ..put(b"a/3", b"v") }).await;
@@ -316,7 +316,7 @@ async fn changes(caller: &mut Caller, root: Option<String>, ann: Option<String>)
     caller.call(get(b"a/1")).await;
     caller.token = root;
     caller.call(AuthDisableRequest {}).await;
-    // Whoever still sends a token is not asked for it.
+    // A token that is still sent is ignored.
     caller.call_since((3, 6), get(b"a/1")).await;
     caller.token = None;
     caller.call(get(b"a/1")).await;
@@ -324,7 +324,7 @@ async fn changes(caller: &mut Caller, root: Option<String>, ann: Option<String>)
     caller.call_since((3, 5), AuthStatusRequest {}).await;
 }
 
-/// A signed token says of which users and roles it knew.
+/// A signed token carries its auth revision.
 pub async fn old_tokens(caller: &mut Caller) {
     for name in ["root", "ann"] {
         caller.call(user(name, "pw")).await;

@@ -19,7 +19,7 @@ async fn grant(caller: &mut Caller, leases: &[i64]) {
     }
 }
 
-/// Waits until two stand in the queue: who holds, and who waits.
+/// Waits until the queue has a holder and a waiter.
 async fn somebody_waits(caller: &Caller, prefix: &str) {
     let range = RangeRequest { range_end: format!("{prefix}\u{7f}").into(), ..get(prefix.as_bytes()) };
     wait_for("a queue", || async {
@@ -89,7 +89,7 @@ pub async fn elections(caller: &mut Caller) {
     caller.call(campaign(NO_LEASE, "x")).await;
     let won = caller.call(campaign(0x201, "one")).await;
     let leader = won.and_then(|won| won.leader).unwrap();
-    // Who leads already may campaign again, which proclaims a new value.
+    // The current leader may campaign again, which proclaims a new value.
     for value in ["one", "uno"] {
         caller.call(campaign(0x201, value)).await;
     }

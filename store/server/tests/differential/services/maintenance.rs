@@ -1,4 +1,4 @@
-//! Maintenance, and what alarms refuse meanwhile.
+//! Maintenance calls, and what active alarms reject.
 
 use sha2::{Digest, Sha256};
 use tonic::Response;
@@ -72,7 +72,7 @@ pub async fn upkeep(caller: &mut Caller) {
     caller.call(get(b"a")).await;
 }
 
-/// Nothing here begins a downgrade: etcd lowers the cluster's version a while later, Xebec at once.
+/// Never starts a downgrade: etcd lowers the cluster version after a delay, Xebec immediately.
 pub async fn downgrades(caller: &mut Caller) {
     let request = |action: DowngradeAction, version: &str| DowngradeRequest {
         action: action.into(),
@@ -97,7 +97,7 @@ fn alarm(action: AlarmAction, member_id: u64, alarm: AlarmType) -> AlarmRequest 
     AlarmRequest { action: action.into(), member_id, alarm: alarm.into() }
 }
 
-/// What clients want while an alarm is on.
+/// Client requests during an alarm.
 async fn requests(caller: &mut Caller) {
     let delete = |key: &'static str| DeleteRangeRequest { key: key.into(), ..Default::default() };
     caller.call(put(b"new", b"v")).await;

@@ -1,4 +1,4 @@
-//! Members, as a lone one lists, adds and loses them.
+//! Listing, adding and removing members on a single-member cluster.
 
 use xebec_proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
