@@ -1,4 +1,4 @@
-//! Where blocking work runs.
+//! Runs blocking work, deterministically in the simulator.
 
 use std::{
     thread,
@@ -10,11 +10,11 @@ use tokio::{
     task::{self, JoinError},
 };
 
-/// Runs work that may wait for the disk where it holds up nobody. A runtime of one thread, as the simulator gives each
-/// member, has no such place: there it runs at once, so that a seed replays exactly.
+/// Runs work that may block on the disk on a blocking thread. On a current-thread runtime, as in the simulator, it runs
+/// inline so that a seed replays exactly.
 ///
 /// # Errors
-/// If the work panicked, or the runtime shuts down.
+/// If the work panicked or the runtime is shutting down.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return Ok(work());
@@ -22,13 +22,13 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     task::spawn_blocking(work).await
 }
 
-/// What long work calls now and then to let other threads have its core, for `patience` from now. After that it does nothing: the work must
-/// end also where no core is ever free.
+/// Returns a callback that long-running work calls periodically to yield its core. After `patience` it stops yielding,
+/// so that the work also finishes on a saturated machine.
 ///
-/// A write wakes threads many times on its way, and where cores are few, each would wait for the work's end. A thread of low priority would not
-/// do: it could be put aside for long while it holds one of RocksDB's locks, and under load it would never finish.
+/// A write wakes several threads in turn, and with few cores each would wait for the long work. A low-priority thread
+/// is no alternative: it could be descheduled while holding a RocksDB lock, and would starve under load.
 pub fn periodic_yield(patience: Duration) -> impl FnMut() {
-    // The machine's time, also in a simulation: it decides who runs first, and nothing that can be observed there.
+    // Real time, even in the simulator: it affects only thread scheduling, which is not observable there.
     let begun = Instant::now();
     move || {
         if begun.elapsed() < patience {
@@ -37,7 +37,7 @@ pub fn periodic_yield(patience: Duration) -> impl FnMut() {
     }
 }
 
-/// As [`blocking`], for work that nobody waits for: also where there is no runtime.
+/// Like [`blocking`], without waiting for the result. Also works outside a runtime.
 pub(crate) fn detached(work: impl FnOnce() + Send + 'static) {
     match Handle::try_current() {
         Ok(handle) if handle.runtime_flavor() != RuntimeFlavor::CurrentThread => drop(handle.spawn_blocking(work)),

@@ -1,4 +1,4 @@
-//! Why the replicated store could not do something.
+//! Errors of requests and of startup.
 
 use std::path::PathBuf;
 
@@ -6,25 +6,26 @@ use xebec_store_log::LogError;
 
 use crate::types::MemberId;
 
-/// A request did not get an answer from the cluster. What the state machine itself refuses is not among these.
+/// A request got no result from the cluster. Rejections by the state machine are not failures.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RequestFailure {
-    /// Nobody led the cluster for as long as the request may take. Nothing happened.
+    /// No leader was elected within the request timeout. The request had no effect.
     #[error("no leader")]
     NoLeader,
-    /// The leader changed while the request was under way: it may or may not have happened.
+    /// The leader changed while the request was in flight. It may or may not have been applied.
     #[error("leader changed")]
     LeaderChanged,
-    /// The request took too long: it may or may not have happened, or will still happen.
+    /// The request timed out. It may have been applied, or may still be.
     #[error("request timed out")]
     Timeout,
-    /// As [`Self::Timeout`]; this member was elected soon after the request came, which the leader before it may have lost.
+    /// Like [`Self::Timeout`]; this member was elected soon after the request arrived, so the previous leader may have
+    /// lost it.
     #[error("request timed out, possibly due to previous leader failure")]
     TimeoutDueToLeaderFail,
-    /// As [`Self::Timeout`]; meanwhile this member had no connection to its leader, or as the leader to a majority.
+    /// Like [`Self::Timeout`]; meanwhile this member lost its connection to the leader or, as leader, to a quorum.
     #[error("request timed out, possibly due to connection lost")]
     TimeoutDueToConnectionLost,
-    /// Too many requests wait. Nothing happened.
+    /// Too many requests are queued. The request had no effect.
     #[error("too many requests")]
     TooManyRequests,
     /// This member has stopped.
@@ -33,7 +34,7 @@ pub enum RequestFailure {
     /// This member is not the leader, and the request is for the leader only.
     #[error("not leader")]
     NotLeader,
-    /// The member asked for does not exist.
+    /// The requested member does not exist.
     #[error("member {0:x} is unknown")]
     UnknownMember(MemberId),
     /// A message could not be encoded or decoded.
@@ -44,13 +45,13 @@ pub enum RequestFailure {
 /// A member could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The Raft log.
+    /// The Raft log failed to open.
     #[error("raft log: {0}")]
     Log(#[from] LogError),
-    /// The keyspace.
+    /// The keyspace failed to open.
     #[error("keyspace: {0}")]
     Keyspace(#[from] xebec_store_disk::DiskError),
-    /// The log has entries, but not the member's vote.
+    /// The log has entries, but the vote file is missing.
     #[error(
         "{}: the vote file is missing, so this member could vote twice in a term; restore the file, or remove \
          this member, empty its data directory and add it again",
@@ -94,13 +95,13 @@ pub enum StartError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// The flags contradict each other.
     #[error("{0}")]
     Config(String),
-    /// openraft refused to start.
+    /// openraft failed to start.
     #[error("raft: {0}")]
     Raft(String),
 }

@@ -1,5 +1,4 @@
-//! Entrances for `fuzz/`: every decoder of this crate that takes bytes from another member or from the disk, as it
-//! is used, without a member around it.
+//! Entry points for `fuzz/`: this crate's decoders of peer and disk input, without a running member.
 
 use std::{
     collections::BTreeMap,
@@ -45,8 +44,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub struct WireKind {
     /// Its name.
     pub name: &'static str,
-    /// Decodes a value, and encodes and decodes it again: `None` if the bytes are refused, else whether both
-    /// encodings were the same.
+    /// Decodes, re-encodes and decodes a value: `None` if the input is rejected, otherwise whether the encodings are
+    /// equal.
     pub read: fn(&[u8]) -> Option<bool>,
 }
 
@@ -57,13 +56,13 @@ fn read<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<bool> {
     Some(wire::encode(&copy).is_ok_and(|copied| copied == again))
 }
 
-/// The same for messages around such values.
+/// The same round trip for protobuf messages.
 fn read_message<M: Message + Default + PartialEq>(bytes: &[u8]) -> Option<bool> {
     let message = M::decode(bytes).ok()?;
     Some(M::decode(&*message.encode_to_vec()).is_ok_and(|copy| copy == message))
 }
 
-/// All of them.
+/// All value kinds.
 pub const WIRE_KINDS: [WireKind; 21] = [
     WireKind { name: "Command", read: read::<Command> },
     WireKind { name: "Outcome", read: read::<Outcome> },
@@ -119,13 +118,13 @@ fn entries(commands: &[Command]) -> Vec<Entry> {
     entries
 }
 
-/// The place of a kind in [`WIRE_KINDS`], and the bytes of a sound value.
+/// An index into [`WIRE_KINDS`], and a valid encoded value.
 pub type WireSeed = (u16, Vec<u8>);
 
-/// Sound values to begin with.
+/// Valid values for the seed corpus.
 ///
 /// # Errors
-/// What cannot be encoded.
+/// If a value cannot be encoded.
 pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::error::Error>> {
     let vote = Vote::new(3, 1);
     let mut seeds = Vec::new();
@@ -164,10 +163,10 @@ pub fn wire_seeds(commands: &[Command]) -> Result<Vec<WireSeed>, Box<dyn std::er
     Ok(seeds)
 }
 
-/// Encoded entries as the log's records hold them, from index 0 on.
+/// Encoded entries as stored in log records, from index 0.
 ///
 /// # Errors
-/// What cannot be encoded.
+/// If an entry cannot be encoded.
 pub fn log_payloads(commands: &[Command]) -> Result<Vec<Vec<u8>>, String> {
     let encode = |entry: Entry| {
         let mut payload = Vec::new();
@@ -176,10 +175,10 @@ pub fn log_payloads(commands: &[Command]) -> Result<Vec<Vec<u8>>, String> {
     entries(commands).into_iter().map(encode).collect()
 }
 
-/// Opens a log, reads all of it, and decodes the vote and the ids that it keeps, as a member does when it starts.
+/// Opens a log, reads all entries, and decodes its vote and log IDs, as at startup.
 ///
 /// # Errors
-/// What the log says, in words.
+/// The log's error, as text.
 pub fn read_log(files: Arc<dyn Files>, dir: &Path) -> Result<u64, String> {
     let text = |error: &dyn std::error::Error| error.to_string();
     let options = LogOptions { dir: dir.to_owned(), segment_bytes_max: 1 << 16, cache_bytes_max: 0 };
@@ -211,10 +210,10 @@ fn checkpoint(files: &[(&str, &[u8])]) -> Checkpoint {
     Checkpoint { position: None, membership: None, revision: xebec_store_core::Revision(1), files }
 }
 
-/// A sound snapshot between members, as its parts.
+/// The parts of a valid peer snapshot.
 ///
 /// # Errors
-/// What cannot be encoded.
+/// If a part cannot be encoded.
 pub fn snapshot_parts() -> Result<Vec<SnapshotPart>, Box<dyn std::error::Error>> {
     let contents: [(&str, &[u8]); 2] = [("000001.sst", b"first"), ("CURRENT", b"MANIFEST-000001\n")];
     let manifest = SnapshotManifest {
@@ -232,10 +231,10 @@ pub fn snapshot_parts() -> Result<Vec<SnapshotPart>, Box<dyn std::error::Error>>
     Ok(parts)
 }
 
-/// Receives a snapshot into a directory that is made for it, and removes it again.
+/// Receives a snapshot into a new directory, then removes it.
 ///
 /// # Errors
-/// Why it is refused.
+/// Why the snapshot is rejected.
 pub async fn receive_snapshot(
     parts: impl Stream<Item = Result<SnapshotPart, Status>> + Unpin,
     dir: PathBuf,

@@ -1,4 +1,4 @@
-//! What keeps log and keyspace short, and the keys counted.
+//! Background cleanup: purges the Raft log, removes compacted versions and builds the count index.
 
 use std::{error::Error, future::poll_fn, io, time::Duration};
 
@@ -13,24 +13,25 @@ use crate::{
     types::TypeConfig,
 };
 
-/// Longest time from one step of removing old versions to the next, so that writes get the processor and the disk: a step takes about
-/// one millisecond of both. With 8 ms, three members on two cores kept a third of a core busy for nothing that anybody waits for.
+/// Maximum interval between removal steps. A step takes about a millisecond of CPU and disk, which writes also need. At
+/// 8 ms, three members on two cores spent a third of a core on it.
 const CLEANING_PERIOD_MAX: Duration = Duration::from_millis(50);
-/// Within this time what was compacted should be removed: before kube-apiserver compacts again, which it does every five minutes. Where that
-/// is much, steps follow each other sooner, so that versions do not come faster than they go.
+/// Target time for removing a compaction's versions: before kube-apiserver compacts again, every five minutes. A large
+/// backlog shortens the step interval, so that removal keeps up.
 const CLEANING_GOAL: Duration = Duration::from_secs(240);
-/// For so long at most a step gives way to other threads. Then it runs to its end: where no core is ever free, versions must go, too.
+/// How long a step yields to other threads. It then runs to completion, so that removal also progresses on a saturated
+/// machine.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(10);
-/// From one step of a client's physical compaction to the next while there are writes: a step's millisecond leaves them most of a core.
+/// Step interval of a physical compaction under concurrent writes. It leaves them most of a core.
 const AWAITED_PERIOD: Duration = Duration::from_millis(8);
-/// How long a client's physical compaction waits for a single step. RocksDB takes writes again 5 s after a full disk has room, or 10.
+/// Timeout of one step of a physical compaction. RocksDB accepts writes again 5 to 10 s after disk space returns.
 const AWAITED_STEP_TIMEOUT: Duration = Duration::from_secs(30);
-/// So many versions removed are worth a flush of their own. Fewer wait for the next one.
+/// Removed versions that justify a flush. Fewer wait for the next regular one.
 const CLEANED_VERSIONS_FLUSHED: u64 = 10_000;
-/// Pause between two blocks of keys that are counted. One takes about as long to read where values have 1 KiB: after a start,
-/// 20 GB are counted in a few minutes, and the disk is left to others for half of that time.
+/// Pause between counting two blocks of keys. With 1 KiB values a block takes about as long to read, so 20 GB are
+/// counted in a few minutes with the disk idle half the time.
 const COUNTING_REST: Duration = Duration::from_millis(10);
-/// How long making the keyspace durable may take.
+/// Timeout for making the keyspace durable.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Purges the Raft log, removes compacted versions and maintains the count index.
@@ -71,7 +72,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Makes the keyspace durable and shortens the log soon, for the space that gives.
+    /// Requests a keyspace flush and a log purge, to free disk space.
     pub fn purge_log_soon(&self) {
         self.node.machine().log_grown.notify_one();
     }
@@ -81,7 +82,7 @@ impl GarbageCollector {
         let (mut flushed, mut pace) = (0, Pace::EASY);
         loop {
             let keyspace = self.node.keyspace();
-            // Whoever waits for space has no writes that could be held up.
+            // Under NOSPACE there are no writes to delay, and clients are waiting for the space.
             let is_awaited = keyspace.view().alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
             pace.keep_up_with(keyspace.revisions_to_clean());
             let patience = if is_awaited { Duration::ZERO } else { pace.period(COMPACTION_STEP_EVENTS_MAX) };
@@ -91,7 +92,7 @@ impl GarbageCollector {
                 Ok(CompactionStep::More { looked_at, .. }) => sleep_until(begun + pace.period(looked_at)).await,
                 Ok(CompactionStep::Done) => {
                     pace = Pace::EASY;
-                    // What a physical compaction has removed counts, too.
+                    // Includes versions removed by a physical compaction.
                     let removed = keyspace.removed_versions();
                     if removed - flushed >= CLEANED_VERSIONS_FLUSHED {
                         flushed = removed;
@@ -107,13 +108,14 @@ impl GarbageCollector {
         }
     }
 
-    /// Removes all old versions, for whoever has asked for a physical compaction. Writes go first: it rests after each step beside which there was
-    /// one. Only where nobody has written at all does it also have the tables written anew, which gives their space back at once and not in
-    /// RocksDB's own time. etcd promises the removal and no space (`CompactionRequest.physical` in its `rpc.proto`).
+    /// Removes all compacted versions for a physical compaction. Writes have priority: it pauses after each step that
+    /// ran concurrently with one. Only if there were no writes at all does it also run a RocksDB compaction to free the
+    /// space at once. etcd promises only the removal (`CompactionRequest.physical` in its `rpc.proto`).
     ///
     /// # Errors
-    /// [`io::ErrorKind::TimedOut`] if a step has waited half a minute for the disk or for room on it, [`io::ErrorKind::StorageFull`] if the
-    /// member stops meanwhile, and the disk's. The compaction stands in any case, and what is left is removed at the usual pace.
+    /// [`io::ErrorKind::TimedOut`] if a step waited 30 s for the disk or for space, [`io::ErrorKind::StorageFull`] if
+    /// the member stops meanwhile, or the disk's error. The compaction stays in effect, and the rest is removed in the
+    /// background.
     pub async fn clean_keyspace_now(&self) -> io::Result<()> {
         let revision = || self.node.keyspace().view().current_revision();
         let begun_at = revision();
@@ -135,7 +137,8 @@ impl GarbageCollector {
         Ok(())
     }
 
-    /// The log is left as it is: shortening it reads all new tables and holds appends for a few fsyncs, and frees nothing that was compacted.
+    /// Flushes without purging the log. A purge would checksum all new SST files and delay appends for a few fsyncs,
+    /// and frees no compacted data.
     async fn flush_removals(&self) {
         let keyspace = self.node.keyspace().clone();
         if let Ok(Err(error)) = blocking(move || keyspace.flush_removals()).await {
@@ -143,7 +146,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Removes some old versions. Like every write to the keyspace it waits where the disk is full.
+    /// Runs one removal step. Like every keyspace write, it waits while the disk is full.
     async fn clean_step(&self, patience: Duration) -> io::Result<CompactionStep> {
         let attempt = || {
             let machine = self.node.machine().clone();
@@ -156,14 +159,14 @@ impl GarbageCollector {
         self.node.machine().space_waiters.wait_for_space(attempt).await
     }
 
-    /// Counts keys block by block, after a start all of them, so that no Range has to.
+    /// Counts keys block by block for the count index, all of them after a start, so that Ranges do not have to.
     pub async fn count_keys(self) {
         loop {
             let keyspace = self.node.keyspace().clone();
             poll_fn(|context| keyspace.poll_uncounted(context)).await;
             match blocking(move || keyspace.count_block()).await {
                 Ok(Ok(())) => {}
-                // It says so once, and has nothing more to count until a checkpoint takes the damaged files' place.
+                // Logged once: counting stays off until a snapshot replaces the corrupt files.
                 Ok(Err(error)) => tracing::error!(%error, "failed to build the count index; range counts may be slow"),
                 Err(error) => {
                     tracing::error!(%error, "count index task stopped; range counts may be slow");
@@ -175,22 +178,22 @@ impl GarbageCollector {
     }
 }
 
-/// How soon steps follow each other. It does not slacken before all is removed: a pace that went by what is left would have to begin several
-/// times as fast to end in time, and writes feel the fastest.
+/// The pace of removal. It never slows before the backlog is gone. A pace proportional to the remainder would have to
+/// start several times faster, and write latency suffers from the peak.
 struct Pace {
-    /// The time that one change may take.
+    /// The time budget per change.
     for_change: Duration,
 }
 
 impl Pace {
     const EASY: Pace = Pace { for_change: CLEANING_PERIOD_MAX };
 
-    /// So many revisions are to go.
+    /// Speeds up, if needed, for a backlog of `revisions`.
     fn keep_up_with(&mut self, revisions: u64) {
         self.for_change = self.for_change.min(CLEANING_GOAL.div_f64(revisions.max(1) as f64));
     }
 
-    /// How long from the beginning of a step that looks at so many changes to that of the next.
+    /// The interval from the start of a step of `changes` to the start of the next.
     fn period(&self, changes: usize) -> Duration {
         self.for_change.mul_f64(changes as f64).min(CLEANING_PERIOD_MAX)
     }
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn much_is_removed_in_time_at_an_even_pace() {
+    fn a_large_backlog_is_removed_in_time_at_an_even_pace() {
         // The second is five minutes of 30,000 puts a second, and the third has values of 100 kB.
         for (revisions, changes) in [(1_000_000, 100), (9_000_000, 100), (30_000, 3)] {
             let mut pace = Pace::EASY;
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_removed_at_ease_until_much_is_added() {
+    fn a_small_backlog_is_removed_slowly_until_it_grows() {
         let mut pace = Pace::EASY;
         assert_eq!(period(&mut pace, 0, 100), CLEANING_PERIOD_MAX);
         assert_eq!(period(&mut pace, 4_000, 1), CLEANING_PERIOD_MAX);

@@ -1,4 +1,4 @@
-//! What a checker of Raft's invariants looks at. Nothing here changes anything.
+//! Read-only access to the log, for checkers of Raft's invariants.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,7 +14,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// A log entry, to be compared with other members'.
 #[derive(Debug, Clone)]
 pub struct LoggedEntry {
-    /// Its place.
+    /// Its log index.
     pub index: u64,
     /// The term of the leader that proposed it.
     pub term: u64,
@@ -22,15 +22,14 @@ pub struct LoggedEntry {
     pub digest: u32,
     /// The commands in it.
     pub commands: Arc<[Command]>,
-    /// Everyone in the membership that it is, if it is one.
+    /// All members, if the entry is a membership.
     pub members: Option<BTreeSet<MemberId>>,
 }
 
-/// Entries of this member's log from `from` on, flushed or not, up to about a megabyte of them. Purged ones are
-/// left out. Blocks on the disk for old ones.
+/// Up to about 1 MiB of log entries from index `from`, flushed or not, skipping purged ones. May block on the disk.
 ///
 /// # Errors
-/// What the log says, in words.
+/// The log's error, as text.
 pub(crate) fn logged(log: &Log<StoredEntry>, from: u64) -> Result<Vec<LoggedEntry>, String> {
     let entries = log.read(from..u64::MAX, READ_BYTES_MAX).map_err(|error| error.to_string())?;
     let logged = entries.into_iter().map(|stored| {

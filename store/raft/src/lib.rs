@@ -1,12 +1,12 @@
-//! The keyspace, replicated: openraft bound to the log, the keyspace and the peers.
+//! The replicated keyspace: openraft bound to the Raft log, the keyspace and the peers.
 //!
-//! [`start`] opens a member's data and runs it; [`Member`] is the handle for everything else: proposals
-//! ([`Member::propose`], batched), linearizable reads ([`Member::linearizable`], sharing a read index), leases, and the
-//! keyspace itself. Any member serves any request: what only the leader can do is forwarded over the peer services
-//! ([`PeerService`]). Raft has a runtime of its own, so that no load on the client port delays a heartbeat.
+//! [`start`] opens a member's data and runs it. [`Member`] is the handle for batched proposals ([`Member::propose`]),
+//! linearizable reads ([`Member::linearizable`]), leases, membership and the keyspace. Any member serves any request,
+//! and forwards what only the leader can do over the peer services ([`PeerService`]). Raft has its own runtime, so that
+//! client load cannot delay a heartbeat.
 //!
-//! One direction: propose, append, commit, apply (pure, `xebec-store-core`), commit to the keyspace, publish to the
-//! [`Feed`], answer.
+//! A write is proposed, appended, committed, applied (by the pure `xebec-store-core`), written to the keyspace,
+//! published to the [`Feed`] and answered. `docs/internals/store.md` describes the modules and their layering.
 
 mod blocking;
 mod cluster;

@@ -26,12 +26,12 @@ use crate::{
 #[derive(Clone)]
 pub struct Member(pub(crate) Arc<Components>);
 
-/// What this member knows about itself and the cluster.
+/// A member's Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// The current term.
     pub term: u64,
-    /// Who leads, if that is known.
+    /// The leader, if known.
     pub leader: Option<MemberId>,
     /// Index of the last entry in the log.
     pub last_index: u64,
@@ -39,9 +39,9 @@ pub struct MemberStatus {
     pub committed_index: u64,
     /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Whether this member does not vote.
+    /// Whether this member is a learner.
     pub is_learner: bool,
-    /// Why the member has stopped by itself: Raft met an error, or the member is one no longer.
+    /// Why the member stopped on its own: a fatal Raft error, or its removal.
     pub failed: Option<String>,
 }
 
@@ -202,25 +202,25 @@ impl Member {
         self.0.gc.clean_keyspace_now().await
     }
 
-    /// What was said to and by each other member since the start.
+    /// Traffic counters per peer since the start.
     #[must_use]
     pub fn peer_counts(&self) -> Vec<(MemberId, Arc<PeerCounts>)> {
         self.0.node.traffic().all().into_iter().filter(|(id, _)| *id != 0).collect()
     }
 
-    /// How long commits to the keyspace took since the start.
+    /// Latency histogram of keyspace commits.
     #[must_use]
     pub fn commits(&self) -> DurationCounts {
         self.0.node.machine().commits.counts()
     }
 
-    /// How long writes of the log took since the start, without their fsyncs.
+    /// Latency histogram of log writes, excluding fsync.
     #[must_use]
     pub fn log_writes(&self) -> DurationCounts {
         self.0.node.machine().log.writes()
     }
 
-    /// How long fsyncs of the log took since the start.
+    /// Latency histogram of log fsyncs.
     #[must_use]
     pub fn log_fsyncs(&self) -> DurationCounts {
         self.0.node.machine().log.fsyncs()
@@ -232,19 +232,19 @@ impl Member {
         self.0.node.machine().log.written_bytes()
     }
 
-    /// Whether what is committed cannot be applied here for want of space.
+    /// Whether committed entries are waiting for disk space.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         self.0.node.machine().space_waiters.out_of_space_for().is_some()
     }
 
-    /// Whether the keyspace refuses every write for ever though there is room, so that only a new process can go on.
+    /// Whether the keyspace still rejects writes although disk space has returned, so that only a restart helps.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
         self.0.node.machine().space_waiters.is_stuck()
     }
 
-    /// The cluster's time, if this member leads and has opened its lease desk.
+    /// The cluster clock, if this member is the leader and has loaded its leases.
     #[must_use]
     pub fn cluster_now(&self) -> Option<ClusterTime> {
         self.0.node.lessor().now()
@@ -256,7 +256,7 @@ impl Member {
         self.0.node.raft().metrics().borrow_watched().current_term
     }
 
-    /// What this member knows now.
+    /// The current Raft status.
     #[must_use]
     pub fn status(&self) -> MemberStatus {
         let metrics = self.0.node.raft().metrics();

@@ -42,32 +42,33 @@ use crate::{
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// How long the news that entries are committed may wait for others to go with.
+/// How long a commit index update may wait to be sent with the next entries.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(2);
-/// Messages with entries, each within that time of the one before, after which another is expected. A client that writes only when a
-/// follower has told it of its last write waits in vain once in so many.
+/// Closely spaced messages with entries after which another is expected. A client that writes only after a follower
+/// confirmed its last write waits needlessly once per this many.
 const STREAK_MESSAGES_MIN: u32 = 16;
-/// Least time for setting up a stream, which may include a connection and its TLS handshake, on a busy machine: openraft waits a
-/// heartbeat's time, and whoever gives up begins anew.
+/// Minimum timeout for opening a stream, which may include a TLS handshake on a busy machine. openraft's own timeout is
+/// one heartbeat, and each retry starts over.
 const SETTING_UP_MIN: Duration = Duration::from_millis(500);
-/// How long entries may stay unanswered before their stream counts as broken. A member whose disk is full takes none and goes on
-/// answering everything else: openraft keeps all log for a stream, and would fill the leader's disk, too.
+/// Timeout for acknowledging entries, after which the stream is broken. A follower with a full disk accepts no entries
+/// but answers everything else, and openraft retains the log for an open stream, which would fill the leader's disk
+/// too.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// Pause before a member that has refused a snapshot is sent another: openraft would send it at once, whole, again and again.
+/// Pause before resending a rejected snapshot. openraft would resend it immediately and in full.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// Bytes of a request apart from its entries, roughly.
+/// Approximate size of a request without its entries.
 const FIXED_BYTES: usize = 128;
 
-/// Makes clients for openraft.
+/// openraft's network factory.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub peers: Arc<Peers>,
     pub proposals: Arc<Proposals>,
-    /// Makes the snapshots that are sent.
+    /// Creates the snapshots to send.
     pub machine: Arc<Machine>,
 }
 
-/// One member as openraft's tasks reach it.
+/// openraft's client for one peer.
 pub(crate) struct PeerClient {
     peers: Arc<Peers>,
     proposals: Arc<Proposals>,
@@ -86,7 +87,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: MemberId, node: &MemberNode) -> PeerClient {
-        // Made when this member begins to lead.
+        // Created when this member becomes leader.
         self.peers.traffic().with(target).begin();
         self.client(target, node, Purpose::Heartbeat)
     }
@@ -129,7 +130,7 @@ impl PeerClient {
     }
 }
 
-/// Entries that follow each other closely, as those of a client do that writes one thing after the other.
+/// Tracks closely spaced entries, as from a client that writes sequentially.
 #[derive(Default)]
 struct Streak {
     last: Option<Instant>,
@@ -137,7 +138,7 @@ struct Streak {
 }
 
 impl Streak {
-    /// A message with entries leaves.
+    /// Records that a message with entries is sent.
     fn note(&mut self) {
         let now = Instant::now();
         let is_close = self.last.replace(now).is_some_and(|last| now - last < COMMIT_WAIT_MAX);
@@ -149,8 +150,8 @@ impl Streak {
     }
 }
 
-/// Lets what openraft sends only to tell of a commit wait for entries to go with, if there will be some soon. Otherwise followers
-/// get, read and answer two messages an entry.
+/// Delays a message that only updates the commit index if entries are expected soon, and sends it with them. Otherwise
+/// followers would process two messages per entry.
 fn piggyback_commits(
     input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     proposals: Arc<Proposals>,
@@ -164,7 +165,7 @@ fn piggyback_commits(
                 tokio::select! {
                     biased;
                     () = proposals.more_wanted_than(told) => break,
-                    // Requests follow each other without a gap: the next one says all that this one does.
+                    // Requests are contiguous, so the next one supersedes this one.
                     next = timeout_at(until, input.next()) => match next {
                         Ok(Some(next)) => request = next,
                         Ok(None) | Err(_) => break,
@@ -180,8 +181,8 @@ fn piggyback_commits(
     })
 }
 
-/// The answers to a stream of requests, of which `sent` is the last entry. Ends with an error when entries stay unanswered for too
-/// long. What holds no entries need not be answered, unless it is the first.
+/// Wraps the response stream to fail when entries up to `sent` stay unacknowledged too long. Requests without entries
+/// need no response, except the first.
 fn with_response_timeout(
     answers: impl Stream<Item = Rpc<AppendResult>> + Send + Unpin,
     sent: Arc<AtomicU64>,
@@ -208,7 +209,7 @@ fn with_response_timeout(
     })
 }
 
-/// Whether a member answers: with a stream that has nothing in it.
+/// Checks that a peer is reachable, with an empty stream.
 async fn probe(client: &mut RaftClient<PeerChannel>) -> Rpc<()> {
     match timeout(SETTING_UP_MIN, client.append(stream::empty())).await {
         Ok(Ok(_)) => Ok(()),
@@ -224,7 +225,7 @@ fn append_frame(request: &AppendEntriesRequest<TypeConfig>) -> Result<Frame, wir
     Ok(Frame { format: u32::from(wire::FORMAT), body: body.into() })
 }
 
-/// Reads the answer to one.
+/// Decodes the response to a Raft RPC.
 pub(crate) fn reply<T: DeserializeOwned>(response: Result<Response<Frame>, Status>) -> Rpc<T> {
     let frame = response.map_err(|status| failure(&status))?.into_inner();
     wire::decode(&frame.body).map_err(|error| NetworkError::new(&error).into())
@@ -238,7 +239,7 @@ fn failure(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Awaits a call for as long as openraft would wait.
+/// Awaits an RPC within openraft's timeout.
 async fn within<T>(option: &RPCOption, call: impl Future<Output = Rpc<T>>) -> Rpc<T> {
     match timeout(option.soft_ttl(), call).await {
         Ok(result) => result,
@@ -286,8 +287,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            // openraft waits out its back-off while making a request, so one has to be asked for before connecting: a
-            // member that refuses connections would otherwise be tried again without any pause.
+            // openraft applies its backoff while producing a request, so wait for one before connecting. Otherwise a
+            // peer that refuses connections would be retried without a pause.
             let mut input = input.peekable();
             if Pin::new(&mut input).peek().await.is_none() {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
@@ -345,11 +346,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let mut client = self.client()?;
         let (machine, peers, counts, to) = (self.machine.clone(), self.peers.clone(), self.counts.clone(), self.to);
         let call = async move {
-            // Its files are made only for somebody who is there to take them.
+            // Create the checkpoint only for a reachable peer.
             probe(&mut client).await?;
             let _sending = machine.counts.snapshots_sending.hold();
             let snapshot = machine.snapshot_to_send().await.map_err(|error| Unreachable::new(&error))?;
-            // It is later than what openraft had asked for. Whoever was replaced meanwhile has nothing to send in its old term.
+            // The checkpoint is newer than the one openraft asked for. A deposed leader must not send a later term's
+            // state under its old vote.
             let term = snapshot.meta.last_log_id.as_ref().map_or(0, |id| position(id).term);
             if term > vote.leader_id.term {
                 return Err(ReplicationClosed::new("leadership lost").into());
@@ -409,7 +411,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_takes_no_entries_loses_its_stream_and_one_that_gets_none_keeps_it() {
+    async fn the_stream_fails_on_unacknowledged_entries_but_not_when_idle() {
         let sent = Arc::new(AtomicU64::new(0));
         let (answer, answers) = mpsc::unbounded();
         let mut answers = Box::pin(with_response_timeout(answers, sent.clone()));
@@ -428,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn news_of_a_commit_goes_with_the_next_entries_unless_a_reader_waits_or_none_come() {
+    async fn the_commit_index_waits_for_entries_unless_a_reader_waits_or_none_come() {
         let proposals = Arc::new(Proposals::default());
         let (input, requests) = mpsc::unbounded();
         let mut sent = Box::pin(piggyback_commits(requests, proposals.clone()));
@@ -458,7 +460,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn news_of_a_commit_waits_for_a_steady_writer_until_it_has_waited_in_vain() {
+    async fn the_commit_index_waits_for_a_steady_writer_until_one_wait_times_out() {
         let (input, requests) = mpsc::unbounded();
         let mut sent = Box::pin(piggyback_commits(requests, Arc::default()));
         let mut waits_after_an_entry = async || {

@@ -1,4 +1,4 @@
-//! What this member answers to the others.
+//! The server side of the peer protocol.
 
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 
@@ -41,9 +41,9 @@ use crate::{
     write::queue::BATCH_COMMANDS_MAX,
 };
 
-/// Where answers that say something new come in shorter succession, those that do not are left out.
+/// While new acknowledgements follow each other faster than this, duplicate ones are suppressed.
 const ANSWERS_APART_MIN: Duration = Duration::from_millis(40);
-/// Bytes of an outcome that carries no key-values, roughly.
+/// Approximate size of an outcome without key-values.
 const OUTCOME_BYTES: usize = 32;
 
 /// The peer services of a member.
@@ -51,9 +51,9 @@ const OUTCOME_BYTES: usize = 32;
 pub struct PeerService(Arc<Components>);
 
 impl PeerService {
-    /// What is counted of the member that calls.
+    /// The counters of the calling peer.
     fn counts(&self, metadata: &MetadataMap) -> Arc<PeerCounts> {
-        // A member that joins has no roster until it gets its first snapshot, but was told who is there.
+        // A joining member has no member list until its first snapshot, but knows the initial members.
         let is_known = |from: &MemberId| {
             self.0.node.cluster_members().member(*from).is_some() || self.0.bootstrap.first_members.contains_key(from)
         };
@@ -124,7 +124,8 @@ impl Raft for PeerService {
                 ready(request.is_ok())
             })
             .filter_map(|request| ready(request.ok()))
-            // Entries for which there is no room stay with the leader, so that Raft goes on answering heartbeats here.
+            // While the log's queue is full, leave entries with the leader, so that Raft keeps answering heartbeats
+            // here.
             .then(move |request| {
                 let log = log.clone();
                 async move {
@@ -134,8 +135,8 @@ impl Raft for PeerService {
                     request
                 }
             });
-        // What has no entries tells of a commit, and the answer repeats the last one. Only a leader that seldom hears from this member
-        // learns something from it: that it is alive.
+        // A request without entries only updates the commit index, and its response repeats the last one. It is useful
+        // only as a sign of life when responses are rare.
         let (mut told, mut told_at, mut is_rare) = (None, Instant::now(), true);
         let news = self.0.node.raft().stream_append(requests).filter(move |result| {
             let Ok(Ok(matching)) = result else { return ready(true) };
@@ -171,7 +172,7 @@ impl Raft for PeerService {
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let mut request = as_planted(read(request.get_ref())?);
-        // A dead leader's lease protects nobody, and this is how openraft sets leases aside.
+        // Ignore a dead leader's lease. This flag is how openraft bypasses it.
         request.leadership_transfer |= self.0.failover.vote_state_if_leader_dead().await.is_some();
         let response = self.0.node.raft().vote(request).await.map_err(|error| stopped(&error))?;
         write(&as_planted_answer(response))
@@ -211,7 +212,7 @@ impl Raft for PeerService {
     }
 }
 
-/// Failures as peers read them: FailedPrecondition means "nothing happened, ask another".
+/// Maps failures to statuses for peers. FailedPrecondition means "no effect, retry elsewhere".
 fn status(failure: RequestFailure) -> Status {
     let text = failure.to_string();
     match failure {
@@ -226,7 +227,7 @@ fn status(failure: RequestFailure) -> Status {
     }
 }
 
-/// What to say of a batch once it is queued: some of it may have happened, and the caller must not take it for refused.
+/// The failure of an already queued batch. It may have been applied, so the caller must not treat it as rejected.
 fn once_queued(failure: RequestFailure) -> RequestFailure {
     match failure {
         RequestFailure::NoLeader | RequestFailure::NotLeader | RequestFailure::TooManyRequests => {
@@ -236,17 +237,17 @@ fn once_queued(failure: RequestFailure) -> RequestFailure {
     }
 }
 
-/// The refusal of everything that only a leader can do.
+/// The status of a leader-only request on a follower.
 fn not_leader() -> Status {
     status(RequestFailure::NotLeader)
 }
 
-/// What members ask of each other all the time.
+/// Handlers of the multiplexed peer requests.
 impl PeerService {
-    /// Answers the member `from`. An error ends the line, and with it whatever else is asked on it.
+    /// Serves a request of member `from`. An error closes the stream, with all other requests on it.
     async fn answer(&self, from: MemberId, question: Question) -> Result<Answer, Status> {
         if self.0.node.cluster_members().is_removed(from) {
-            // The next line is refused with the reason.
+            // The peer's next stream is rejected with the reason.
             return Err(Status::unavailable("the calling member was removed"));
         }
         let about = match question.about {
@@ -278,9 +279,9 @@ impl PeerService {
         }
         let commands: Result<Vec<Command>, _> = request.commands.iter().map(|command| wire::decode(command)).collect();
         let commands = commands.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        // All are queued or none: only before that may the answer be that nothing happened.
+        // All commands are queued or none. Only a failure here may be reported as having had no effect.
         let answer = self.0.proposer.queue_all(commands).map_err(|failure| match failure {
-            // Another will lead in a moment.
+            // Another member will be leader shortly.
             RequestFailure::Stopped => not_leader(),
             failure => status(failure),
         })?;
@@ -341,7 +342,7 @@ impl Leader for PeerService {
         let change = read(request.get_ref())?;
         let outcome =
             self.0.reconfigurator.change_membership_as_leader(&change).await.map_err(|failure| match failure {
-                // Something may have happened: the caller must not try again.
+                // The change may have been applied, so the caller must not retry.
                 RequestFailure::NoLeader => status(RequestFailure::LeaderChanged),
                 failure => status(failure),
             })?;

@@ -1,4 +1,4 @@
-//! From a configuration to a running member.
+//! Startup: from a configuration to a running member.
 
 use std::{
     collections::BTreeMap,
@@ -65,56 +65,56 @@ use crate::{
     write::queue::Proposals,
 };
 
-/// Milliseconds between heartbeats, unless told otherwise: a fifth of the election timeout, as rare as etcd's rule allows.
-/// openraft wakes up five times as often on every member, which is most of what an idle store does.
+/// Default heartbeat interval in milliseconds: a fifth of the election timeout, the longest that etcd's rule allows.
+/// openraft ticks five times per interval on every member, which is most of an idle store's CPU time.
 pub const HEARTBEAT_MILLIS_DEFAULT: u64 = 80;
-/// Milliseconds of silence after which a follower stands for election, unless told otherwise.
+/// Default election timeout in milliseconds.
 pub const ELECTION_MILLIS_DEFAULT: u64 = 400;
-/// The keyspace's directory in a member's.
+/// The keyspace's directory inside the member's.
 const KEYSPACE_DIR: &str = "keyspace";
-/// Threads of Raft's runtime, where there are cores for them. One may be busy while the other sends heartbeats.
+/// Maximum worker threads of Raft's runtime. With two, one can send heartbeats while the other is busy.
 const RAFT_THREADS_MAX: usize = 2;
-/// Threads of Raft's runtime that may block on disks.
+/// Maximum blocking threads of Raft's runtime.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// Entries sent to a follower in one message.
+/// Maximum entries per AppendEntries message.
 const ENTRIES_PER_MESSAGE_MAX: u64 = 64;
 
-/// What a member needs to know to start.
+/// The configuration of a member.
 #[derive(Clone)]
 pub struct MemberConfig {
     /// This member's name.
     pub name: String,
     /// Its data directory.
     pub data_dir: PathBuf,
-    /// The cluster's first members with their peer URLs, this one among them.
+    /// The initial members with their peer URLs, including this one.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
-    /// Whether this cluster begins with these members, as opposed to one that is joined.
+    /// Whether to bootstrap a cluster of these members, as opposed to joining one.
     pub is_new_cluster: bool,
-    /// Whether this member is to go on alone: all others are removed (etcd `--force-new-cluster`). Of several starts in
-    /// a row that ask for it only the first does it.
+    /// Whether to remove all other members (etcd `--force-new-cluster`). Of consecutive starts with it, only the first
+    /// does.
     pub force_new_cluster: bool,
-    /// What membership changes are refused.
+    /// The limits on membership changes.
     pub limits: ReconfigurationLimits,
-    /// Distinguishes clusters of equal members.
+    /// The initial cluster token, which goes into the IDs.
     pub token: String,
-    /// Milliseconds between heartbeats.
+    /// Heartbeat interval in milliseconds.
     pub heartbeat_millis: u64,
-    /// Milliseconds of silence after which a follower stands for election.
+    /// Election timeout in milliseconds.
     pub election_millis: u64,
     /// Opens channels to the other members.
     pub dialer: Dialer,
 }
 
-/// Starts a member: opens its data, refuses what is damaged, and joins its peers.
+/// Starts a member: opens and checks its data, and joins its peers.
 ///
 /// # Errors
 /// See [`StartError`].
 pub fn start(config: MemberConfig) -> BoxFuture<'static, Result<Member, StartError>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
+    // Boxed, so that the future is compiled here once and not in every caller.
     start_on_own_runtime(config).boxed()
 }
 
-/// On a runtime of its own.
+/// Starts the member on a dedicated runtime.
 async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(raft_threads())
@@ -132,7 +132,7 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
     });
     match prepared.await {
         Ok(Ok(())) => {}
-        // What comes next says better what does not work.
+        // Not fatal: opening the data reports a more specific error.
         Ok(Err(error)) => tracing::warn!(%error, "failed to free disk space for startup"),
         Err(error) => tracing::warn!(%error, "failed to free disk space for startup"),
     }
@@ -148,18 +148,19 @@ async fn start_on_own_runtime(config: MemberConfig) -> Result<Member, StartError
     started.map_err(|error| StartError::Raft(error.to_string()))?
 }
 
-/// On one or two cores a second thread costs more in switches than it gives: puts rose by a sixth without it.
+/// With one or two cores, a second thread costs more in context switches than it gains: puts are a sixth faster without
+/// it.
 fn raft_threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (cores / 2).clamp(1, RAFT_THREADS_MAX)
 }
 
-/// As [`start`], but on the runtime that is running, in these surroundings: for simulations.
+/// Like [`start`], but on the current runtime and with this storage environment. For the simulator.
 ///
 /// # Errors
 /// See [`StartError`].
 pub fn start_here(config: MemberConfig, storage_env: StorageEnv) -> BoxFuture<'static, Result<Member, StartError>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
+    // Boxed, so that the future is compiled here once and not in every caller.
     async { start_on(config, storage_env, Handle::current(), RuntimeGuard(None)).await }.boxed()
 }
 
@@ -234,8 +235,8 @@ async fn start_on(
     Ok(Member(Arc::new(components)))
 }
 
-/// Who this member is: what its data directory says, if it has ever taken part; else what the flags or the cluster to
-/// join say, with the other first members.
+/// This member's metadata: from the data directory if it was bootstrapped, otherwise from the flags or the cluster to
+/// join. Also returns the initial members.
 async fn load_metadata(
     config: &MemberConfig,
     dir: &Path,
@@ -265,7 +266,7 @@ async fn load_metadata(
         None => {
             for part in [LOG_DIR, KEYSPACE_DIR].map(|part| dir.join(part)) {
                 if holds_anything(&part) {
-                    // The log may lie elsewhere, and be what was forgotten when everything else was removed.
+                    // The log may be on another disk, and have been overlooked when the rest was deleted.
                     let part = fs::canonicalize(&part).unwrap_or(part);
                     let reason = format!("the file is missing, but {} is not empty", part.display());
                     return Err(StartError::File { path: dir.join("identity"), reason });
@@ -279,7 +280,7 @@ async fn load_metadata(
     Ok((metadata, joined.members))
 }
 
-/// The first members as the flags have them.
+/// The initial members according to the flags.
 fn initial_members(config: &MemberConfig) -> Result<Joined, StartError> {
     let node = |name: &String, urls: &[String]| {
         let mut peer_urls = urls.to_vec();
@@ -295,8 +296,8 @@ fn initial_members(config: &MemberConfig) -> Result<Joined, StartError> {
 }
 
 fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
-    // openraft waits for the leader's lease (the larger number) and then for a random time between the two: together
-    // the election timeout, and a quarter more at worst.
+    // openraft waits for the leader lease (the maximum) plus a random time between minimum and maximum. In total that
+    // is the election timeout, or up to a quarter more.
     let election_timeout_max = config.election_millis * 5 / 8;
     let election_timeout_min = config.election_millis * 3 / 8;
     Config {
@@ -308,7 +309,7 @@ fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
         // A restarted leader may lag behind what it had applied: it has to win an election first.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
-        // How much log is worth keeping is a matter of bytes: see `Member::purge_log`.
+        // The log is purged by size: see `GarbageCollector::purge_log`.
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: ENTRIES_PER_MESSAGE_MAX,
         // A snapshot is sent only to those whose entries are purged.
@@ -326,7 +327,7 @@ fn raft_config(config: &MemberConfig) -> Result<Config, StartError> {
     })
 }
 
-/// Opens what is on disk and checks that the parts belong together.
+/// Opens the log and the keyspace, and checks that they are consistent.
 fn open(
     dir: &Path,
     identity: Identity,
@@ -347,7 +348,7 @@ fn open(
         cache_bytes_max: retention.log_cache_bytes_max,
     };
     let log: Log<StoredEntry> = Log::open_in(log_files, log_options)?;
-    // The log is locked now: nobody else makes snapshots here.
+    // The log's lock is held, so no other process uses this directory.
     let snapshots_dir = dir.join("snapshots");
     if snapshots_dir.exists() {
         fs::remove_dir_all(&snapshots_dir).map_err(file(&snapshots_dir))?;

@@ -1,4 +1,4 @@
-//! What tests of several modules need.
+//! Helpers shared by this crate's tests.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::{
     storage::env::StorageEnv,
 };
 
-/// The only member of its cluster.
+/// Starts a single-member cluster.
 pub(crate) async fn lone_member(data_dir: &Path, election_millis: u64, storage_env: StorageEnv) -> Member {
     let config = MemberConfig {
         name: "m0".to_owned(),

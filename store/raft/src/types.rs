@@ -1,4 +1,4 @@
-//! openraft's types as this store fills them in.
+//! This store's type configuration for openraft.
 
 use std::{fmt, sync::Arc};
 
@@ -9,14 +9,14 @@ use xebec_store_core::{Command, LogPosition, RequestError, Response};
 /// A member's id.
 pub type MemberId = u64;
 
-/// What the membership says of a member.
+/// A member's data in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberNode {
     /// Name, as in `--initial-cluster`.
     pub name: String,
-    /// Where its peers reach it.
+    /// Its peer URLs.
     pub peer_urls: Vec<String>,
-    /// Was added as a voter: while it is a learner to Raft, because it has not caught up yet, it is one only to Raft.
+    /// Whether it was added as a voter. Until it has caught up it is a Raft learner, but clients see it as a voter.
     pub is_voter_to_be: bool,
 }
 
@@ -30,10 +30,10 @@ impl fmt::Display for Batch {
     }
 }
 
-/// What came of one command.
+/// The outcome of one command.
 pub type Outcome = Result<Response, RequestError>;
 
-/// What came of a batch, one outcome per command; empty where nobody waits for it.
+/// The outcomes of a batch, one per command; empty if no client waits for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcomes(pub Vec<Outcome>);
 

@@ -1,6 +1,6 @@
-//! How Raft's types become bytes, on disk and between members: a format version, then bincode.
+//! The encoding of Raft's types on disk and between members: a format version, then bincode.
 //!
-//! bincode is positional: every change of a type that stands here needs a new format version.
+//! bincode is positional, so every change to an encoded type needs a new format version.
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -12,19 +12,19 @@ use crate::types::Entry;
 
 /// Version of the encoding, in front of every value.
 pub(crate) const FORMAT: u8 = 3;
-/// Bytes an entry or a command weighs apart from its keys and values, roughly.
+/// Approximate size of an entry or command without its keys and values.
 const FIXED_BYTES: usize = 64;
 
 /// A value that could not be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// Written by a version of this program that does things differently.
+    /// An unsupported format version.
     #[error("unsupported wire format {0}; this version reads format {FORMAT}")]
     Format(u8),
-    /// Nothing there.
+    /// The input is empty.
     #[error("empty value")]
     Empty,
-    /// The bytes are not what they should be.
+    /// The input is malformed.
     #[error(transparent)]
     Bincode(#[from] bincode::Error),
 }
@@ -40,7 +40,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, WireError> {
     Ok(out)
 }
 
-/// Encodes many values into one buffer, of which each gets its part. `weight_bytes` says roughly how long one is.
+/// Encodes values into one shared buffer and returns a slice for each. `weight_bytes` estimates a value's size.
 pub(crate) fn encode_each<'v, T: Serialize + 'v>(
     values: impl Iterator<Item = &'v T> + Clone,
     weight_bytes: impl Fn(&T) -> usize,
@@ -73,7 +73,7 @@ pub(crate) fn entry_weight_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Bytes a command weighs, roughly: what bounds requests, batches and caches.
+/// Approximate size of a command, used for the limits on requests, batches and caches.
 pub fn weight_bytes(command: &Command) -> usize {
     FIXED_BYTES
         + match command {
@@ -82,7 +82,7 @@ pub fn weight_bytes(command: &Command) -> usize {
             Command::LeaseRevoke(revoke) => revoke.ids.len() * 8,
             Command::LeaseCheckpoint(checkpoint) => checkpoint.deadlines.len() * 16,
             Command::SetClusterRecord { value, .. } => value.as_ref().map_or(0, bytes::Bytes::len),
-            // Names, which are as long as a request may be.
+            // Names can be as long as a request.
             Command::Auth(command) => bincode::serialized_size(command).map_or(0, |bytes| bytes as usize),
             Command::Authorized(authorized) => authorized.caller.user.len() + weight_bytes(&authorized.command),
             _ => 0,
@@ -112,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// A transaction that stands in so many others.
+    /// A transaction nested `levels` deep.
     fn nested(levels: usize) -> Command {
         let innermost = Txn::default();
         Command::Txn((0..levels).fold(innermost, |txn, _| Txn { success: vec![Op::Txn(txn)], ..Txn::default() }))
@@ -127,10 +127,10 @@ mod tests {
         assert_eq!(parts[1], encode(&revisions[1]).unwrap());
     }
 
-    /// Found by the fuzzer: 120 kB of callers around callers overflowed the stack of whoever decoded them.
+    /// Regression test: 120 kB of nested `Authorized` commands overflowed the decoder's stack.
     #[test]
     fn commands_nest_as_deep_as_clients_can_make_them_and_no_deeper() {
-        // protobuf's messages stand at most 100 deep in each other, and a nested transaction takes two.
+        // Protobuf limits nesting to 100 levels, and a nested transaction takes two.
         let deepest = nested(50).by(Caller { user: "ann".to_owned(), auth_revision: 7 });
         assert_eq!(decode::<Command>(&encode(&deepest).unwrap()).unwrap(), deepest);
         let refusal = decode::<Command>(&encode(&nested(100)).unwrap()).unwrap_err().to_string();
@@ -139,11 +139,11 @@ mod tests {
             encode(&Command::Compact { revision: Revision(1) }.by(Caller { user: String::new(), auth_revision: 1 }));
         let one = one.unwrap();
         let (format, rest) = one.split_at(1);
-        // The variant, an empty name, the revision of users and roles; then another command.
+        // The variant tag, an empty name and the auth revision, followed by another command.
         let caller = rest[..20].repeat(100_000);
         let refusal = decode::<Command>(&[format, &caller].concat()).unwrap_err().to_string();
         assert!(refusal.contains("levels of nesting"), "{refusal}");
-        // Levels are given back, after a refusal too.
+        // The depth counter is reset after a rejection too.
         assert_eq!(decode::<Command>(&encode(&deepest).unwrap()).unwrap(), deepest);
     }
 }

@@ -4,7 +4,7 @@ use tokio::sync::watch;
 
 use crate::types::MemberId;
 
-/// What a removed member says before it ends (etcd `membership.ErrMemberRemoved` and what it logs with it).
+/// The exit reason of a removed member (etcd `membership.ErrMemberRemoved` and its log text).
 pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster; \
     the data directory used by this member must be removed";
 
@@ -15,7 +15,7 @@ pub(crate) fn already_bootstrapped(id: MemberId) -> String {
     )
 }
 
-/// A reason to end, once there is one.
+/// The reason why this member must exit, once there is one.
 #[derive(Debug)]
 pub(crate) struct ExitSignal(watch::Sender<Option<String>>);
 
@@ -24,7 +24,7 @@ impl ExitSignal {
         Self(watch::Sender::new(None))
     }
 
-    /// Notes why this member must end; the first reason counts.
+    /// Records a reason to exit. Only the first is kept.
     pub fn note(&self, reason: &str) {
         self.0.send_if_modified(|noted| {
             let is_first = noted.is_none();

@@ -1,5 +1,5 @@
-//! Who a member is: ids computed from its URLs, as etcd does (etcd `server/etcdserver/api/membership/member.go`), and
-//! what its data directory remembers of that.
+//! Member and cluster IDs, computed from peer URLs as in etcd (`server/etcdserver/api/membership/member.go`), and the
+//! `identity` file that stores them.
 
 use std::{
     collections::BTreeMap,
@@ -16,55 +16,55 @@ use crate::{error::StartError, types::MemberId, wire};
 
 const FILE_NAME: &str = "identity";
 
-/// A member and its cluster.
+/// A member ID and its cluster ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The member.
+    /// The member ID.
     pub member: MemberId,
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: u64,
 }
 
-/// How far a data directory has come.
+/// The lifecycle stage of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// The member has neither voted nor acknowledged anything, and must not before its peers agree.
+    /// Not bootstrapped: the member must not vote or acknowledge until its peers agree.
     Waiting,
-    /// It takes part.
+    /// The member takes part in Raft.
     Active,
-    /// It was removed from the cluster, for good.
+    /// The member was permanently removed.
     Removed,
 }
 
-/// What the file `identity` of a data directory holds.
+/// The contents of a data directory's `identity` file.
 ///
-/// A member id stands for one memory. Raft's promise rests on votes and acknowledged entries being remembered, so that
-/// an id whose directory was lost must never vote again: a follower that lags could win with that vote and overwrite
-/// what was acknowledged. The `incarnation` tells two directories of the same id apart.
+/// A member ID is bound to one data directory. Raft's safety depends on votes and acknowledged entries being durable,
+/// so an ID whose directory was lost must never vote again: a lagging follower could win with that vote and overwrite
+/// acknowledged writes. The `incarnation` distinguishes directories with the same ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberMetadata {
     pub identity: Identity,
     pub incarnation: u64,
     pub stage: Stage,
-    /// The incarnations of the other first members with which this one began the cluster.
+    /// The incarnations of the other initial members at bootstrap.
     pub witnesses: BTreeMap<MemberId, u64>,
-    /// Where the others are reached with whom this one began, or whom it joined: to ask whether it is still a member, as
-    /// long as it knows of no others. It may have been removed before anything was replicated to it.
+    /// Peer URLs of the members that this one bootstrapped with or joined. Used to ask about its own removal while it
+    /// has no membership, since it may be removed before any entry reaches it.
     pub first_peers: Vec<Vec<String>>,
-    /// Whether the last start was with `--force-new-cluster`, which counts again only after one without it (`forced.rs`).
+    /// Whether the last start had `--force-new-cluster`, which takes effect again only after a start without it.
     ///
-    /// Last, since files of earlier builds end before it. Those builds pass over what comes behind their own fields, so
-    /// that the format keeps its version.
+    /// This is the last field because files of earlier builds end before it. Those builds ignore trailing bytes, so the
+    /// format version is unchanged.
     #[serde(deserialize_with = "false_if_missing")]
     pub is_force_spent: bool,
 }
 
-/// Reads a truth value before which the file may end. That nothing was cut off is for the file's checksum to say.
+/// Reads an optional trailing boolean. Truncation is detected by the file's checksum.
 fn false_if_missing<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     Ok(bool::deserialize(from).unwrap_or(false))
 }
 
-/// The id of a member: the same on every member that is given the same flags, and the one that etcd gives it.
+/// The member ID for these flags, the same as etcd computes.
 #[must_use]
 pub fn member_id(peer_urls: &[String], token: &str) -> MemberId {
     let mut urls = peer_urls.to_vec();
@@ -72,7 +72,7 @@ pub fn member_id(peer_urls: &[String], token: &str) -> MemberId {
     digest(urls.iter().map(String::as_bytes).chain([token.as_bytes()]))
 }
 
-/// The id of a cluster, from its first members, as etcd has it.
+/// The cluster ID for these initial members, the same as etcd computes.
 #[must_use]
 pub fn cluster_id(members: &[MemberId]) -> u64 {
     let mut ids: Vec<[u8; 8]> = members.iter().map(|id| id.to_be_bytes()).collect();
@@ -80,7 +80,7 @@ pub fn cluster_id(members: &[MemberId]) -> u64 {
     digest(ids.iter().map(<[u8; 8]>::as_slice))
 }
 
-/// SHA-1 because etcd takes it. It names members and protects nothing.
+/// SHA-1 for compatibility with etcd. It only derives IDs and has no security role.
 fn digest<'a>(parts: impl Iterator<Item = &'a [u8]>) -> u64 {
     let mut hasher = Sha1::new();
     parts.for_each(|part| hasher.update(part));
@@ -88,22 +88,21 @@ fn digest<'a>(parts: impl Iterator<Item = &'a [u8]>) -> u64 {
     hasher.finalize().iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)).max(1)
 }
 
-/// Where a member keeps everything, below its `--data-dir`.
+/// The member's directory inside `--data-dir`.
 pub(crate) fn member_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("member")
 }
 
-/// Whether a data directory holds a member that takes part in a cluster, so that the flags that describe a cluster's
-/// beginning do not count any more.
+/// Whether a data directory has been bootstrapped, so that the bootstrap flags no longer apply.
 ///
 /// # Errors
-/// [`StartError::File`] if the directory's identity is damaged.
+/// [`StartError::File`] if the `identity` file is corrupt.
 pub fn is_initialized(data_dir: &Path) -> Result<bool, StartError> {
     Ok(MemberMetadata::read(&member_dir(data_dir))?.is_some_and(|metadata| metadata.stage != Stage::Waiting))
 }
 
 impl MemberMetadata {
-    /// A directory that begins: a number that no other directory has is drawn from the system's random keys.
+    /// Metadata for a new directory, with a random incarnation.
     pub fn new(identity: Identity) -> Self {
         use std::hash::{BuildHasher, RandomState};
         let incarnation = RandomState::new().hash_one(identity.member).max(1);
@@ -117,7 +116,7 @@ impl MemberMetadata {
         }
     }
 
-    /// What the directory holds; `None` if no member was ever started in it.
+    /// Reads the file; `None` if no member was ever started in the directory.
     pub fn read(dir: &Path) -> Result<Option<Self>, StartError> {
         let path = dir.join(FILE_NAME);
         let failed = |reason: String| StartError::File { path: path.clone(), reason };
@@ -152,7 +151,7 @@ impl MemberMetadata {
         write().map_err(|error: std::io::Error| failed(error.to_string()))
     }
 
-    /// Refuses a directory that was begun with other flags, and has not come further than that.
+    /// Rejects a directory whose unfinished bootstrap used other flags.
     pub fn check(&self, dir: &Path, identity: Identity) -> Result<(), StartError> {
         if self.identity == identity {
             return Ok(());
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_remembers_whose_it_is_and_that_it_began() {
+    fn the_identity_file_round_trips_and_records_the_bootstrap() {
         let dir = tempfile::TempDir::new().unwrap();
         let member = member_dir(dir.path());
         assert_eq!(MemberMetadata::read(&member).unwrap(), None);
@@ -207,8 +206,8 @@ mod tests {
     }
 
     #[test]
-    fn files_of_earlier_builds_are_read_and_those_builds_read_todays() {
-        /// A passport without what was added later.
+    fn identity_files_are_compatible_with_earlier_builds_in_both_directions() {
+        /// The metadata of earlier builds.
         type Earlier = (Identity, u64, Stage, BTreeMap<MemberId, u64>, Vec<Vec<String>>);
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join(FILE_NAME);

@@ -1,9 +1,9 @@
-//! The cluster's members as the replicated state has them: Raft's membership and what members say about themselves.
+//! The replicated member list: Raft's membership plus the records that members publish.
 //!
-//! Beside the membership there are four kinds of cluster records: `member/ID` (name and client URLs, published by the
-//! member itself), `incarnation/ID` (which data directory the id stands for), `short-of-room/ID` (its disk is nearly full, as it
-//! says itself) and `removed/ID` (written in the batch that applies the membership without that member, so that the two never
-//! disagree; etcd keeps the two in different stores and had them disagree: etcd-io/etcd issues 19557 and 20967).
+//! There are four kinds of cluster records: `member/ID` (name and client URLs), `incarnation/ID` (the data directory
+//! bound to the ID), `short-of-room/ID` (the member's disk is nearly full) and `removed/ID`. The last is written in the
+//! batch that applies the membership without that member, so the two never disagree. etcd keeps them in separate
+//! stores, where they have diverged (etcd-io/etcd issues 19557 and 20967).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,34 +26,34 @@ const REMOVED: &str = "removed/";
 /// A member as clients see it (etcd `Member`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Its id.
+    /// The member ID.
     pub id: MemberId,
     /// Its name; empty until it has started.
     pub name: String,
-    /// Where its peers reach it, sorted.
+    /// Its peer URLs, sorted.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it; empty until it has started.
+    /// Its client URLs; empty until it has started.
     pub client_urls: Vec<String>,
     /// Whether it was added as a learner and not promoted yet.
     pub is_learner: bool,
 }
 
 impl MemberInfo {
-    /// Whether it has ever taken part (etcd `Member.IsStarted`).
+    /// Whether it has ever started (etcd `Member.IsStarted`).
     #[must_use]
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
 }
 
-/// What a member says about itself (etcd `membership.Attributes`).
+/// The attributes that a member publishes (etcd `membership.Attributes`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Attributes {
     name: String,
     client_urls: Vec<String>,
 }
 
-/// All members, and all that were.
+/// The current and the removed members.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterMembers {
     pub(crate) membership: StoredMembership,
@@ -63,13 +63,13 @@ pub struct ClusterMembers {
     incarnations: BTreeMap<MemberId, u64>,
 }
 
-/// The replicated state cannot be understood.
+/// The stored membership cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to read the membership: {0}")]
 pub(crate) struct ClusterMembersError(String);
 
 impl ClusterMembers {
-    /// Reads the roster out of a view.
+    /// Reads the members from a view.
     pub(crate) fn read(view: &View) -> Result<Self, ClusterMembersError> {
         let failed = |error: &dyn std::error::Error| ClusterMembersError(error.to_string());
         let membership: StoredMembership = match view.membership().map_err(|error| failed(&error))? {
@@ -101,41 +101,41 @@ impl ClusterMembers {
         })
     }
 
-    /// The members in order of their ids.
+    /// The members, ordered by ID.
     #[must_use]
     pub fn members(&self) -> &[MemberInfo] {
         &self.members
     }
 
-    /// The member of that id.
+    /// The member with this ID.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&MemberInfo> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// Whether that id was a member's and never will be again.
+    /// Whether this ID was permanently removed.
     #[must_use]
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.removed.contains(&id)
     }
 
-    /// The ids that were members' and never will be again.
+    /// The IDs of removed members.
     pub fn removed(&self) -> impl Iterator<Item = MemberId> {
         self.removed.iter().copied()
     }
 
-    /// Whether this member has said that its disk is nearly full.
+    /// Whether this member has published that its disk is nearly full.
     #[must_use]
     pub fn is_low_on_space(&self, id: MemberId) -> bool {
         self.low_on_space.contains(&id)
     }
 
-    /// The voters that have said so.
+    /// The voters whose disks are nearly full.
     pub fn voters_low_on_space(&self) -> impl Iterator<Item = MemberId> {
         self.low_on_space.iter().copied().filter(|id| self.is_raft_voter(*id))
     }
 
-    /// Whether the voters that have room on their disks are a majority: then writes go on without the others.
+    /// Whether the voters with free disk space are a quorum, so that writes can continue.
     #[must_use]
     pub fn can_take_writes(&self) -> bool {
         let membership = self.membership.membership();
@@ -143,12 +143,12 @@ impl ClusterMembers {
         is_quorum(membership.get_joint_config(), &with_space)
     }
 
-    /// Which data directory an id stands for, if that is recorded.
+    /// The incarnation registered for an ID.
     pub(crate) fn incarnation(&self, id: MemberId) -> Option<u64> {
         self.incarnations.get(&id).copied()
     }
 
-    /// Where peers reach a member, by what was committed last.
+    /// A member's peer addresses in the applied membership.
     pub(crate) fn node(&self, id: MemberId) -> Option<&MemberNode> {
         self.membership.membership().get_node(&id)
     }
@@ -169,7 +169,7 @@ fn members(membership: &StoredMembership, mut attributes: BTreeMap<MemberId, Att
     infos.collect()
 }
 
-/// The command by which a member makes its name and client URLs known; `None` if that is what the roster says.
+/// The command that publishes a member's name and client URLs; `None` if they are up to date.
 pub(crate) fn attributes_command(
     cluster_members: &ClusterMembers,
     id: MemberId,
@@ -190,14 +190,14 @@ pub(crate) fn incarnation_command(id: MemberId, incarnation: u64) -> Command {
     Command::SetClusterRecord { name: record(INCARNATION, id), value }
 }
 
-/// The command by which a member lets the others know that its disk is nearly full, or that it has room again.
+/// The command that publishes whether a member's disk is nearly full.
 #[must_use]
 pub fn low_disk_space_command(id: MemberId, is_short: bool) -> Command {
     Command::SetClusterRecord { name: record(LOW_ON_SPACE, id), value: is_short.then(Bytes::new) }
 }
 
-/// What is written beside a membership when it is applied: who is in `before` and not in the new one is removed for
-/// good. Its want of space goes with it, and so does its NOSPACE, which nobody else would take back.
+/// The writes that accompany a membership change: each member missing from `after` is recorded as removed. Its other
+/// records are deleted, as is its NOSPACE alarm, which no other member would clear.
 pub(crate) fn removal_writes(before: &StoredMembership, after: &StoredMembership) -> Vec<Write> {
     let stays = |id: &MemberId| after.membership().get_node(id).is_some();
     let gone = before.membership().nodes().map(|(id, _)| *id).filter(|id| !stays(id));
@@ -215,7 +215,7 @@ pub(crate) fn removal_writes(before: &StoredMembership, after: &StoredMembership
     .collect()
 }
 
-/// Whether applying these may have changed the roster.
+/// Whether applying these entries may change the member list.
 pub(crate) fn concerns<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> bool {
     entries.any(|entry| match &entry.payload {
         openraft::EntryPayload::Membership(_) => true,
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_go_on_as_long_as_a_majority_of_voters_has_room() {
+    fn writes_continue_while_a_quorum_has_free_disk_space() {
         let check = |voters: &[&[MemberId]], short: &[MemberId], expected: bool| {
             let low_on_space = short.iter().copied().collect();
             let cluster_members =
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_room_hands_over_to_who_has_room_and_its_log() {
+    fn a_full_leader_transfers_to_a_caught_up_voter_with_free_space() {
         let membership = membership(&[&[1, 2, 3, 4]]);
         let successor = |short: &[MemberId], active: &[MemberId], matched: &[(MemberId, u64)]| {
             let low_on_space = short.iter().copied().collect();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_takes_its_want_of_space_along() {
+    fn removal_clears_the_members_disk_space_record_and_alarm() {
         let gone = removal_writes(&membership(&[&[1, 2, 3]]), &membership(&[&[1, 2]]));
         assert!(gone.contains(&Write::AlarmRemove(Alarm { member: 3, kind: AlarmKind::NoSpace })), "{gone:?}");
         let Command::SetClusterRecord { name, .. } = low_disk_space_command(3, true) else {

@@ -1,4 +1,4 @@
-//! A running member's passport: kept in memory, replaced on disk.
+//! A running member's metadata, cached in memory and persisted in the `identity` file.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -10,7 +10,7 @@ use crate::{
     types::MemberId,
 };
 
-/// The passport and where it is kept.
+/// The metadata and its directory.
 #[derive(Debug)]
 pub(crate) struct MemberMetadataFile {
     dir: PathBuf,
@@ -35,7 +35,7 @@ impl MemberMetadataFile {
         self.metadata.lock().stage == Stage::Active
     }
 
-    /// Goes on to another stage, durably before it counts. Blocks on the disk.
+    /// Moves to another stage, persisting it first. Blocks on the disk.
     pub fn advance(&self, stage: Stage, witnesses: Option<BTreeMap<MemberId, u64>>) -> Result<(), StartError> {
         let mut metadata = self.metadata.lock();
         let mut next = MemberMetadata { stage, ..metadata.clone() };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::types::MemberId;
 
-/// Whether these are a majority of every set of voters; there are two while the membership changes.
+/// Whether `votes` are a majority of every voter set. A joint configuration has two.
 pub(crate) fn is_quorum(configs: &[BTreeSet<MemberId>], votes: &BTreeSet<MemberId>) -> bool {
     !configs.is_empty() && configs.iter().all(|voters| voters.intersection(votes).count() > voters.len() / 2)
 }

@@ -1,8 +1,8 @@
-//! The rules of membership changes, pure (etcd `server/etcdserver/server.go` and `api/membership/cluster.go`).
+//! The pure rules of membership changes (etcd `server/etcdserver/server.go` and `api/membership/cluster.go`).
 //!
-//! One difference from etcd: a member that is added as a voter is a learner to Raft until it runs and has caught up, and
-//! is then made a voter by the leader. The cluster's quorum stays what it was until then, so that adding a member that
-//! never starts costs nothing; in etcd it can cost the quorum (a second member of one that has a wrong URL).
+//! Unlike in etcd, a member added as a voter stays a Raft learner until it runs and has caught up; the leader then
+//! promotes it. The quorum is unchanged until then, so adding a member that never starts is harmless. In etcd that can
+//! cost the quorum, for example a second member with a wrong URL.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,35 +19,35 @@ use crate::{
 
 /// A learner may be promoted when it has this share of the leader's log (etcd `readyPercentThreshold`).
 const READY_PERCENT: u64 = 90;
-/// Entries by which a voter-to-be may lag behind when it becomes a voter.
+/// Maximum lag, in entries, at which a pending voter is promoted.
 const VOTER_LAG_ENTRIES_MAX: u64 = 1_000;
-/// Entries of the leader's log that may still be on their way to whom it hands over for want of space.
+/// Maximum lag, in entries, of the target of a leader transfer for lack of disk space.
 const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 
-/// What a client asks for.
+/// A requested membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
-    /// A new member.
+    /// Add a member.
     Add {
-        /// Where its peers will reach it.
+        /// Its peer URLs.
         peer_urls: Vec<String>,
-        /// Whether it is not to vote.
+        /// Whether it is a learner.
         is_learner: bool,
     },
-    /// A member leaves for good.
+    /// Remove a member permanently.
     Remove(MemberId),
-    /// A member's peer URLs are others.
+    /// Change a member's peer URLs.
     Update {
         /// The member.
         id: MemberId,
-        /// Where its peers reach it from now on.
+        /// Its new peer URLs.
         peer_urls: Vec<String>,
     },
-    /// A learner becomes a voter.
+    /// Promote a learner to voter.
     Promote(MemberId),
 }
 
-/// Why the cluster does not change, with etcd's words, which clients match (etcd `api/v3rpc/rpctypes/error.go`).
+/// Why a membership change is rejected, with etcd's texts, which clients match (etcd `api/v3rpc/rpctypes/error.go`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MembershipRefusal {
     /// `ErrGRPCMemberExist`, FailedPrecondition.
@@ -79,28 +79,28 @@ pub enum MembershipRefusal {
     Unhealthy,
 }
 
-/// The member that changed, or why none did.
+/// The ID of the changed member, or why the change was rejected.
 pub type MembershipOutcome = Result<MemberId, MembershipRefusal>;
 
-/// What an operator may set.
+/// The configurable limits on membership changes.
 #[derive(Debug, Clone, Copy)]
 pub struct ReconfigurationLimits {
-    /// Refuse what would cost the quorum (etcd `--strict-reconfig-check`).
+    /// Reject changes that would cost the quorum (etcd `--strict-reconfig-check`).
     pub is_strict: bool,
     /// How long members must have been in contact to count for the strict check (etcd `HealthInterval`).
     pub contact_min: Duration,
-    /// Learners at a time (etcd `--max-learners`).
+    /// Maximum number of learners (etcd `--max-learners`).
     pub learners_max: usize,
 }
 
-/// What the leader knows when it decides.
+/// The leader's view of its followers, as input to a decision.
 #[derive(Debug)]
 pub(crate) struct LeaderView<'a> {
     pub cluster_members: &'a ClusterMembers,
     pub leader: MemberId,
-    /// Members that answered the leader lately, itself included.
+    /// Members that recently responded to the leader, including itself.
     pub active: BTreeSet<MemberId>,
-    /// Those of them that have done so for long enough, itself included.
+    /// The active members that have been connected for at least `contact_min`.
     pub steady: BTreeSet<MemberId>,
     /// How far each member's log matches the leader's.
     pub matched: BTreeMap<MemberId, u64>,
@@ -108,14 +108,14 @@ pub(crate) struct LeaderView<'a> {
     pub limits: ReconfigurationLimits,
 }
 
-/// What to do.
+/// The next step of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Append this membership; it differs from the present one in one voter at most.
+    /// Append this membership, which differs from the current one in at most one voter.
     Append(Membership<MemberId, MemberNode>),
-    /// Give a member another description.
+    /// Replace a member's node data.
     SetNode(MemberId, MemberNode),
-    /// The leader is to leave: let this member lead first, and ask it.
+    /// The leader is being removed: transfer leadership to this member and retry there.
     TransferLeadership(MemberId),
 }
 
@@ -132,7 +132,7 @@ impl LeaderView<'_> {
         }
     }
 
-    /// A voter-to-be that runs and has caught up becomes a voter.
+    /// The step that promotes a pending voter that is active and has caught up.
     pub fn settle(&self) -> Option<(MemberId, Step)> {
         let membership = self.cluster_members.membership.membership();
         let ready = |id: &MemberId| {
@@ -147,13 +147,13 @@ impl LeaderView<'_> {
         Some((id, self.with_voter(id)?))
     }
 
-    /// The member to lead when the leader is to leave: of those that answer, the one with the longest log.
+    /// The transfer target of a leader that is being removed: the active voter with the longest log.
     pub fn successor(&self) -> Option<MemberId> {
         self.longest_log(|_| true)
     }
 
-    /// The same for a leader whose disk is nearly full, among those that have room on theirs and all but its latest entries. Nothing
-    /// presses: who lags behind could not be elected, and nobody would lead for a while.
+    /// The transfer target of a leader whose disk is nearly full: a caught-up voter with free space. This transfer is
+    /// not urgent, and a lagging target would lose the election and leave the cluster leaderless for a while.
     pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         self.longest_log(|id| {
             is_able(id)
@@ -162,12 +162,12 @@ impl LeaderView<'_> {
         })
     }
 
-    /// The same for a leader that its disk holds up: one without room only if there is no other.
+    /// The transfer target of a leader whose disk is stalled. One without free space is the last resort.
     pub fn stall_successor(&self) -> Option<MemberId> {
         self.successor_with_free_space(|_| true).or_else(|| self.successor())
     }
 
-    /// Of the other voters that answer and are able, the one with the longest log.
+    /// The active, eligible voter with the longest log, other than the leader.
     fn longest_log(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let is_candidate = |id: &MemberId| *id != self.leader && self.active.contains(id) && is_able(*id);
         let voters = self.cluster_members.membership.membership().voter_ids().filter(is_candidate);
@@ -188,7 +188,8 @@ impl LeaderView<'_> {
             if !is_learner && !self.may_have_voter(0) {
                 return Err(MembershipRefusal::NotEnoughStarted);
             }
-            // etcd `isConnectedToQuorumAfterAddingNewMemberSince`: the new one counts as down, unless a lone member grows.
+            // etcd `isConnectedToQuorumAfterAddingNewMemberSince`: the new member counts as down, unless the cluster
+            // has one member.
             let voting = self.voting().count();
             if voting > 1 && self.steady_voting() < quorum(voting + 1) {
                 return Err(MembershipRefusal::Unhealthy);
@@ -217,7 +218,7 @@ impl LeaderView<'_> {
         (started == 1 && members == 2) || started >= quorum(members)
     }
 
-    /// Members that vote and have been there for long enough.
+    /// Number of voters that have been connected long enough.
     fn steady_voting(&self) -> usize {
         self.voting().filter(|member| self.steady.contains(&member.id)).count()
     }
@@ -244,7 +245,7 @@ impl LeaderView<'_> {
             return Err(MembershipRefusal::NotEnoughStarted);
         }
         if !self.active.contains(&id) {
-            // It is down: the quorum does without it already.
+            // The member is down, so the quorum already does without it.
             return Ok(());
         }
         if self.steady_voting().saturating_sub(1) < quorum(rest) {
@@ -265,7 +266,7 @@ impl LeaderView<'_> {
         if !member.is_learner {
             return Err(MembershipRefusal::NotLearner);
         }
-        // A learner that does not answer would cost the quorum as a voter, however much of the log it had.
+        // An unreachable learner would endanger the quorum as a voter, however much of the log it has.
         let is_ready = self.matched(id) > 0 && self.matched(id) * 100 >= self.last_index * READY_PERCENT;
         if !is_ready || !self.active.contains(&id) {
             return Err(MembershipRefusal::LearnerNotReady);
@@ -303,7 +304,7 @@ impl LeaderView<'_> {
         voters: BTreeSet<MemberId>,
         nodes: BTreeMap<MemberId, MemberNode>,
     ) -> Result<Step, MembershipRefusal> {
-        // No voter may be left: the strict check refuses that before, where it is on.
+        // Fails if no voter is left, which the strict check rejects earlier if it is enabled.
         Membership::new(vec![voters], nodes).map(Step::Append).map_err(|_| MembershipRefusal::NotEnoughStarted)
     }
 }
@@ -322,8 +323,8 @@ fn sorted(urls: &[String]) -> Vec<String> {
     urls
 }
 
-/// Whether these are peer URLs as etcd takes them: `http` or `https`, a host and a port, no path; or a socket
-/// (etcd `client/pkg/types/urls.go`).
+/// Whether these are valid peer URLs for etcd: `http` or `https` with host and port and no path, or a Unix socket (etcd
+/// `client/pkg/types/urls.go`).
 #[must_use]
 pub fn are_peer_urls(urls: &[String]) -> bool {
     let is_peer_url = |url: &String| {

@@ -1,13 +1,13 @@
-//! A leader whose process has died is succeeded at once, not when its silence tells (ADR 0019).
+//! Fast failover: replaces a leader whose process died without waiting for the election timeout (ADR 0019).
 //!
-//! The kernel of a dead process ends its connections and refuses new ones. A follower therefore keeps a call to the leader open
-//! on which nothing is said, and calls again when it ends; if it is refused, it counts the leader as gone, and as long as it
-//! has heard nothing of it again, the leader's lease does not keep it from voting. The follower with the lowest id then asks
-//! the others whether they would vote for it, as in a pre-vote, and stands for election only if a quorum would: that takes a
-//! quorum that finds the leader gone, so that one whose connections are cut one way disturbs nobody.
+//! The kernel of a dead process closes its connections and refuses new ones. A follower therefore keeps an idle stream
+//! open to the leader and reconnects when it closes. If that is refused, it considers the leader dead and ignores the
+//! leader lease when voting, until it hears from the leader again. The follower with the lowest ID then runs a pre-vote
+//! and campaigns only if a quorum would vote for it. That needs a quorum that considers the leader dead, so a follower
+//! with a one-way partition disrupts nothing.
 //!
-//! Safety does not hang on any of this: terms, logs and votes count as ever, and no read relies on a leader's lease
-//! ([`Member::linearizable`]). Whatever goes wrong here, the election timeout remains.
+//! Safety does not depend on this: terms, logs and votes apply as usual, and no read relies on a leader lease. If it
+//! fails, the election timeout still applies.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,20 +25,20 @@ use crate::{
     wire::{self, frame},
 };
 
-/// Calls to a leader that hung up. The first may only find out that the old connection is broken.
+/// Reconnect attempts after the leader's stream closed. The first may only discover that the old connection is broken.
 const CALLS_MAX: usize = 3;
-/// Time for the leader's answer, or for that of a voter.
+/// Timeout for a response from the leader or a voter.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
-/// Pause before the next call to a leader that is held open.
+/// Pause before reopening the idle stream.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// Each next voter leaves so much time to the one before it: two that stand at once may both fail.
+/// Delay between successive voters' campaigns, to avoid a split vote.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(80);
-/// Rounds of asking for votes: the others notice a death a little earlier or later.
+/// Maximum pre-vote rounds. The other voters notice the leader's death at slightly different times.
 const ROUNDS_MAX: usize = 5;
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where a member stands: its vote, and the end of its log.
+/// A member's vote and last log ID.
 type VoteState = (Vote, Option<LogId>);
 
 /// Starts an election as soon as the leader's process is dead.
@@ -49,7 +49,7 @@ pub(crate) struct FastFailover {
 }
 
 impl FastFailover {
-    /// Sees to it that a dead leader has a successor.
+    /// Monitors the leader, and campaigns when it dies.
     pub async fn replace_dead_leaders(self) {
         let mut leaders = self.node.leaders();
         loop {
@@ -71,12 +71,12 @@ impl FastFailover {
                 tracing::info!(leader = format!("{leader:x}"), "leader refuses connections; starting fast failover");
                 self.campaign_after(leader).await;
             }
-            // Whoever lives and hangs up all the same is not called without a pause.
+            // Avoid a busy loop against a live leader that closes the stream.
             sleep(RECONNECT_PAUSE).await;
         }
     }
 
-    /// Returns when a call to the leader ends: a replication stream without entries, the other way round.
+    /// Opens an empty replication stream to the leader, and returns when it closes.
     async fn wait_for_disconnect(&self, leader: MemberId) {
         let Some(node) = self.node.node_of(leader) else { return };
         let Ok(mut client) = self.node.peers().raft(leader, &node, Purpose::Heartbeat) else { return };
@@ -101,7 +101,7 @@ impl FastFailover {
         None
     }
 
-    /// Stands for election in this member's turn, if nobody has before and a quorum would vote for it.
+    /// Campaigns after this member's stagger delay, if no other member has and a pre-vote succeeds.
     async fn campaign_after(&self, leader: MemberId) {
         let configs = self.node.voter_sets();
         let others: BTreeSet<MemberId> = configs.iter().flatten().copied().filter(|voter| *voter != leader).collect();
@@ -124,14 +124,14 @@ impl FastFailover {
         }
     }
 
-    /// Where this member stands, if its leader is gone and it has voted for nobody since.
+    /// This member's vote state, if its leader is dead and it has not voted since.
     pub async fn vote_state_if_leader_dead(&self) -> Option<VoteState> {
         let gone = self.node.leader_contact().gone()?;
         let state = self.node.raft().with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
         state.await.ok().filter(|(vote, _)| vote.committed && vote.leader_id.voted_for == gone)
     }
 
-    /// Who would vote for this member, itself included.
+    /// The voters that grant a pre-vote, including this member.
     async fn promised_votes(
         &self,
         voters: &BTreeSet<MemberId>,
@@ -149,7 +149,8 @@ impl FastFailover {
         join_all(voters.iter().copied().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// The answer to a pre-vote while this member finds its leader gone; `None`: openraft decides, by the leader's lease.
+    /// The pre-vote response while the leader is known to be dead; `None` leaves the decision to openraft and its
+    /// leader lease.
     pub async fn pre_vote_for_successor(&self, request: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
         let state = self.vote_state_if_leader_dead().await?;
         let granted = would_grant(&state, request);
@@ -157,7 +158,7 @@ impl FastFailover {
     }
 }
 
-/// Raft's rule for votes, leases aside.
+/// Raft's voting rule, ignoring the leader lease.
 fn would_grant((vote, last): &VoteState, request: &VoteRequest<TypeConfig>) -> bool {
     request.last_log_id >= *last && request.vote.leader_id.term > vote.leader_id.term
 }
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_has_the_longer_log_and_a_term_of_its_own() {
+    fn a_candidate_needs_an_up_to_date_log_and_a_newer_term() {
         let voter = (Vote::new_committed(3, 1), at(3, 10));
         for (term, last, expected) in
             [(4, at(3, 10), true), (4, at(3, 11), true), (4, at(2, 99), false), (4, None, false), (3, at(3, 10), false)]

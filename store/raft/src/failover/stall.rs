@@ -1,13 +1,12 @@
-//! A disk that hangs, the log's or the keyspace's, or that is full: the member lets others lead for as long as it lasts.
+//! Gives up leadership while the log's or the keyspace's disk is stalled or full.
 //!
-//! A leader whose fsync hangs would go on to send heartbeats, and could even commit by the others' disks; but it answers
-//! nobody that needs its own, and holds up whoever waits for it (etcd-io/etcd issue 15247). The log's writer shows how
-//! long it has been at one write. Beyond the bound a leader hands over to the voter with the longest log that answers,
-//! and the member does not stand for election until the disk is back. Should the hand-over get lost, the others elect by
-//! themselves: openraft sends no heartbeats while it hands over.
+//! A leader whose fsync hangs would keep sending heartbeats and could even commit through its followers, but requests
+//! that need its own disk would hang (etcd-io/etcd issue 15247). When one write exceeds the bound, the leader transfers
+//! leadership to the active voter with the longest log, and the member does not campaign until the disk recovers. If
+//! the transfer is lost, the others elect a leader anyway, because openraft sends no heartbeats during a transfer.
 //!
-//! A member whose keyspace is damaged leaves elections to the others, too. But it holds nobody up: where none of them can be
-//! elected, it stands.
+//! A member with a corrupt keyspace also avoids campaigning. It blocks no requests, though, so it campaigns if no other
+//! member gets elected.
 
 use std::time::Duration;
 
@@ -20,10 +19,10 @@ use crate::{
 
 /// One write or fsync of the log that takes longer than this many election timeouts is a stall.
 const STALL_ELECTION_TIMEOUTS: u32 = 5;
-/// How often is looked.
+/// Interval of stall checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// For how long a member has waited for its disks.
+/// How long the current disk operations have been waiting.
 #[derive(Clone, Copy, Debug, Default)]
 struct Waits {
     /// For one write or fsync of the log.
@@ -35,7 +34,7 @@ struct Waits {
 }
 
 impl Waits {
-    /// A commit may be large and take its time, on every member alike: it is a stall once nobody waits for it any more.
+    /// A large commit can be slow on every member, so it counts as a stall only after the request timeout.
     fn are_too_long(self, bound: Duration) -> bool {
         self.log > bound || self.space > bound || self.commit > bound.max(REQUEST_TIMEOUT)
     }
@@ -49,7 +48,7 @@ pub(crate) struct StallMonitor {
 }
 
 impl StallMonitor {
-    /// Watches the log's writer and the commits.
+    /// Monitors log writes and keyspace commits.
     pub async fn yield_when_stalled(self) {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -58,8 +57,8 @@ impl StallMonitor {
         let (mut may_campaign, mut led_at) = (true, Instant::now());
         loop {
             ticks.tick().await;
-            // Who was just handed the lead keeps it for as long as who has just given it away: what is slow on every member, such as a
-            // large deletion, must not send it round.
+            // A new leader also waits out the hold-off before it transfers. An operation that is slow on every member,
+            // such as a large deletion, must not rotate leadership.
             if !std::mem::replace(&mut leads, self.node.leads()) && leads {
                 transferred_at = Some(Instant::now());
             }
@@ -74,13 +73,13 @@ impl StallMonitor {
             if self.node.leaders().borrow().is_some() {
                 led_at = Instant::now();
             }
-            // By then another would lead if one could.
+            // By now another member would be leader if one could.
             let is_needed = led_at.elapsed() > self.stall_bound();
             let could_campaign = std::mem::replace(&mut may_campaign, !is_stalled && (is_needed || !self.is_damaged()));
             if may_campaign != could_campaign {
                 self.node.raft().runtime_config().elect(may_campaign);
             }
-            // Not at every look: two members that are held up would pass the lead on to each other without end.
+            // Hold off between transfers, or two stalled members would pass leadership back and forth.
             let has_just = transferred_at.is_some_and(|at| at.elapsed() < self.stall_bound());
             if is_stalled && leads && !has_just && self.step_down().await {
                 transferred_at = Some(Instant::now());
@@ -101,7 +100,7 @@ impl StallMonitor {
         self.node.election_timeout() * STALL_ELECTION_TIMEOUTS
     }
 
-    /// Whether a disk holds this member up for too long for it to lead.
+    /// Whether a disk wait is too long for this member to lead.
     fn is_stalled(&self) -> bool {
         self.waits().are_too_long(self.stall_bound())
     }
@@ -110,16 +109,16 @@ impl StallMonitor {
         self.node.keyspace().damage().is_some()
     }
 
-    /// Whether a disk keeps this member from taking a dead leader's place at once.
+    /// Whether a stalled or corrupt disk excludes this member from fast failover.
     pub fn is_unfit_to_lead(&self) -> bool {
         self.is_stalled() || self.is_damaged()
     }
 
-    /// Lets another member lead; whether there was one to ask.
+    /// Transfers leadership; returns whether there was a target.
     async fn step_down(&self) -> bool {
         let cluster_members = self.node.cluster_members();
         let Some(target) = self.reconfigurator.leader_view(&cluster_members).stall_successor() else {
-            // That others shall lead was told already, and this comes at every look.
+            // Debug level: the stall is already logged, and this repeats at every check.
             tracing::debug!("no other member can take over leadership");
             return false;
         };
@@ -149,12 +148,12 @@ mod tests {
     use super::*;
     use crate::{storage::env::StorageEnv, testing::lone_member, types::Batch};
 
-    /// Short, since a stall is measured by it, in real time.
+    /// Short, because the stall bound derives from it and runs in real time.
     const ELECTION_MILLIS: u64 = 100;
-    /// Longest wait for anything.
+    /// Timeout of every wait.
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// The machine's files, on a disk that hangs when it is told to.
+    /// Local files whose fsync can be made to hang.
     #[derive(Clone, Debug, Default)]
     struct HangingFiles(Arc<Mutex<Option<mpsc::Receiver<()>>>>);
 
@@ -165,8 +164,8 @@ mod tests {
     }
 
     impl HangingFiles {
-        /// The next fsync of entries hangs until the answer is dropped. A test that fails drops it, too: a log that is closed waits
-        /// for its writer.
+        /// Makes the next data fsync hang until the returned sender is dropped. A failing test drops it too, which
+        /// matters because closing the log waits for its writer.
         fn hang(&self) -> mpsc::Sender<()> {
             let (hanging, released) = mpsc::channel();
             *self.0.lock() = Some(released);
@@ -250,7 +249,7 @@ mod tests {
         }
     }
 
-    /// Looks until the condition holds.
+    /// Polls until the condition holds.
     async fn until(what: &str, holds: impl Fn() -> bool) {
         let mut ticks = interval(POLL_INTERVAL);
         let wait = async {
@@ -262,14 +261,14 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_commit_that_hangs_is_noticed_until_it_ends() {
+    async fn a_hanging_commit_is_detected_until_it_ends() {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS, StorageEnv::default()).await;
         until("it leads", || member.leads()).await;
         let (hanging, released) = mpsc::channel::<()>();
         let (ticks, looking) = oneshot::channel();
         let feed = member.feed().clone();
-        // Who looks at the events holds up the commit that brings more.
+        // Holding the event log's read lock blocks the next commit.
         let looker = thread::spawn(move || {
             feed.with_events(|_| {
                 ticks.send(()).unwrap();
@@ -289,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_has_as_long_as_clients_wait() {
+    fn a_commit_may_take_as_long_as_the_request_timeout() {
         let (bound, long) = (Duration::from_secs(2), Duration::from_secs(3));
         assert!(Waits { log: long, ..Waits::default() }.are_too_long(bound));
         assert!(Waits { space: long, ..Waits::default() }.are_too_long(bound));
@@ -297,15 +296,15 @@ mod tests {
         assert!(Waits { commit: REQUEST_TIMEOUT + long, ..Waits::default() }.are_too_long(bound));
     }
 
-    /// The log's writer has a thread of its own, so that the member goes on beside it.
+    /// The log writer has its own thread, so the member keeps running.
     #[tokio::test]
-    async fn a_member_is_held_up_as_long_as_its_log_hangs_in_an_fsync() {
+    async fn a_member_is_unfit_to_lead_while_its_log_fsync_hangs() {
         let (dir, files) = (tempfile::tempdir().unwrap(), HangingFiles::default());
         let storage_env = StorageEnv { log_files: Arc::new(files.clone()), ..StorageEnv::default() };
         let member = lone_member(dir.path(), ELECTION_MILLIS, storage_env).await;
         until("it leads", || member.leads()).await;
         let hanging = files.hang();
-        // Not by `Member::propose`, whose patience could end before a slow machine has seen the stall.
+        // Not `Member::propose`, which could time out before a slow machine detects the stall.
         let writer = member.clone();
         let write = tokio::spawn(async move { writer.0.node.raft().client_write(Batch(Arc::default())).await });
         until("it is held up", || member.0.stall.is_unfit_to_lead()).await;

@@ -7,26 +7,26 @@ use xebec_store_core::{Command, EXPIRY_BATCH_LEASES_MAX, LeaseId, LeaseRevoke, R
 
 use crate::{blocking::blocking, lease::service::LeaseService, state::lessor::Revocation};
 
-/// How often expiries and checkpoints are looked for while there are leases. The cluster's clock must be read more
-/// often than `CLOCK_STEP_MILLIS_MAX`.
+/// Interval of expiry checks while leases exist. Must be below `CLOCK_STEP_MILLIS_MAX`, to keep the cluster clock
+/// advancing.
 const TICK: Duration = Duration::from_millis(250);
 
 /// How often a checkpoint is considered.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(1);
 
-/// While more leases have expired than one command revokes, the next one waits for so many times as long as the last one took: other
-/// writes get most of the time, however many leases fall due at once.
+/// With a backlog of expired leases, pause this multiple of the last revocation's duration, so that other writes get
+/// most of the time.
 const EXPIRY_RESTS: u32 = 2;
 
-/// The least that it waits.
+/// Minimum of that pause.
 const EXPIRY_REST_MIN: Duration = Duration::from_millis(10);
 
-/// Keys that one revocation deletes, unless the first of its leases alone has more. A kube-apiserver's events hang on leases by the
-/// thousand, and after an outage of an hour all of them have expired.
+/// Maximum keys per revocation, unless its first lease alone has more. kube-apiserver attaches thousands of events to a
+/// lease, and after an hour's outage all have expired.
 const EXPIRY_KEYS_MAX: usize = 1_000;
 
-/// After a refused revocation, expired leases rest for so long, as in etcd (`defaultExpiredleaseRetryInterval`). The refusal lasts
-/// until somebody clears an alarm, and each attempt is an entry in every member's log.
+/// Backoff after a rejected revocation, as in etcd (`defaultExpiredleaseRetryInterval`). It is rejected until an alarm
+/// is disarmed, and each attempt costs a log entry.
 const REFUSED_REST: Duration = Duration::from_secs(3);
 
 /// Revokes expired leases and replicates deadlines, while this member leads. Sleeps while there is nothing to do.
@@ -42,9 +42,10 @@ pub(crate) async fn run(leases: LeaseService) {
         }
         time::sleep(pause).await;
         let begun = Instant::now();
-        // Read before the table: should a new term begin in between, the proposal is refused and the leases come back.
+        // Read the term before the table. If a new term starts in between, the proposal is rejected and the leases are
+        // retried.
         let term = lessor.term();
-        // The table is asked while expired leases rest, too, because the clock must be read.
+        // Access the table during a backoff too, to advance the clock.
         let expired = lessor.with(|table, now| if begun < resting_until { Vec::new() } else { table.expired(now) });
         let Some(expired) = expired else {
             pause = TICK;
@@ -71,11 +72,11 @@ pub(crate) async fn run(leases: LeaseService) {
     }
 }
 
-/// Revokes as many of these leases as one command should; whether some are left for the next one.
+/// Revokes as many of these leases as fit in one command; also returns whether any remain.
 async fn revoke(leases: &LeaseService, term: Option<u64>, mut ids: Vec<LeaseId>) -> (Revocation, bool) {
     let (keyspace, expired) = (leases.node.keyspace().clone(), ids.clone());
     let count = blocking(move || revocation_len(&*keyspace.view(), &expired)).await;
-    // What cannot be read is told where the revocation is applied.
+    // A read error here is reported when the revocation is applied.
     let left = if let Ok(Ok(count)) = count { ids.split_off(count) } else { Vec::new() };
     if !left.is_empty() {
         leases.node.lessor().with(|table, _| table.expiry_failed(&left));
@@ -88,7 +89,7 @@ async fn revoke(leases: &LeaseService, term: Option<u64>, mut ids: Vec<LeaseId>)
     (leases.node.lessor().settle(&ids, &answer), !left.is_empty())
 }
 
-/// How many of these leases, from the first on, one revocation should name.
+/// How many of these leases, from the first, one revocation should include.
 fn revocation_len(view: &dyn ReadView, ids: &[LeaseId]) -> Result<usize, ViewError> {
     let mut keys = 0;
     for (before, id) in ids.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! Keep-alives of leases: everyone who waits shares one question to the leader.
+//! Batches lease keep-alives: all waiting renewals share one request to the leader.
 //!
-//! etcd renews in the leader's memory, one request at a time over the peer port. Here a renewal also proves that the leader
-//! still leads: the member that asks vouches for it ([`crate::vouching`]), or a quorum is asked, once for all who wait.
+//! etcd renews in the leader's memory, one peer request each. Here a renewal also confirms leadership, once per batch:
+//! through the requesting follower's term, or through a quorum (see [`read_index`](crate::read::read_index)).
 
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -13,12 +13,12 @@ use crate::{
     lease::service::{LeaseService, Renewal, Renewed},
 };
 
-/// Renewals that may wait.
+/// Maximum queued renewals.
 pub(crate) const RENEWALS_WAITING_MAX: usize = 20_000;
-/// Renewals in one question.
+/// Maximum renewals per batch.
 pub(crate) const RENEWALS_PER_ROUND_MAX: usize = 4_096;
 
-/// Answers renewals, round by round, until the channel closes.
+/// Serves renewals in batches until the channel closes.
 pub(crate) async fn run(leases: LeaseService, mut renewals: mpsc::Receiver<Renewal>) {
     let mut round = Vec::new();
     while renewals.recv_many(&mut round, RENEWALS_PER_ROUND_MAX).await > 0 {
@@ -42,7 +42,7 @@ async fn renew(leases: &LeaseService, ids: Vec<LeaseId>) -> Result<Vec<Renewed>,
         .node
         .at_leader(
             || async {
-                // Only the leader of the moment may promise anything.
+                // Only the current leader may confirm a renewal.
                 leases.reads.confirm_leadership().await?;
                 leases.renew_leases_as_leader(ids).await
             },

@@ -18,10 +18,10 @@ use crate::{
     types::{Batch, Outcome},
 };
 
-/// Seconds that a lease was renewed for; `None`: there is no such lease.
+/// The renewed TTL in seconds; `None` if the lease does not exist.
 pub(crate) type Renewed = Option<i64>;
 
-/// A lease that somebody keeps alive.
+/// A queued keep-alive.
 pub(crate) struct Renewal {
     pub id: LeaseId,
     pub reply: oneshot::Sender<Result<Renewed, RequestFailure>>,
@@ -36,21 +36,22 @@ pub(crate) struct LeaseService {
 }
 
 impl LeaseService {
-    /// Renews a lease at the leader, without a log entry. `None`: there is no such lease.
+    /// Renews a lease at the leader, usually without a log entry. `None` if it does not exist.
     ///
     /// # Errors
-    /// [`RequestFailure::NoLeader`] if nobody led in time.
+    /// [`RequestFailure::NoLeader`] if no leader was elected in time.
     pub async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, RequestFailure> {
         let (reply, answer) = oneshot::channel();
-        // Waits: whoever asks has a bounded number under way, and a refusal would end all that a client keeps alive.
+        // Wait for queue space: each stream has a bounded number in flight, and a rejection would end all of a client's
+        // keep-alives.
         self.renewals.send(Renewal { id, reply }).await.map_err(|_| RequestFailure::Stopped)?;
         answer.await.unwrap_or(Err(RequestFailure::Stopped))
     }
 
-    /// What is left of a lease, as the leader knows. `None`: there is no such lease.
+    /// A lease's remaining TTL according to the leader. `None` if it does not exist.
     ///
     /// # Errors
-    /// [`RequestFailure::NoLeader`] if nobody led in time.
+    /// [`RequestFailure::NoLeader`] if no leader was elected in time.
     pub async fn lease_ttl(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
         self.node
             .at_leader(
@@ -65,7 +66,7 @@ impl LeaseService {
             .await
     }
 
-    /// Renews leases here, where the leader is. That it still leads is for the caller to confirm.
+    /// Renews leases in the local lessor. The caller must confirm leadership.
     pub async fn renew_leases_as_leader(&self, ids: &[LeaseId]) -> Result<Vec<Renewed>, RequestFailure> {
         let answers = self.node.lessor().with(|table, now| {
             let answers: Vec<KeepAlive> = ids.iter().map(|id| table.keep_alive(*id, now)).collect();
@@ -91,16 +92,16 @@ impl LeaseService {
         Ok(renewed)
     }
 
-    /// What is left of a lease, where the leader is.
+    /// A lease's remaining TTL from the local lessor, after confirming leadership.
     pub async fn lease_ttl_as_leader(&self, id: LeaseId) -> Result<Option<LeaseTtl>, RequestFailure> {
         self.reads.confirm_leadership().await?;
         let ttl = self.node.lessor().with(|table, now| table.time_to_live(id, now)).ok_or(RequestFailure::NotLeader)?;
         Ok(ttl.map(|(granted_seconds, left_seconds)| LeaseTtl { granted_seconds, left_seconds }))
     }
 
-    /// Proposes a command here, and only while this member leads in that term. What a leader decides about leases must
-    /// not be forwarded to the next one: a leader that was stalled or paused believes leases to have expired that were
-    /// renewed elsewhere meanwhile (etcd-io/etcd issue 15247).
+    /// Proposes a command locally, only if this member is the leader of `term`. Lease decisions must not be forwarded
+    /// to a later leader: a stalled or paused leader sees leases as expired that were renewed elsewhere (etcd-io/etcd
+    /// issue 15247).
     pub async fn propose_as_leader_of(&self, term: Option<u64>, command: Command) -> Result<Outcome, RequestFailure> {
         let term = term.ok_or(RequestFailure::NotLeader)?;
         let (responder, answer) = ProgressResponder::complete_only();
@@ -127,7 +128,7 @@ impl LeaseService {
         }
     }
 
-    /// Opens and closes the lease desk as leadership comes and goes.
+    /// Promotes and demotes the lessor as this member gains and loses leadership.
     pub async fn follow_leases(self) {
         let mut metrics = self.node.raft().server_metrics();
         let mut served_term = None;
@@ -140,7 +141,7 @@ impl LeaseService {
                 served_term = None;
                 self.node.lessor().demote();
             } else if served_term != Some(term) {
-                // Everything that earlier leaders committed must be in the view that the table is made from.
+                // The view that the table is loaded from must include everything that earlier leaders committed.
                 if self.reads.linearizable().await.is_ok() {
                     let keyspace = self.node.keyspace().clone();
                     match self.node.lessor().promote(term, || keyspace.view()) {

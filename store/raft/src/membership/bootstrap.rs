@@ -1,22 +1,21 @@
-//! How a member without memory comes into a cluster: it begins one with its peers, or is let in by the one there is.
+//! Bootstrap: how a member without persistent state founds a cluster with its peers, or joins an existing one.
 //!
-//! The hazard: Raft loses acknowledged writes if a member votes after it has forgotten. Three members, a write
-//! acknowledged by A and C, A's disk wiped: A starts again with the same flags, gets the same id, votes for B, which lags
-//! behind, and C's copy of the write is overwritten. (Ongaro, "Consensus: Bridging Theory and Practice", section 11.2:
-//! state lost is a member lost; etcd checks only whether a reachable peer knows client URLs of the id, etcd
-//! `server/etcdserver/bootstrap.go`, and starts regardless when no peer answers.)
+//! Raft loses acknowledged writes if a member votes after losing its state. Suppose A and C acknowledged a write and
+//! A's disk is wiped. A restarts with the same flags and ID, votes for the lagging B, and C's copy is overwritten
+//! (Ongaro, "Consensus: Bridging Theory and Practice", section 11.2). etcd checks only whether a reachable peer knows
+//! client URLs for the ID (`server/etcdserver/bootstrap.go`), and starts anyway if no peer responds.
 //!
-//! The rule here: an id stands for one data directory, told by its incarnation. Before a member without memory votes or
-//! acknowledges anything (its peer services refuse Raft's calls until then, see `CheckHeaders`), either
+//! Here an ID is bound to one data directory, identified by its incarnation. A member without state rejects Raft RPCs
+//! (see `CheckHeaders`) until one of these holds:
 //!
-//! - it has heard from its peers that this is a beginning: they are without memory as well, or began with this very
-//!   incarnation among their witnesses. All of them at once, or after [`BOOTSTRAP_GRACE`] a majority; or
-//! - the cluster that exists has committed "this id is this incarnation" ([`BootstrapService::register_incarnation`]), by a quorum that
-//!   does without this member. A record of another incarnation refuses it for good.
+//! - Its peers confirm a new cluster: each has no state either, or bootstrapped with this incarnation among its
+//!   witnesses. All peers must respond, or a majority after [`BOOTSTRAP_GRACE`].
+//! - The existing cluster has committed this incarnation for the ID ([`Bootstrap::register_incarnation`]), with a
+//!   quorum that excludes this member. A record of another incarnation rejects it permanently.
 //!
-//! The first members' incarnations are recorded by the first of them that can ([`Member::publish`]); until then each
-//! keeps its witnesses on disk and answers from those. What remains is the loss of a majority's disks at once, which no
-//! protocol can tell from a beginning, and which Raft does not promise to survive.
+//! The initial members' incarnations are committed by whichever can first ([`Bootstrap::publish`]); until then each
+//! answers from the witnesses on its disk. What remains is the simultaneous loss of a majority's disks, which no
+//! protocol can distinguish from a new cluster and Raft does not promise to survive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,21 +49,21 @@ use crate::{
     write::proposer::Proposer,
 };
 
-/// How long a beginning waits for all first members before a majority of them is enough.
+/// How long bootstrap waits for all initial members before a majority is enough.
 const BOOTSTRAP_GRACE: Duration = Duration::from_secs(3);
-/// Pause between two rounds of questions.
+/// Pause between handshake rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// How long one question may take.
+/// Timeout of one handshake or member list request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a quorum may take to enroll a member, a change of leader included.
+/// Timeout for registering an incarnation, including a leader change.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a member that is not in the membership yet tries to publish its attributes again.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a member that waits says so.
+/// Interval of the log line while waiting for peers.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A first member that is not this one: its id and where it is reached.
+/// Another initial member: its ID and peer URLs.
 type Peer = (MemberId, Vec<String>);
 
 fn dial(dialer: &Dialer, urls: &[String]) -> Result<RosterClient<PeerTransport>, String> {
@@ -79,7 +78,7 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<Response<T
     }
 }
 
-/// Asks a member what it knows of this one.
+/// Asks a peer what it knows about this member.
 pub(crate) async fn handshake(
     dialer: &Dialer,
     urls: &[String],
@@ -94,7 +93,7 @@ pub(crate) async fn handshake(
     within(ANSWER_TIMEOUT, client.greet(request)).await
 }
 
-/// What a member that joins learns: the cluster's id, its own, and all members.
+/// The cluster ID, this member's ID and the member list that a starting member uses.
 pub(crate) struct Joined {
     pub identity: Identity,
     pub members: BTreeMap<MemberId, MemberNode>,
@@ -159,20 +158,20 @@ fn find_own_member(
     })
 }
 
-/// What a round of questions came to.
+/// The result of a handshake round.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
-    /// This is a beginning: these were there.
+    /// Bootstrap a new cluster with these witnesses.
     Begin(BTreeMap<MemberId, u64>),
-    /// There is a cluster; it has to let this member in.
+    /// A cluster exists; register through this member.
     Enroll(MemberId),
-    /// This id has had another memory, or is removed.
+    /// This ID is bound to another data directory, or was removed.
     Refuse(String),
-    /// Nobody can tell yet.
+    /// Too few responses to decide.
     Wait,
 }
 
-/// Judges the answers of the other first members.
+/// Decides from the other initial members' responses.
 fn decide(
     metadata: &MemberMetadata,
     peers: usize,
@@ -214,11 +213,11 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Takes part from now on, if that is not so already: see the module's description. Waits for as long as nobody can
-    /// tell whether this is a beginning. The peer port has to be served meanwhile.
+    /// Bootstraps or joins the cluster, unless this member is already active. Waits for its peers as long as it takes;
+    /// the peer port must be served meanwhile.
     ///
     /// # Errors
-    /// [`StartError::Config`] if this member must not take part.
+    /// [`StartError::Config`] if this member must not join.
     pub async fn enter(&self, is_new_cluster: bool) -> Result<(), StartError> {
         if self.metadata_file.takes_part() {
             return Ok(());
@@ -234,7 +233,7 @@ impl Bootstrap {
             let is_in_grace = began_at.elapsed() < BOOTSTRAP_GRACE;
             let decision = match decide(&metadata, peers.len(), &answers, is_in_grace) {
                 Decision::Begin(_) | Decision::Wait if !is_new_cluster => {
-                    // Whoever joins never begins: any member that takes part may let it in.
+                    // A joining member never bootstraps, and can register through any active member.
                     answers
                         .iter()
                         .find(|(_, answer)| answer.takes_part)
@@ -277,7 +276,7 @@ impl Bootstrap {
         answers.await.into_iter().flatten().collect()
     }
 
-    /// Begins the cluster. The witnesses are on disk before anything can be voted or acknowledged.
+    /// Bootstraps the cluster. The witnesses are persisted before any vote or acknowledgement.
     async fn begin(
         &self,
         witnesses: BTreeMap<MemberId, u64>,
@@ -293,7 +292,7 @@ impl Bootstrap {
         advanced.map_err(|error| StartError::Raft(error.to_string()))?
     }
 
-    /// Asks a member of the cluster to let this one in. False: it could not, for now.
+    /// Registers this member's incarnation through a peer. Returns `false` on a retryable failure.
     async fn register_at(&self, peers: &[Peer], by: MemberId, metadata: &MemberMetadata) -> Result<bool, StartError> {
         let Some((_, urls)) = peers.iter().find(|(id, _)| *id == by) else {
             return Ok(false);
@@ -317,7 +316,7 @@ impl Bootstrap {
         }
     }
 
-    /// The incarnations that this member knows and the cluster has not recorded.
+    /// Commands that register the incarnations known to this member but not yet to the cluster.
     fn known_incarnations<'a>(&self, cluster_members: &'a ClusterMembers) -> impl Iterator<Item = Command> + use<'a> {
         let metadata = self.metadata_file.metadata();
         let own = (metadata.identity.member, metadata.incarnation);
@@ -329,7 +328,7 @@ impl Bootstrap {
             .map(|(id, incarnation)| members::incarnation_command(id, incarnation))
     }
 
-    /// With which data directory this member has seen another one.
+    /// The incarnation known for a member, from the cluster or from the local witnesses.
     fn incarnation_seen(&self, id: MemberId) -> Option<u64> {
         self.node
             .cluster_members()
@@ -337,7 +336,7 @@ impl Bootstrap {
             .or_else(|| self.metadata_file.metadata().witnesses.get(&id).copied())
     }
 
-    /// Records an id's data directory, unless it has one: which it has afterwards.
+    /// Registers an incarnation for an ID that has none, and returns the one registered.
     async fn register_incarnation(&self, id: MemberId, incarnation: u64) -> Result<u64, RequestFailure> {
         self.reads.linearizable().await?;
         if let Some(known) = self.incarnation_seen(id) {
@@ -346,7 +345,7 @@ impl Bootstrap {
         if self.node.cluster_members().member(id).is_none() {
             return Err(RequestFailure::UnknownMember(id));
         }
-        // Two data directories of one id that ask at the same time are told apart by what was written last.
+        // If two directories with one ID register concurrently, the later write wins.
         if let Err(refusal) = self.proposer.propose(members::incarnation_command(id, incarnation)).await? {
             return Err(RequestFailure::Malformed(refusal.to_string()));
         }
@@ -354,7 +353,7 @@ impl Bootstrap {
         self.node.cluster_members().incarnation(id).ok_or(RequestFailure::LeaderChanged)
     }
 
-    /// Begins the cluster with these members; harmless if it has begun.
+    /// Initializes Raft with these members; does nothing if it is initialized.
     async fn initialize(&self, members: BTreeMap<MemberId, MemberNode>) -> Result<(), String> {
         match self.node.raft().initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -362,7 +361,7 @@ impl Bootstrap {
         }
     }
 
-    /// Publishes this member's name and client URLs, and which data directory it has, as often as it takes.
+    /// Publishes this member's name, client URLs and incarnation, retrying until that succeeds.
     pub async fn publish(&self, name: &str, client_urls: &[String]) {
         while !self.node.stopped().is_cancelled() {
             if let Err(error) = self.reads.linearizable().await {
@@ -393,7 +392,7 @@ impl Bootstrap {
     }
 }
 
-/// The peer service that is answered before and beside membership.
+/// The peer service for bootstrap, which non-members may call.
 pub(crate) struct BootstrapService(pub Bootstrap);
 
 impl BootstrapService {
@@ -419,7 +418,8 @@ fn entry(member: &MemberInfo) -> MemberEntry {
 impl RosterRpc for BootstrapService {
     async fn members(&self, _: Request<MembersRequest>) -> Result<Response<MembersResponse>, Status> {
         self.check_cluster(self.0.node.cluster_id())?;
-        // What an added member needs to see is committed; a member that cannot confirm that may still be right.
+        // Prefer a linearizable list, since the caller's addition is committed. Without a quorum, the local list may
+        // still be correct.
         if let Ok(Err(error)) = timeout(ANSWER_TIMEOUT / 2, self.0.reads.linearizable()).await {
             tracing::debug!(%error, "serving the member list without a quorum");
         }
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn all_first_members_begin_at_once_and_a_majority_after_a_while() {
+    fn all_initial_members_bootstrap_at_once_and_a_majority_after_the_grace_period() {
         let both = [answer(2, false, 0), answer(3, false, 0)];
         assert_eq!(decide(&metadata(), 2, &both, true), Decision::Begin([(2, 200), (3, 300)].into()));
         assert_eq!(decide(&metadata(), 2, &both[..1], true), Decision::Wait);
@@ -480,19 +480,19 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_began_with_this_incarnation_among_its_witnesses_counts_as_a_beginning() {
+    fn a_peer_that_bootstrapped_with_this_incarnation_counts_as_new() {
         let answers = [answer(2, true, 10), answer(3, false, 0)];
         assert!(matches!(decide(&metadata(), 2, &answers, true), Decision::Begin(_)));
     }
 
     #[test]
-    fn a_peer_that_knows_another_incarnation_refuses_whatever_the_others_say() {
+    fn a_peer_that_knows_another_incarnation_rejects_the_member() {
         let answers = [answer(2, false, 0), answer(3, true, 11)];
         assert!(matches!(decide(&metadata(), 2, &answers, false), Decision::Refuse(_)));
     }
 
     #[test]
-    fn where_a_cluster_exists_it_has_to_let_the_member_in() {
+    fn a_member_must_register_with_an_existing_cluster() {
         let answers = [answer(2, false, 0), answer(3, true, 0)];
         assert_eq!(decide(&metadata(), 2, &answers, false), Decision::Enroll(3));
     }

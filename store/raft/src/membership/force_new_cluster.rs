@@ -1,14 +1,13 @@
-//! A forced new cluster: the last surviving member goes on alone (etcd `--force-new-cluster`,
-//! `server/etcdserver/bootstrap.go`).
+//! `--force-new-cluster`: the last surviving member continues alone (etcd `server/etcdserver/bootstrap.go`).
 //!
-//! A membership of this member alone is appended to its log, in a term of its own, before Raft looks at it. Nothing else
-//! changes: what was in the log stays, acknowledged or not (etcd drops what it does not know to be committed, which may
-//! have been acknowledged). Applying the membership records the others as removed, so that any of them that comes back
-//! and speaks to this member is told so and ends. Invariant: a forced membership never shrinks the log.
+//! Before Raft starts, a membership with only this member is appended to its log in a new term. The existing entries
+//! stay, committed or not; etcd drops those not known to be committed, which may have been acknowledged. Applying the
+//! membership records the others as removed, so any that returns is rejected and exits. Invariant: forcing never
+//! shortens the log.
 //!
-//! A flag that is given stays given: in a service's unit, or when the process starts itself anew. That must not expel
-//! members that have joined the survivor meanwhile, with what they acknowledged without it. So the data directory
-//! remembers the flag (`MemberMetadata::is_force_spent`). Invariant: of several starts with it in a row only the first forces.
+//! The flag tends to stay set, in a service unit or when the process re-executes itself. That must not remove members
+//! added since, with the writes they acknowledged, so the data directory records it (`MemberMetadata::is_force_spent`).
+//! Invariant: of consecutive starts with the flag, only the first forces.
 
 use std::path::Path;
 
@@ -29,15 +28,16 @@ use crate::{
 /// Bytes of log read at once.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Does what `--force-new-cluster` asks for, unless the last start was with it, too; returns the passport that remembers
-/// this, as it is on disk. Raft must not run yet.
+/// Applies `--force-new-cluster` unless the previous start had it too, and returns the persisted metadata. Must run
+/// before Raft starts.
 pub(crate) async fn apply_flag(
     is_given: bool,
     machine: &Machine,
     dir: &Path,
     metadata: MemberMetadata,
 ) -> Result<MemberMetadata, StartError> {
-    // Who has never taken part has nobody to leave, but may join others now: the flag is spent then, too.
+    // A member that was never active has no others to remove. The flag still counts as spent, since it may join a
+    // cluster now.
     if is_given && metadata.stage == Stage::Active {
         if metadata.is_force_spent {
             tracing::warn!(
@@ -51,14 +51,14 @@ pub(crate) async fn apply_flag(
     if metadata.is_force_spent == is_given {
         return Ok(metadata);
     }
-    // Not earlier: who is interrupted while it forces has to finish that at the next start. Not later: as soon as Raft
-    // runs, members can be added.
+    // Persist exactly here: after forcing, so that an interrupted attempt is repeated, and before Raft starts and
+    // members can be added.
     let metadata = MemberMetadata { is_force_spent: is_given, ..metadata };
     metadata.write(dir)?;
     Ok(metadata)
 }
 
-/// Leaves all members but this one behind, unless it is alone already.
+/// Appends a membership with only this member, unless it is already alone.
 async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), StartError> {
     let failed = |error: &dyn std::error::Error| StartError::Raft(format!("failed to force a new cluster: {error}"));
     let membership = effective_membership(machine)?;
@@ -80,7 +80,8 @@ async fn remove_other_members(machine: &Machine, own: MemberId) -> Result<(), St
     if let Some(applied) = &applied
         && machine.log.last_index().is_none_or(|last| last < applied.index)
     {
-        // The keyspace is ahead of the log (see `LogEnd` in `start.rs`). Raft goes on behind it, and finds the membership only there.
+        // The keyspace is ahead of the log (see `LogEnd`). Raft continues after the keyspace's position, so the
+        // membership must be appended there.
         let marker = wire::encode(&log_id(applied)).map_err(|error| failed(&error))?;
         machine.log.purge(applied.index, marker)?;
     }

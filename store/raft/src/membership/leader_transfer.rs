@@ -1,4 +1,4 @@
-//! Leadership moved on purpose (etcd `MaintenanceServer.MoveLeader`, `EtcdServer.moveLeader`).
+//! Leader transfer (etcd `MaintenanceServer.MoveLeader`, `EtcdServer.moveLeader`).
 
 use crate::{
     error::RequestFailure,
@@ -9,7 +9,7 @@ use crate::{
     types::MemberId,
 };
 
-/// Makes another member lead, preferably `target`, and waits until this one does not.
+/// Starts a transfer to `target`, and waits until another member is the leader.
 pub(crate) async fn transfer_leadership(node: &RaftNode, target: MemberId) -> Result<(), RequestFailure> {
     tracing::info!(target = format!("{target:x}"), "transferring leadership");
     node.raft().trigger().transfer_leader(target).await.map_err(|_| RequestFailure::Stopped)?;

@@ -1,4 +1,4 @@
-//! Membership changes, asked of any member and made by the leader, one at a time.
+//! Membership changes. Any member accepts them, and the leader applies them one at a time.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -28,11 +28,11 @@ use crate::{
     wire::{self, frame},
 };
 
-/// How long a member that has not answered the leader still counts as up, in election timeouts.
+/// Election timeouts without a response after which a member counts as down.
 const ACTIVE_ELECTION_TIMEOUTS: u32 = 3;
-/// How often the leader looks whether a voter-to-be has caught up.
+/// Interval at which the leader checks whether a pending voter has caught up.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause before a change is tried again because the cluster was not ready for it (another change is under way).
+/// Pause before retrying a change while another is in progress.
 const NOT_READY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Changes the membership and moves leadership, one change at a time.
@@ -46,11 +46,11 @@ pub(crate) struct Reconfigurator {
 }
 
 impl Reconfigurator {
-    /// Changes the membership. When it returns, this member's roster shows the change, unless this member has removed
-    /// itself: then it is sent nothing any more.
+    /// Changes the membership. On return the local member list shows the change, unless this member removed itself and
+    /// so receives no more entries.
     ///
     /// # Errors
-    /// The outer error says that the cluster did not answer, see [`RequestFailure`]; the inner one that it refused.
+    /// The outer error means that the cluster did not respond; the inner one that it rejected the change.
     pub async fn change_membership(&self, change: MembershipChange) -> Result<MembershipOutcome, RequestFailure> {
         let begun = Instant::now();
         let deadline = begun + REQUEST_TIMEOUT;
@@ -95,7 +95,7 @@ impl Reconfigurator {
         }
     }
 
-    /// Decides and makes a change. [`RequestFailure::NotLeader`] means that nothing happened.
+    /// Validates and applies a change on the leader. [`RequestFailure::NotLeader`] means that it had no effect.
     pub async fn change_membership_as_leader(
         &self,
         change: &MembershipChange,
@@ -111,7 +111,7 @@ impl Reconfigurator {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let _turn = self.reconfiguring.lock().await;
         loop {
-            // Decided upon everything that was committed before, and made only if that is still the last word.
+            // Decide on the latest committed membership. The append is conditional on it being unchanged.
             self.reads.confirm_leadership().await.map_err(|failure| match failure {
                 RequestFailure::NoLeader => RequestFailure::NotLeader,
                 failure => failure,
@@ -157,14 +157,14 @@ impl Reconfigurator {
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => Err(RequestFailure::NotLeader),
             Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => Err(RequestFailure::LeaderChanged),
             Ok(Err(RaftError::APIError(error))) => {
-                // Refused before it was appended: an earlier change is not committed yet, or came in between.
+                // Rejected before the append: an earlier change is uncommitted, or another came in between.
                 tracing::debug!(%error, "membership change deferred: another is in progress");
                 Ok(Taken::NotReady)
             }
         }
     }
 
-    /// What this leader knows of the others.
+    /// The leader's current view of its followers.
     pub fn leader_view<'a>(&self, cluster_members: &'a ClusterMembers) -> LeaderView<'a> {
         let active_within = self.node.election_timeout() * ACTIVE_ELECTION_TIMEOUTS;
         let metrics = self.node.raft().metrics();
@@ -189,7 +189,7 @@ impl Reconfigurator {
         }
     }
 
-    /// While this member leads, makes voters of the voters-to-be that have caught up.
+    /// Promotes pending voters that have caught up, while this member is the leader.
     pub async fn settle_voters(self) {
         let mut ticks = tokio::time::interval(SETTLE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -219,12 +219,12 @@ impl Reconfigurator {
         }
     }
 
-    /// Hands leadership to another member and waits until it has it. Only the leader can, and only to a voter that
-    /// answers: while leadership is under way nobody takes writes, which wait for the new leader.
+    /// Transfers leadership and waits until the target leads. The target must be a reachable voter, because writes wait
+    /// during the transfer.
     ///
     /// # Errors
-    /// [`RequestFailure::NotLeader`]; [`RequestFailure::UnknownMember`] for one that does not exist or does not vote;
-    /// [`RequestFailure::Timeout`] for one that does not answer, or when somebody else was elected.
+    /// [`RequestFailure::NotLeader`]; [`RequestFailure::UnknownMember`] if the target is not a voter;
+    /// [`RequestFailure::Timeout`] if it is unreachable or another member was elected.
     pub async fn move_leader(&self, target: MemberId) -> Result<(), RequestFailure> {
         if !self.node.leads() {
             return Err(RequestFailure::NotLeader);
@@ -248,7 +248,7 @@ impl Reconfigurator {
         }
     }
 
-    /// Who should lead in place of this leader, whose disk is nearly full or whose data is damaged, of those that are able.
+    /// The transfer target of a leader with a nearly full or corrupt disk, among the members that satisfy `is_able`.
     pub fn successor_with_free_space(&self, is_able: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         self.leader_view(&self.node.cluster_members()).successor_with_free_space(is_able)
     }
@@ -261,7 +261,7 @@ enum Taken {
     NotReady,
 }
 
-/// An id that no member has or had: of the URLs, and of chance where etcd takes the time.
+/// An ID that was never used, from the URLs and a random salt where etcd uses the time.
 fn fresh_id(cluster_members: &ClusterMembers, change: &MembershipChange) -> MemberId {
     let MembershipChange::Add { peer_urls, .. } = change else {
         return 0;

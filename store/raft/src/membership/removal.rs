@@ -1,8 +1,8 @@
-//! How a member learns that it is a member no longer, and ends.
+//! Detects this member's removal from the cluster, and stops it.
 //!
-//! A removed voter gets no more entries, so that it never applies its own removal; it stands for election instead, and
-//! whoever it asks tells it (etcd answers peers with `410 Gone`, `server/etcdserver/api/rafthttp/`). A removed learner
-//! asks by itself. What was learned is kept in the data directory, so that a restart says the same.
+//! A removed voter receives no more entries, so it never applies its own removal. It campaigns instead, and its peers
+//! tell it (etcd responds with `410 Gone`, `server/etcdserver/api/rafthttp/`). A removed learner has to ask. The
+//! removal is persisted, so that a restart fails with the same message.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use crate::{
     node::raft_node::RaftNode,
 };
 
-/// How often a member that nobody leads, or that does not vote, asks whether it is still a member.
+/// Interval at which a learner or a leaderless member asks whether it was removed.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a removed member goes on, so that who asked it for its removal is answered (etcd
+/// Delay before a removed member exits, so that it can respond to the removal request (etcd
 /// `server/etcdserver/server.go`, `stopWithDelay`).
 const EXIT_GRACE: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ pub(crate) struct RemovalMonitor {
 }
 
 impl RemovalMonitor {
-    /// Ends the member once there is a reason to.
+    /// Stops the member when the exit signal is set.
     pub async fn stop_on_exit_signal(self) {
         self.exit_signal.noted().await;
         let reason = self.exit_signal.reason().unwrap_or_default();
@@ -49,7 +49,7 @@ impl RemovalMonitor {
         self.node.stopped().cancel();
     }
 
-    /// Follows the roster for this member's own fate.
+    /// Watches the member list for this member's removal or replacement.
     pub async fn follow_own_entry(self) {
         let mut members_watch = self.node.members_watch();
         loop {
@@ -69,7 +69,7 @@ impl RemovalMonitor {
         }
     }
 
-    /// Asks the others, one after the other, whether this member still is one, whenever it has cause to doubt it.
+    /// Asks the peers in turn whether this member was removed, while it is leaderless or not a voter.
     pub async fn ask_about_removal(self) {
         let mut ticks = tokio::time::interval(ASK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -85,7 +85,7 @@ impl RemovalMonitor {
             let others = cluster_members.members().iter().filter(|member| member.id != self.node.id());
             let mut others: Vec<Vec<String>> = others.map(|member| member.peer_urls.clone()).collect();
             if cluster_members.members().is_empty() {
-                // Let in, and perhaps removed again before the first entry came.
+                // This member registered, and may have been removed before its first entry arrived.
                 others.clone_from(&metadata.first_peers);
             }
             if others.is_empty() {

@@ -2,32 +2,32 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that anybody may read at any time.
+/// A counter that can be read concurrently.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// What it is now.
+    /// The current value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Nothing is written where nothing is added.
+    /// Adds `count`; zero does not touch the cache line.
     pub(crate) fn add(&self, count: u64) {
         if count > 0 {
             self.0.fetch_add(count, Ordering::Relaxed);
         }
     }
 
-    /// Counts one until that is dropped.
+    /// Increments the counter until the guard is dropped.
     pub(crate) fn hold(&self) -> Held<'_> {
         self.add(1);
         Held(self)
     }
 }
 
-/// One that counts as long as this is there.
+/// Guard that decrements a counter on drop.
 pub(crate) struct Held<'t>(&'t Counter);
 
 impl Drop for Held<'_> {

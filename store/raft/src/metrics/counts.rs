@@ -1,4 +1,4 @@
-//! What a member counts of its own work, for those who watch over it.
+//! A member's counters for monitoring.
 
 use std::time::Duration;
 
@@ -28,13 +28,12 @@ pub struct Counts {
     pub snapshots_sending: Counter,
     /// Snapshots of other members that are being installed right now.
     pub snapshots_installing: Counter,
-    /// Learners promoted, or not, while this member led.
+    /// Learner promotions while this member was the leader.
     pub promotions: Promotions,
 }
 
 impl Counts {
-    /// Notes commands that were committed together, and how long that took. Once for all of them: a put costs no counter
-    /// of its own.
+    /// Counts a committed batch, updating each counter once for the whole batch.
     pub(crate) fn note(&self, applied: &[Applied], took: Duration) {
         let (mut put_bytes, mut granted, mut revoked) = (0, 0, 0);
         for applied in applied {
@@ -62,11 +61,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_counted_by_what_came_of_them() {
+    fn commands_are_counted_by_outcome() {
         let grant = |id| Command::LeaseGrant(LeaseGrant { id: LeaseId(id), ttl_seconds: 60, now: ClusterTime(0) });
         let put = Command::Put(Put { key: "key".into(), value: "value".into(), ..Put::default() });
         let revoke = Command::LeaseRevoke(LeaseRevoke { ids: vec![LeaseId(1), LeaseId(2), LeaseId(9)] });
-        // The second grant of an id is refused, and a lease that is not there is not revoked.
+        // The second grant of an ID is rejected, and a missing lease is not revoked.
         let commands = [grant(1), grant(1), grant(2), put.clone(), put, revoke];
         let applied = apply_all(&MemoryStore::default(), &commands).unwrap();
         let counts = Counts::default();

@@ -10,17 +10,17 @@ use crate::{
     metrics::counter::Counter,
 };
 
-/// What came of the promotions that this member has decided.
+/// The outcomes of the promotions that this member decided.
 #[derive(Debug, Default)]
 pub struct Promotions {
-    /// Learners that vote now.
+    /// Successful promotions.
     pub succeeded: Counter,
-    /// As many kinds as there are reasons.
+    /// Failures by reason; the set of reasons is fixed.
     failed: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Promotions {
-    /// Those that failed, by etcd's words for the reason.
+    /// Failed promotions, by etcd's reason text.
     #[must_use]
     pub fn failed(&self) -> BTreeMap<String, u64> {
         self.failed.lock().clone()
@@ -29,7 +29,7 @@ impl Promotions {
     pub(crate) fn note(&self, outcome: &Result<MembershipOutcome, RequestFailure>) {
         let reason = match outcome {
             Ok(Ok(_)) => return self.succeeded.add(1),
-            // Somebody else decides, and counts.
+            // The actual leader counts this one.
             Err(RequestFailure::NotLeader) => return,
             Ok(Err(refusal)) => reason(*refusal),
             Err(failure) => format!("etcdserver: {failure}"),
@@ -38,7 +38,7 @@ impl Promotions {
     }
 }
 
-/// etcd counts by what its errors say among themselves, which is not always what clients are told (`api/membership/errors.go`).
+/// etcd labels by its internal error texts, which differ from those that clients get (`api/membership/errors.go`).
 fn reason(refusal: MembershipRefusal) -> String {
     match refusal {
         MembershipRefusal::NotFound => "membership: ID not found".to_owned(),
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn promotions_that_fail_are_told_apart_by_etcds_reasons() {
+    fn failed_promotions_are_labelled_with_etcds_reasons() {
         let promotions = Promotions::default();
         for outcome in [
             Ok(Err(MembershipRefusal::LearnerNotReady)),

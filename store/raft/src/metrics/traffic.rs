@@ -1,4 +1,4 @@
-//! What this member and each of the others say to each other, counted; and since when they have been in contact.
+//! Traffic counters and connection state per peer.
 
 use std::{
     collections::BTreeMap,
@@ -15,20 +15,19 @@ use xebec_store_log::Durations;
 
 use crate::{metrics::transfers::Transfers, types::MemberId};
 
-/// Heartbeats in a row that end a contact. One may get lost on a busy machine.
+/// Consecutive missed heartbeats after which a peer is inactive. One may be lost on a busy machine.
 const MISSED_MAX: u32 = 3;
 
-/// A contact that may have ended.
+/// Since when a peer has been active, if it is.
 #[derive(Debug)]
 struct Contact {
     since: Option<Instant>,
     missed: u32,
-    /// How often it has ended.
+    /// Number of times it became inactive.
     ended: u64,
 }
 
-/// Counts of one other member. Bytes are those of Raft's messages, without what gRPC adds; the files of snapshots are not
-/// among them.
+/// Counters of one peer. Bytes are Raft message payloads, excluding gRPC framing and snapshot files.
 #[derive(Debug)]
 pub struct PeerCounts {
     sent_bytes: AtomicU64,
@@ -43,7 +42,7 @@ pub struct PeerCounts {
 }
 
 impl Contact {
-    /// Forgets what was missed; whether the contact begins with that.
+    /// Resets the missed heartbeats; returns whether the peer became active.
     fn renew(&mut self) -> bool {
         self.missed = 0;
         let is_new = self.since.is_none();
@@ -53,8 +52,8 @@ impl Contact {
 }
 
 impl PeerCounts {
-    /// Of a member that counts as in contact since `since` until it misses heartbeats: only leaders send them, and whoever has just
-    /// begun to lead knows nothing against the others.
+    /// A peer counts as active from `since` until it misses heartbeats. Only leaders send them, so a new leader has no
+    /// evidence otherwise.
     fn new(since: Instant) -> Self {
         Self {
             sent_bytes: AtomicU64::new(0),
@@ -67,7 +66,7 @@ impl PeerCounts {
         }
     }
 
-    /// Forgets what an earlier leadership had against it.
+    /// Resets the state left by an earlier term as leader.
     pub(crate) fn begin(&self) {
         self.contact.lock().renew();
     }
@@ -80,13 +79,13 @@ impl PeerCounts {
         self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Whether a contact has begun with it.
+    /// Records a heartbeat response; returns whether the peer became active.
     pub(crate) fn heartbeat_answered(&self, took: Duration) -> bool {
         self.round_trips.observe(took);
         self.contact.lock().renew()
     }
 
-    /// Whether a contact has ended with it.
+    /// Records a failed heartbeat; returns whether the peer became inactive.
     pub(crate) fn heartbeat_failed(&self) -> bool {
         self.heartbeats_failed.fetch_add(1, Ordering::Relaxed);
         let mut contact = self.contact.lock();
@@ -96,7 +95,7 @@ impl PeerCounts {
         has_ended
     }
 
-    /// How long it has answered without a break.
+    /// How long the peer has been continuously active.
     pub(crate) fn in_contact_for(&self) -> Duration {
         self.contact.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -157,7 +156,7 @@ impl Traffic {
         self.counts.lock().entry(id).or_insert_with(|| Arc::new(PeerCounts::new(self.began))).clone()
     }
 
-    /// All others' that were met since the start.
+    /// The counters of all peers seen since the start.
     pub fn all(&self) -> Vec<(MemberId, Arc<PeerCounts>)> {
         self.counts.lock().iter().map(|(id, counts)| (*id, counts.clone())).collect()
     }
@@ -174,7 +173,7 @@ mod tests {
         let peer = traffic.with(7);
         assert_eq!(peer.in_contact_for(), second, "nothing is known against it");
         for _ in 0..MISSED_MAX {
-            // One that is answered in between makes up for those before it.
+            // One response resets the missed count.
             (1..MISSED_MAX).for_each(|_| assert!(!peer.heartbeat_failed()));
             assert!(!peer.heartbeat_answered(Duration::ZERO));
         }

@@ -1,18 +1,18 @@
-//! Snapshots on their way to another member or from it, counted (etcd `server/etcdserver/api/rafthttp/metrics.go`).
+//! Counters of snapshot transfers between members (etcd `server/etcdserver/api/rafthttp/metrics.go`).
 
 use tokio::time::Instant;
 use xebec_store_log::{DurationCounts, Durations};
 
 use crate::metrics::counter::Counter;
 
-/// What has come of the snapshots that went one way, up to some moment.
+/// Snapshot transfer counts for one direction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TransferCounts {
-    /// All, those under way among them.
+    /// Started transfers, including those in flight.
     pub begun: u64,
-    /// Those that did not arrive.
+    /// Failed transfers.
     pub failed: u64,
-    /// How long those took that did.
+    /// Durations of the successful transfers.
     pub took: DurationCounts,
 }
 
@@ -23,14 +23,14 @@ impl Default for TransferCounts {
 }
 
 impl TransferCounts {
-    /// How many are under way.
+    /// Number of transfers in flight.
     #[must_use]
     pub fn in_flight(&self) -> u64 {
         self.begun.saturating_sub(self.failed + self.took.count)
     }
 }
 
-/// Snapshots that go one way.
+/// Snapshot transfers in one direction.
 #[derive(Debug)]
 pub struct Transfers {
     begun: Counter,
@@ -45,20 +45,20 @@ impl Default for Transfers {
 }
 
 impl Transfers {
-    /// What has come of them so far.
+    /// The current counts.
     #[must_use]
     pub fn counts(&self) -> TransferCounts {
         TransferCounts { begun: self.begun.get(), failed: self.failed.get(), took: self.took.counts() }
     }
 
-    /// Another one begins. It has failed if it is given up before its end.
+    /// Starts a transfer, which counts as failed if it is dropped unfinished.
     pub(crate) fn begin(&self) -> Transfer<'_> {
         self.begun.add(1);
         Transfer { transfers: self, since: Instant::now(), has_arrived: false }
     }
 }
 
-/// A snapshot that is under way until this is dropped.
+/// An in-flight transfer.
 pub(crate) struct Transfer<'t> {
     transfers: &'t Transfers,
     since: Instant,
@@ -66,7 +66,7 @@ pub(crate) struct Transfer<'t> {
 }
 
 impl Transfer<'_> {
-    /// It is over.
+    /// Records the result.
     pub fn end(mut self, has_arrived: bool) {
         self.has_arrived = has_arrived;
     }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_snapshot_is_under_way_until_it_has_arrived_or_is_given_up() {
+    async fn a_transfer_is_in_flight_until_it_ends_or_is_dropped() {
         let transfers = Transfers::default();
         let [arriving, refused, given_up, _under_way] = std::array::from_fn(|_| transfers.begin());
         assert_eq!(transfers.counts().in_flight(), 4);

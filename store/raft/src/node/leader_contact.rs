@@ -1,4 +1,4 @@
-//! Whether a member is in touch with whom it needs: a leader with its followers, a follower with its leader.
+//! Leader liveness: a leader's contact with a quorum, and a follower's with its leader.
 
 use std::time::Duration;
 
@@ -11,12 +11,11 @@ use crate::{
     types::{MemberId, TypeConfig, Vote},
 };
 
-/// A follower has lost its leader when it has not heard of it for so many election timeouts: by then it has tried to be
-/// elected itself, at the latest (etcd's followers wait for one to two). openraft goes on naming the leader while its
-/// pre-votes fail.
+/// Election timeouts of silence after which a follower considers its leader lost. By then it has campaigned (etcd's
+/// followers wait one to two), but openraft keeps reporting the leader while pre-votes fail.
 pub(crate) const SILENT_ELECTION_TIMEOUTS: u32 = 2;
 
-/// Which leader a follower has heard of, when, and whether its process is gone since; and who has led before.
+/// The last leader heard from, when, and whether it has since been found dead; and the previous leaders.
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
     last: Mutex<Last>,
@@ -36,30 +35,30 @@ impl LeaderContact {
         Self { last: Mutex::new(last), past: Mutex::default() }
     }
 
-    /// Who has led as this member saw it.
+    /// The leader history as this member saw it.
     pub fn past_leaders(&self) -> PastLeaders {
         *self.past.lock()
     }
 
-    /// Notes that another leads from now on, or nobody, as member `own` sees it.
+    /// Records a leader change seen by member `own`.
     pub fn note_leader(&self, leader: Option<MemberId>, own: MemberId) {
         self.past.lock().note(leader, own, Instant::now());
     }
 
-    /// Notes that the process of `leader` is gone, unless somebody else was heard of last.
+    /// Marks `leader` as dead, unless another leader was heard from since.
     pub fn count_as_gone(&self, leader: MemberId) -> bool {
         let mut last = self.last.lock();
         last.is_gone = last.leader == Some(leader);
         last.is_gone
     }
 
-    /// The leader that was heard of last, if its process is gone.
+    /// The last leader heard from, if it is dead.
     pub fn gone(&self) -> Option<MemberId> {
         let last = self.last.lock();
         last.leader.filter(|_| last.is_gone)
     }
 
-    /// Notes that the leader of this vote sends entries, heartbeats or a snapshot.
+    /// Records a message from this vote's leader.
     pub fn note(&self, vote: &Vote) {
         self.note_at(vote.leader_id.voted_for, Instant::now());
     }
@@ -68,21 +67,21 @@ impl LeaderContact {
         *self.last.lock() = Last { leader: Some(leader), at: now, is_gone: false };
     }
 
-    /// How long `leader` has been silent. A leader of which nothing was heard yet, such as the one that a restarted member
-    /// remembers, has been silent since the last that was.
+    /// How long `leader` has been silent. For one never heard from, such as the leader that a restarted member
+    /// remembers, this counts from the last message of any leader or the start.
     fn silent_for(&self, leader: MemberId, now: Instant) -> Duration {
         let mut last = self.last.lock();
         if last.leader != Some(leader) && last.leader.is_some() {
-            // Elected since; whoever counts the votes is soon heard.
+            // A newly elected leader; its first message will arrive shortly.
             *last = Last { leader: Some(leader), at: now, is_gone: false };
         }
         now.saturating_duration_since(last.at)
     }
 }
 
-/// Who leads, as far as `own` can tell. openraft's leader goes on when its followers are silent; here it counts as no leader
-/// after `election_timeout`, so that clients turn to others (etcd's check-quorum). A follower counts its leader as lost
-/// after [`SILENT_ELECTION_TIMEOUTS`]. `last_quorum_acked` is a leader's, as openraft has it.
+/// The leader, if `own` can reach it. openraft's leader keeps its role when its followers are silent; here it reports
+/// no leader after `election_timeout`, so that clients go elsewhere (etcd's CheckQuorum). A follower reports none after
+/// [`SILENT_ELECTION_TIMEOUTS`]. `last_quorum_acked` is openraft's metric.
 pub(crate) fn reachable_leader(
     metrics: &RaftServerMetrics<TypeConfig>,
     last_quorum_acked: Option<SerdeInstantOf<TypeConfig>>,
@@ -98,7 +97,7 @@ pub(crate) fn reachable_leader(
     if metrics.membership_config.membership().voter_ids().all(|voter| voter == own) {
         return Some(leader);
     }
-    // Nobody has answered a leader that has just been elected, and nobody ever will if the network broke then.
+    // A new leader has no acknowledgement yet, and never gets one if the network failed right then.
     let silent = match &last_quorum_acked {
         Some(acked) => acked.elapsed(),
         None => leader_contact.silent_for(own, Instant::now()),
@@ -111,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_from_the_last_that_was_heard_and_anew_with_a_new_leader() {
+    fn silence_is_measured_from_the_last_message_and_restarts_with_a_new_leader() {
         let leader_contact = LeaderContact::new();
         let begun = leader_contact.last.lock().at;
         let at = |seconds| begun + Duration::from_secs(seconds);
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_gone_until_it_or_another_is_heard() {
+    fn a_leader_stays_dead_until_a_leader_is_heard_from() {
         let leader_contact = LeaderContact::new();
         assert!(!leader_contact.count_as_gone(1), "never heard");
         leader_contact.note_at(1, Instant::now());

@@ -41,7 +41,7 @@ use crate::{
     wire,
 };
 
-/// How often in an election timeout a member looks whether it is in touch with its leader or its followers.
+/// Leader liveness checks per election timeout.
 const CHECKS_PER_ELECTION_TIMEOUT: u32 = 16;
 
 /// A running Raft node. Clones share it.
@@ -66,7 +66,7 @@ pub(crate) struct NodeState {
 
 impl Drop for NodeState {
     fn drop(&mut self) {
-        // A runtime must not be dropped where one is running.
+        // A runtime must not be dropped inside another runtime.
         if let Some(runtime) = self.runtime.lock().take() {
             runtime.shutdown_background();
         }
@@ -84,22 +84,22 @@ impl RaftNode {
         self.0.cluster_id
     }
 
-    /// The keyspace as this member has it.
+    /// The local keyspace.
     pub fn keyspace(&self) -> &Arc<Keyspace> {
         &self.0.machine.keyspace
     }
 
-    /// The newest events and how far this member has come.
+    /// Recent events and the applied index.
     pub fn feed(&self) -> &Arc<Feed> {
         &self.0.machine.feed
     }
 
-    /// The runtime that Raft has for itself; the peer port is served there.
+    /// Raft's dedicated runtime, which also serves the peer port.
     pub fn raft_runtime(&self) -> &Handle {
         &self.0.handle
     }
 
-    /// Follows who leads.
+    /// Subscribes to leader changes.
     pub fn leaders(&self) -> watch::Receiver<Option<MemberId>> {
         self.0.leaders.subscribe()
     }
@@ -126,7 +126,7 @@ impl RaftNode {
         self.0.peers.traffic()
     }
 
-    /// What this member counts of its own work.
+    /// This member's counters.
     pub fn counts(&self) -> &Counts {
         &self.0.machine.counts
     }
@@ -158,12 +158,12 @@ impl RaftNode {
         self.0.machine.leases.clone()
     }
 
-    /// The members as this member has applied them.
+    /// The member list as of the last applied entry.
     pub fn cluster_members(&self) -> Arc<ClusterMembers> {
         self.machine().cluster_members.borrow().clone()
     }
 
-    /// Follows the roster.
+    /// Subscribes to changes of the member list.
     pub fn members_watch(&self) -> watch::Receiver<Arc<ClusterMembers>> {
         self.machine().cluster_members.subscribe()
     }
@@ -173,17 +173,17 @@ impl RaftNode {
         self.machine().cluster_members.borrow().member(self.id()).is_some_and(|member| member.is_learner)
     }
 
-    /// Where a member is reached, if it belongs to the cluster.
+    /// A member's peer addresses, if it is in the membership.
     pub fn node_of(&self, member: MemberId) -> Option<MemberNode> {
         self.0.raft.metrics().borrow_watched().membership_config.membership().get_node(&member).cloned()
     }
 
-    /// The sets of voters of which each has to agree by majority.
+    /// The voter sets, each of which needs a majority.
     pub fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
         self.raft().metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 
-    /// The term that this member is in, by its newest vote: the log has each before anybody hears of it.
+    /// The term of this member's latest vote, which is in the log before any peer learns of it.
     pub fn term_of_vote(&self) -> u64 {
         let vote = self.machine().log.vote().and_then(|bytes| wire::decode::<Vote>(&bytes).ok());
         vote.map_or(0, |vote| vote.leader_id.term)
@@ -196,16 +196,16 @@ impl RaftNode {
         (metrics.state == ServerState::Leader).then_some(metrics.current_term)
     }
 
-    /// Asks another member something that members ask all the time.
+    /// Sends a request to a peer on a multiplexed stream.
     ///
     /// # Errors
-    /// What it refuses with, or that no answer came.
+    /// The peer's error status, or a transport error.
     pub async fn ask<Q: PeerRequest>(&self, other: MemberId, question: Q) -> Result<Q::Answer, Status> {
         let node = self.node_of(other).ok_or_else(|| Status::failed_precondition("unknown member"))?;
         self.peers().ask(other, &node, question).await
     }
 
-    /// Asks the leader something that may safely be asked again, here or over the wire.
+    /// Runs an idempotent request on the leader, locally or remotely, and retries across leader changes.
     pub async fn at_leader<T, Here, There>(
         &self,
         here: impl Fn() -> Here,
@@ -245,7 +245,7 @@ impl RaftNode {
         self.0.peers.leader(leader, &self.node_of(leader)?)
     }
 
-    /// Adds to a timeout what it may come from, for a request that came at `begun`.
+    /// Refines a timeout with its probable cause, for a request that started at `begun`.
     pub fn explain(&self, failure: RequestFailure, begun: Instant) -> RequestFailure {
         if !matches!(failure, RequestFailure::Timeout) {
             return failure;
@@ -297,7 +297,7 @@ impl RaftNode {
         });
     }
 
-    /// Publishes who leads, and stops the member when Raft has failed.
+    /// Publishes the current leader, and stops the member when Raft fails.
     pub async fn follow_leadership(self) {
         let (mut all, mut server) = (self.0.raft.metrics(), self.0.raft.server_metrics());
         let mut is_over = false;
@@ -331,14 +331,14 @@ impl RaftNode {
                 *current = leader;
                 changed
             });
-            // All metrics change with every step of Raft, fifteen times an entry: too often to look at them while somebody leads.
+            // The full metrics change about fifteen times per entry, too often to watch while there is a leader.
             let changed = async {
                 match leader {
                     Some(_) => server.changed().await,
                     None => all.changed().await,
                 }
             };
-            // Silence announces itself by nothing.
+            // Silence causes no metrics change, so poll as well.
             let changed = timeout(self.0.election_timeout / CHECKS_PER_ELECTION_TIMEOUT, changed).await;
             is_over = matches!(changed, Ok(Err(_)));
         }

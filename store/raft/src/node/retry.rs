@@ -8,13 +8,13 @@ use xebec_proto::was_not_sent;
 
 use crate::{error::RequestFailure, types::MemberId};
 
-/// How long a request may take, a change of leader included (etcd: 5 s plus two election timeouts).
+/// The request timeout, which allows for a leader change (etcd: 5 s plus two election timeouts).
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Pause before a request that nobody took is tried again, unless the leader changes before.
+/// Pause before retrying a request that had no effect, unless the leader changes sooner.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits for another leader: for long if there is none, briefly if the known one does not answer.
+/// Waits for a leader change: until the deadline if there is no leader, briefly if the known one did not respond.
 pub(crate) async fn pause(
     leaders: &mut tokio::sync::watch::Receiver<Option<MemberId>>,
     leader: Option<MemberId>,
@@ -27,12 +27,12 @@ pub(crate) async fn pause(
     }
 }
 
-/// Whether a call surely did nothing: the other side does not lead, or could not even be connected to.
+/// Whether an RPC certainly had no effect: the peer is not the leader, or the connection failed.
 pub(crate) fn is_untouched(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition || was_not_sent(status)
 }
 
-/// Awaits `future` no longer than `limit`, as a request failure.
+/// Awaits `future` for at most `limit`, then fails with a timeout.
 pub(crate) async fn limited<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, RequestFailure> {
     timeout(limit, future).await.map_err(|_| RequestFailure::Timeout)
 }

@@ -1,8 +1,8 @@
-//! Why a request may have taken too long. etcd has three answers for that, and so has this store (etcd
-//! `server/etcdserver/server.go`, `parseProposeCtxErr`): the leader before this one failed, a connection was lost, or neither is known.
+//! The probable cause of a request timeout, classified as in etcd (`server/etcdserver/server.go`,
+//! `parseProposeCtxErr`): previous leader failure, lost connection, or unknown.
 //!
-//! A follower hears its leader and nobody else. So of a leader that was just elected it cannot tell since when the two have been
-//! connected, where etcd can: it speaks of a lost connection only if it had lost this very leader, or cannot call it.
+//! A follower hears only from its leader, so unlike in etcd it cannot tell how long it has been connected to a newly
+//! elected one. It reports a lost connection only if it had lost this same leader or cannot dial it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,21 +10,21 @@ use tokio::time::Instant;
 
 use crate::{cluster::quorum::is_quorum, error::RequestFailure, types::MemberId};
 
-/// So many election timeouts before a leader is elected, the one before it may have been lost already.
+/// The previous leader may have been lost this many election timeouts before an election.
 const LOST_ELECTION_TIMEOUTS: u32 = 2;
 
-/// What a member remembers of who has led.
+/// The recent leader history.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PastLeaders {
     last: Option<MemberId>,
     /// When this member was elected for the last time.
     elected_at: Option<Instant>,
-    /// When the last leader was back, if this member had lost it and has followed nobody else since.
+    /// When the last leader came back, if this member had lost it and followed no other since.
     back_at: Option<Instant>,
 }
 
 impl PastLeaders {
-    /// Notes that another leads from `now` on, or nobody, as member `own` sees it.
+    /// Records a leader change at `now`, as member `own` sees it.
     pub fn note(&mut self, leader: Option<MemberId>, own: MemberId, now: Instant) {
         let Some(leader) = leader else { return };
         if leader == own {
@@ -35,17 +35,17 @@ impl PastLeaders {
     }
 }
 
-/// What a member knows when a request has taken too long.
+/// The state at the time of a timeout.
 #[derive(Debug)]
 pub(crate) struct TimeoutContext {
     pub begun: Instant,
     pub election_timeout: Duration,
     pub own: MemberId,
-    /// Who leads now.
+    /// The current leader.
     pub leader: Option<MemberId>,
     pub past: PastLeaders,
     pub voters: Vec<BTreeSet<MemberId>>,
-    /// Who has answered this member ever since the request came, itself included; only a leader knows.
+    /// Members that have been active since the request started, including this one. Only a leader knows this.
     pub steady: BTreeSet<MemberId>,
 }
 
@@ -56,7 +56,7 @@ impl TimeoutContext {
             return RequestFailure::TimeoutDueToLeaderFail;
         }
         let was_connected = match self.leader {
-            // That may be the connections' fault or the others': etcd does not say, either.
+            // The cause may be the network or the other members. etcd does not say either.
             None => true,
             Some(leader) if leader == self.own => is_quorum(&self.voters, &self.steady),
             Some(_) => self.past.back_at.is_none_or(|at| at < self.begun),
@@ -71,7 +71,8 @@ mod tests {
 
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-    /// What member 1 of three answers. These have led, by the second in which that began; the request came at `begun`.
+    /// The error of member 1 of three, given the leaders by the second they took over and a request that started at
+    /// `begun`.
     fn answer(leaders: &[(u64, Option<MemberId>)], begun: f64, steady: &[MemberId]) -> String {
         let start = Instant::now();
         let mut past = PastLeaders::default();
@@ -93,7 +94,7 @@ mod tests {
     const CONNECTION_LOST: &str = "request timed out, possibly due to connection lost";
 
     #[test]
-    fn who_was_elected_soon_after_the_request_blames_the_leader_before() {
+    fn a_member_elected_soon_after_the_request_reports_a_leader_failure() {
         let elected = |begun| answer(&[(0, Some(2)), (4, None), (5, Some(1))], begun, &[1, 2, 3]);
         assert_eq!([3.0, 3.5, 4.5, 5.0].map(elected), [UNKNOWN, LEADER_FAILED, LEADER_FAILED, UNKNOWN]);
         let followed = answer(&[(0, Some(2)), (4, None), (5, Some(3))], 4.5, &[1]);
@@ -101,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_needs_a_majority_that_has_answered_ever_since() {
+    fn a_leader_without_a_connected_quorum_reports_a_lost_connection() {
         let leading = |steady: &[MemberId]| answer(&[(0, Some(1))], 9.0, steady);
         assert_eq!(leading(&[1, 3]), UNKNOWN);
         assert_eq!(leading(&[1]), CONNECTION_LOST);
     }
 
     #[test]
-    fn a_follower_needs_the_leader_that_it_had() {
+    fn a_follower_that_lost_its_leader_reports_a_lost_connection() {
         let following = |begun| answer(&[(0, Some(2)), (4, None), (9, Some(2))], begun, &[1]);
         assert_eq!([3.0, 8.5, 9.5].map(following), [CONNECTION_LOST, CONNECTION_LOST, UNKNOWN]);
         assert_eq!(answer(&[(0, Some(2)), (4, None)], 3.0, &[1]), UNKNOWN, "nobody leads");

@@ -1,8 +1,9 @@
-//! Linearizable reads: one read index serves everyone who was waiting when it was asked for.
+//! Batches linearizable reads: one read index serves all readers that were waiting when it was requested.
 //!
-//! A question costs as much as several reads, and is answered in less time than clients take to come back. Left to themselves, readers
-//! would soon ask one by one, and keep all cores busy with that: 512 clients once got 11,000 reads a second so, and 27,000 in rounds. So
-//! where there are several, the first lets all others go first who are ready to run, and they leave together.
+//! A ReadIndex round costs as much as several reads and finishes faster than clients send their next one, so without
+//! batching readers would soon request one each and saturate the CPU (11,000 reads per second from 512 clients, against
+//! 27,000 with it). When there are several, the first reader therefore yields to all ready tasks, and they form one
+//! batch.
 
 use std::sync::Arc;
 
@@ -17,18 +18,18 @@ use crate::{
     node::retry::{REQUEST_TIMEOUT, limited},
 };
 
-/// Readers that may wait for an index.
+/// Maximum readers waiting for an index.
 const READERS_WAITING_MAX: usize = 20_000;
 
 pub(crate) type ReadReply = oneshot::Sender<Result<u64, RequestFailure>>;
 
 #[derive(Debug, Default)]
 struct State {
-    /// Who leaves when the first of them does.
+    /// The batch being collected.
     collecting: Vec<ReadReply>,
-    /// Who belongs to the next round.
+    /// The readers of the next round.
     ready: Vec<ReadReply>,
-    /// How many wait for an index, in whatever state.
+    /// Number of waiting readers in any state.
     waiting: usize,
     is_closed: bool,
 }
@@ -40,7 +41,7 @@ pub(crate) struct Readers {
     round_ready: Notify,
 }
 
-/// Whoever gathers others. They leave when this is dropped, even if its own reader has gone away.
+/// Held by the first reader of a batch. Dropping it submits the batch, even if that reader was cancelled.
 struct BatchGuard<'r> {
     readers: &'r Readers,
     has_others: bool,
@@ -59,7 +60,7 @@ impl Readers {
     /// An index that covers every write acknowledged before the call.
     ///
     /// # Errors
-    /// Nobody knew one in time, or too many wait already.
+    /// If no index was confirmed in time, or too many readers are waiting.
     pub async fn index(&self) -> Result<u64, RequestFailure> {
         let (reply, answer) = oneshot::channel();
         if let Some(collecting) = self.join(reply)?
@@ -70,7 +71,7 @@ impl Readers {
         limited(REQUEST_TIMEOUT, answer).await?.unwrap_or(Err(RequestFailure::Stopped))
     }
 
-    /// Joins those who gather, or is the first of them.
+    /// Joins the batch being collected. The first reader gets the guard.
     fn join(&self, reply: ReadReply) -> Result<Option<BatchGuard<'_>>, RequestFailure> {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -106,7 +107,7 @@ impl Readers {
     }
 }
 
-/// Nobody may wait for rounds that do not come any more.
+/// Fails all waiting readers when the read task ends.
 pub(crate) struct CloseReaders(pub Arc<Readers>);
 
 impl Drop for CloseReaders {
@@ -122,13 +123,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_reads_alone_leaves_at_once_and_others_together() {
+    async fn a_single_reader_starts_a_round_at_once_and_later_ones_are_batched() {
         let readers = Readers::default();
         let mut alone = Box::pin(readers.index());
         assert!((&mut alone).now_or_never().is_none());
         let round = readers.next_round().now_or_never().unwrap();
         assert_eq!(round.len(), 1);
-        // The first one's round is still under way.
+        // The first reader's round is still in flight.
         let mut others = Box::pin(join_all((0..9).map(|_| readers.index())));
         assert!((&mut others).now_or_never().is_none());
         assert!(readers.next_round().now_or_never().is_none(), "they gather");
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readers_leave_without_the_first_of_them_and_hear_of_the_end() {
+    async fn a_batch_survives_its_first_reader_and_fails_on_close() {
         let readers = Arc::new(Readers::default());
         let (mut first, mut second, mut third) =
             (Box::pin(readers.index()), Box::pin(readers.index()), Box::pin(readers.index()));

@@ -1,20 +1,19 @@
-//! Being sure that nobody else leads: what linearizable reads and keep-alives rest on.
+//! ReadIndex: confirms leadership with a quorum before a linearizable read or a lease renewal (Raft thesis, 6.4).
 //!
-//! A leader that was paused, or cut off, may have been replaced without having heard of it. So whoever answers with the newest state
-//! asks a quorum first ("ReadIndex", Raft's thesis, 6.4), and only answers to questions that were asked after the read began count. openraft has
-//! that too, but counts an answer to an earlier request as one to a later request without entries, if that was on its way by
-//! then (`InflightAppendQueue::drain_acked`): a leader that wakes up with such an answer in its hands would trust it. So the questions are
-//! asked here, each with an answer of its own.
+//! A paused or partitioned leader may have been replaced without knowing it, so only responses to requests sent after
+//! the read began may count. openraft has ReadIndex too, but counts the response to an earlier request for a later one
+//! without entries that was already in flight (`InflightAppendQueue::drain_acked`). A leader that resumed with such a
+//! response pending would trust it. So confirmation is done here, with a response per request.
 //!
-//! The question is only which term they are in. A heartbeat would ask that as well, but its answer waits until all is on disk that came
-//! before it.
+//! The request asks only for the peer's term. A heartbeat would do too, but its response waits for earlier entries to
+//! reach the disk.
 //!
-//! A follower that asks for an index is a part of the quorum itself: it says in which term it is, and where it and the leader
-//! together are a quorum, as in a cluster of three, nobody else has to be asked.
+//! A follower that requests an index sends its own term and counts toward the quorum. In a cluster of three, no other
+//! member is asked.
 //!
-//! Why either is enough: a leader of a later term needs the vote of one of the quorum, and who has given it is in that term from then
-//! on. So when they were asked there was none, and everything that had been acknowledged was committed by the leader that
-//! asks, or before it. No clock takes part: an answer may come as late as it likes.
+//! This is safe because a leader of a later term needs a vote from that quorum, and a member that gave one is in the
+//! later term from then on. So there was no such leader when they were asked, and every acknowledged write was
+//! committed by this leader or an earlier one. No clock is involved: a response may be arbitrarily late.
 
 use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
 
@@ -35,16 +34,16 @@ use crate::{
     types::MemberId,
 };
 
-/// Election timeouts after which voters are asked again. An answer may be late on a busy machine.
+/// Election timeouts after which a round is retried. Responses may be late on a busy machine.
 const ROUND_ELECTION_TIMEOUTS: u32 = 2;
 
-/// How long those may still answer who are not needed any more.
+/// How long responses beyond the quorum are still drained.
 const LEFTOVER_MAX: Duration = Duration::from_secs(1);
 
-/// What a leader can say of itself, without knowing whether it still is one.
+/// A leader's read index before leadership is confirmed.
 struct Unconfirmed {
     term: u64,
-    /// Covers every write that it has acknowledged, those of the leaders before it, and whatever any reader has seen.
+    /// Covers every write acknowledged by this or an earlier leader, and everything that any reader has seen.
     index: u64,
     voters: Vec<BTreeSet<MemberId>>,
 }
@@ -57,15 +56,13 @@ pub(crate) struct ReadIndex {
 }
 
 impl ReadIndex {
-    /// Waits until this member shows everything that was acknowledged before the call.
+    /// Waits until this member has applied every write acknowledged before the call.
     ///
-    /// By read index, never by lease (Ongaro's thesis, section 6.4): the leader notes its commit index, at least that of
-    /// the first entry of its own term, and then has a quorum answer that was asked after the request came
-    /// ([`crate::vouching`]). No clock takes part. A leader that was paused for however long wakes up with requests in its
-    /// hands, but the questions it then asks carry its old term, and whoever has voted since refuses them: no quorum, no
-    /// index, no stale read. A member that follows asks the leader over the wire, and waits until it has applied the index.
-    /// The read itself comes after: a pause in between makes it late, and a late read of a state that was current at some
-    /// moment between request and answer is linearizable.
+    /// The leader notes its commit index, at least that of its term's first entry, and then confirms its leadership
+    /// with a quorum. A leader that resumes after a pause of any length finds that a quorum has moved to a later term,
+    /// and gets no index. A follower requests the index from the leader and waits until it has applied it. A pause
+    /// before the read itself only makes it late, and a state that was current at some point between request and
+    /// response is linearizable.
     ///
     /// # Errors
     /// [`RequestFailure::NoLeader`], [`RequestFailure::Timeout`] and the like; nothing was changed.
@@ -78,12 +75,12 @@ impl ReadIndex {
         }
     }
 
-    /// An index that covers everything acknowledged before the call; shared with whoever asks at the same time.
+    /// An index that covers every write acknowledged before the call, shared with concurrent callers.
     pub async fn read_index(&self) -> Result<u64, RequestFailure> {
         self.readers.index().await
     }
 
-    /// Confirms with a quorum that this member leads, and catches up with what it leads.
+    /// Confirms leadership with a quorum, and waits until the read index is applied.
     pub async fn confirm_leadership(&self) -> Result<(), RequestFailure> {
         if !self.node.leads() {
             return Err(RequestFailure::NotLeader);
@@ -92,14 +89,15 @@ impl ReadIndex {
         if self.node.leads() { Ok(()) } else { Err(RequestFailure::NotLeader) }
     }
 
-    /// `None` if this member does not lead as far as it knows. Raft itself is not asked, which would take a turn of its loop for each
-    /// question, but what it has made known, and that may be a turn old. It is enough:
+    /// The unconfirmed read index; `None` if this member is not the leader. It uses Raft's published metrics, which may
+    /// be one iteration of its loop old, to avoid a round trip through that loop. That is enough:
     ///
-    /// - Who led in a term that is still its newest is that term's only leader, even if it has stepped down since.
-    /// - What the leader acknowledges it has applied. Others may apply an entry first, and show it to readers; but they have heard
-    ///   from this leader that it is committed ([`Peers::commit_told`](crate::peers::Peers::commit_told)).
-    /// - What earlier leaders committed lies before the first entry of the own term. Until that is applied, all that there is covers it.
-    /// - A turn changes the voters by one step at most, and a majority before the step has a member in common with every majority after it.
+    /// - A member that led in its current term is that term's only leader, even if it has stepped down since.
+    /// - The leader has applied what it acknowledged. Followers may apply an entry first and serve it, but only after
+    ///   this leader told them it is committed ([`Peers::commit_told`](crate::transport::peers::Peers::commit_told)).
+    /// - Entries committed by earlier leaders precede this term's first entry. Until that is applied, the last log
+    ///   index covers them.
+    /// - One iteration changes the voters by at most one step, and the majorities before and after a step intersect.
     fn unconfirmed(&self) -> Option<Unconfirmed> {
         let term = self.node.term_of_vote();
         let voters = {
@@ -118,15 +116,16 @@ impl ReadIndex {
         Some(Unconfirmed { term, index, voters })
     }
 
-    /// An index that covers every write acknowledged before `follower` found itself in `term`; `None` if this member does not lead in that
-    /// term, or is no quorum with that follower.
+    /// An index that covers every write acknowledged before `follower` was in `term`; `None` if this member is not the
+    /// leader of that term, or the two are not a quorum.
     pub fn read_index_for_follower(&self, follower: MemberId, term: u64) -> Option<u64> {
         let unconfirmed = self.unconfirmed()?;
         let both = BTreeSet::from([self.node.id(), follower]);
         (unconfirmed.term == term && is_quorum(&unconfirmed.voters, &both)).then_some(unconfirmed.index)
     }
 
-    /// An index that covers every write acknowledged before the call; `None` if this member does not lead (any more), or too few answer.
+    /// An index that covers every write acknowledged before the call; `None` if this member is not the leader or no
+    /// quorum responds.
     async fn confirmed_index(&self) -> Option<u64> {
         let Unconfirmed { term, index, voters } = self.unconfirmed()?;
         let mut acknowledged = BTreeSet::from([self.node.id()]);
@@ -134,7 +133,7 @@ impl ReadIndex {
         let is_in_contact =
             |voter: &MemberId| *voter == self.node.id() || self.node.traffic().with(*voter).is_in_contact();
         let connected: BTreeSet<MemberId> = all_voters.iter().copied().filter(is_in_contact).collect();
-        // Who hangs is not asked over and over, as long as there are enough others.
+        // Skip inactive peers as long as the others form a quorum.
         let asked = if is_quorum(&voters, &connected) { connected } else { all_voters };
         let ask = |voter: MemberId| {
             let node = self.node.clone();
@@ -156,7 +155,7 @@ impl ReadIndex {
     }
 }
 
-/// Answers readers with indexes, round by round, until it is dropped.
+/// Serves batches of readers until it is dropped.
 pub(crate) async fn run_rounds(reads: ReadIndex) {
     let closing = CloseReaders(reads.readers.clone());
     loop {
@@ -184,7 +183,7 @@ async fn read_index(reads: &ReadIndex, deadline: Instant) -> Result<u64, Request
             Some(leader) if leader == reads.node.id() => read_index_here(reads, deadline).await?,
             Some(leader) => {
                 let asked = reads.node.ask(leader, ReadIndexRequest { term: reads.node.term_of_vote() });
-                // A read may be asked again of whoever leads next.
+                // A read is safe to retry with the next leader.
                 tokio::select! {
                     answer = timeout_at(deadline, asked) => answer.ok().and_then(Result::ok).map(|answer| answer.index),
                     changed = leaders.changed() => {
@@ -205,7 +204,7 @@ async fn read_index(reads: &ReadIndex, deadline: Instant) -> Result<u64, Request
     }
 }
 
-/// `None` if this member does not lead (any more), or cannot reach enough others.
+/// `None` if this member is no longer the leader or cannot reach a quorum.
 async fn read_index_here(reads: &ReadIndex, deadline: Instant) -> Result<Option<u64>, RequestFailure> {
     if let Some(index) = stale_index(reads) {
         return Ok(Some(index));
@@ -215,7 +214,7 @@ async fn read_index_here(reads: &ReadIndex, deadline: Instant) -> Result<Option<
     tokio::select! {
         biased;
         index = timeout_at(until, reads.confirmed_index()) => Ok(index.unwrap_or(None)),
-        // Who is cut off may wait for answers for long.
+        // A partitioned leader could wait long for responses.
         replaced = leaders.wait_for(|leader| *leader != Some(reads.node.id())) => match replaced {
             Ok(_) => Ok(None),
             Err(_) => Err(RequestFailure::Stopped),

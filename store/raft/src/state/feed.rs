@@ -1,4 +1,4 @@
-//! What has been applied, for those who wait for it.
+//! Publishes applied events, revisions and indexes to watchers and readers.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -6,18 +6,18 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use xebec_store_core::{EventLog, EventLogOptions, Revision};
 
-/// Watchers that whoever publishes wakes up itself. For more, it wakes the task that does, see [`Feed::fan_out`].
+/// Up to this many watchers are woken directly. More are woken by a task: see [`Feed::fan_out`].
 const INLINE_WAKEUPS_MAX: usize = 4;
 
-/// The newest events, shared by all watchers, and how far this member has come.
+/// The recent events, shared by all watchers, with the current revision and applied index.
 #[derive(Debug)]
 pub struct Feed {
     events: RwLock<EventLog>,
-    /// As it was published last.
+    /// The latest published revision.
     newest: AtomicI64,
-    /// As watchers were told.
+    /// The revision that watchers were last notified of.
     revision: watch::Sender<Revision>,
-    /// There is more to tell them.
+    /// Wakes the fan-out task.
     news: Notify,
     applied: watch::Sender<u64>,
 }
@@ -33,7 +33,7 @@ impl Feed {
         }
     }
 
-    /// Looks at the event log. Keep it short: the apply path waits.
+    /// Runs `look` on the event log. Keep it short: it blocks the apply path.
     pub fn with_events<T>(&self, look: impl FnOnce(&EventLog) -> T) -> T {
         look(&self.events.read())
     }
@@ -42,14 +42,13 @@ impl Feed {
         change(&mut self.events.write());
     }
 
-    /// Follows the keyspace's revision; the events are in the log when it changes.
+    /// Subscribes to the revision. A revision's events are in the log before it is published.
     #[must_use]
     pub fn revisions(&self) -> watch::Receiver<Revision> {
         self.revision.subscribe()
     }
 
-    /// Tells many watchers what is new, for as long as it is awaited: on the runtime where they live, so that Raft's thread has one task to
-    /// wake up there, and not all of them.
+    /// The fan-out task. It runs on the watchers' runtime, so that Raft's thread wakes one task there instead of all.
     pub(crate) async fn fan_out(&self) {
         loop {
             self.news.notified().await;
@@ -59,13 +58,13 @@ impl Feed {
 
     fn notify_watchers(&self) {
         self.revision.send_if_modified(|told| {
-            // Read here, so that who was published later is not overtaken.
+            // Read under the lock, so that an older revision cannot overwrite a newer one.
             let newest = Revision(self.newest.load(Ordering::Acquire));
             std::mem::replace(told, newest) != newest
         });
     }
 
-    /// Follows the index of the last applied entry.
+    /// Subscribes to the applied index.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
@@ -90,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn few_watchers_are_told_at_once_and_many_by_a_task_of_their_own() {
+    async fn few_watchers_are_woken_directly_and_many_by_the_fan_out_task() {
         let feed = Feed::new(EventLogOptions::default(), Revision(1), 0);
         let mut few = [feed.revisions(), feed.revisions()];
         feed.publish(Revision(2), 1);
@@ -101,7 +100,7 @@ mod tests {
         assert!(join_all(many.iter_mut().map(watch::Receiver::changed)).now_or_never().is_none());
         assert!(feed.fan_out().now_or_never().is_none(), "it goes on");
         assert!(many.iter_mut().all(|revisions| *revisions.borrow_and_update() == Revision(4)));
-        // What was told already is no news.
+        // An unchanged revision notifies no watcher.
         feed.publish(Revision(4), 4);
         assert!(feed.fan_out().now_or_never().is_none());
         assert!(many.iter().all(|revisions| !revisions.has_changed().unwrap()));

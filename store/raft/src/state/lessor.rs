@@ -1,4 +1,4 @@
-//! The leader's leases: deadlines in memory, expiries and checkpoints proposed.
+//! The lessor: the leader's in-memory lease deadlines.
 
 use std::{mem, sync::Arc};
 
@@ -15,17 +15,17 @@ use xebec_store_disk::View;
 
 use crate::{error::RequestFailure, types::Outcome};
 
-/// Writes that are remembered at most while a new leader's table is made: about 50 MB. A million leases take seconds,
-/// in which far fewer are granted and revoked. Beyond it the table is made anew, from what is replicated then.
+/// Maximum lease writes buffered while a new leader loads its table: about 50 MB. Loading a million leases takes
+/// seconds, in which far fewer change. Beyond this limit, loading starts over.
 const MISSED_WRITES_MAX: usize = 200_000;
-/// Writes that are left to follow at most while applying waits for the table: about a millisecond.
+/// Maximum buffered writes replayed while holding the lock that blocks the apply path: about a millisecond.
 const LAST_WRITES_MAX: usize = 1_000;
 
-/// The lease table while this member leads, nothing otherwise.
+/// Holds the lease table while this member is the leader.
 #[derive(Debug)]
 pub(crate) struct Lessor {
     origin: Instant,
-    /// Applying entries waits for it: hold it for a moment only, however many leases there are.
+    /// The apply path takes this lock, so hold it only briefly, however many leases there are.
     state: Mutex<State>,
     pub changed: Notify,
 }
@@ -33,10 +33,10 @@ pub(crate) struct Lessor {
 #[derive(Debug)]
 enum State {
     Following,
-    /// The table is being made. To everyone who asks, this member does not lead yet.
+    /// The table is loading. Callers are treated as if this member were not the leader yet.
     Opening {
         term: u64,
-        /// What was applied since, as far as it concerns leases; one more than [`MISSED_WRITES_MAX`] are too many.
+        /// Lease writes applied since the view was taken. More than [`MISSED_WRITES_MAX`] means overflow.
         missed: Vec<Write>,
     },
     Leading(Leading),
@@ -58,23 +58,23 @@ struct Leading {
     clock: ClusterClock,
 }
 
-/// What a proposed revocation came to.
+/// The outcome of a proposed revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Revocation {
     /// The leases are gone.
     Done,
-    /// An alarm forbids it.
+    /// Rejected because of an alarm.
     Refused,
-    /// It may or may not have happened.
+    /// It may or may not have been applied.
     Unknown,
 }
 
 /// A lease's granted and remaining seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseTtl {
-    /// The TTL it was granted.
+    /// The granted TTL.
     pub granted_seconds: i64,
-    /// Whole seconds left.
+    /// The remaining TTL, in whole seconds.
     pub left_seconds: i64,
 }
 
@@ -87,12 +87,12 @@ impl Lessor {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Begins to lead: the table continues from what is replicated. With a million leases this takes seconds, in which
-    /// entries are applied as ever.
+    /// Loads the lease table from the replicated state. With a million leases this takes seconds, during which entries
+    /// are still applied.
     ///
     /// # Errors
-    /// If the leases cannot be read, too much was applied meanwhile, or the leadership has ended. To be tried again
-    /// while this member leads.
+    /// If the leases cannot be read, too many changed meanwhile, or leadership was lost. Retry while this member is the
+    /// leader.
     pub fn promote(&self, term: u64, view: impl FnOnce() -> Arc<View>) -> Result<(), String> {
         let view = self.open(term, view);
         block_in_place(|| {
@@ -106,17 +106,17 @@ impl Lessor {
         })
     }
 
-    /// From here on, what is applied is remembered for the table that is made from this view.
+    /// Takes the view to load from, and starts buffering the writes applied after it.
     fn open<T>(&self, term: u64, view: impl FnOnce() -> T) -> T {
         self.demote();
-        // The view is taken under the lock: what is applied after it is observed after it. The last that it shows may
-        // be observed as well, which changes nothing.
+        // Take the view under the lock, so that every later write is buffered. Its last write may be buffered too,
+        // which is harmless.
         let mut state = self.state.lock();
         *state = State::Opening { term, missed: Vec::new() };
         view()
     }
 
-    /// Follows what was applied since the view, in order, and begins to lead with this table.
+    /// Replays the buffered writes in order, and activates the table.
     fn catch_up(&self, term: u64, now: ClusterTime, mut table: LeaseTable) -> Result<(), String> {
         loop {
             let mut state = self.state.lock();
@@ -126,13 +126,13 @@ impl Lessor {
             };
             if missed.len() <= LAST_WRITES_MAX {
                 missed.iter().for_each(|write| table.follow(write, now));
-                // Nobody could renew a lease since the view was taken, so the cluster's time stood still.
+                // No lease could be renewed since the view was taken, so the cluster clock did not advance.
                 let clock = ClusterClock::resume(now, self.reading_millis());
                 *state = State::Leading(Leading { term, table, clock });
                 self.changed.notify_one();
                 return Ok(());
             }
-            // Many are followed while others are applied, which takes longer: soon there are few.
+            // Replay a large buffer outside the lock. Replaying is faster than applying, so this converges.
             let missed = mem::take(missed);
             drop(state);
             if missed.len() > MISSED_WRITES_MAX {
@@ -144,15 +144,15 @@ impl Lessor {
         }
     }
 
-    /// Leads no longer.
+    /// Drops the lease table.
     pub fn demote(&self) {
         let ended = mem::replace(&mut *self.state.lock(), State::Following);
-        // Not under the lock: a large table takes its time.
+        // Outside the lock: dropping a large table is slow.
         drop(ended);
         self.changed.notify_one();
     }
 
-    /// Follows what was applied.
+    /// Updates the table with applied commands.
     pub fn observe(&self, applied: &[Applied]) {
         let mut state = self.state.lock();
         match &mut *state {
@@ -173,7 +173,7 @@ impl Lessor {
         }
     }
 
-    /// The cluster's time, if this member leads.
+    /// The cluster clock, if this member is the leader.
     pub fn now(&self) -> Option<ClusterTime> {
         self.with(|_, now| now)
     }
@@ -185,7 +185,7 @@ impl Lessor {
         Some(act(table, now))
     }
 
-    /// Learns what came of a revocation of expired leases; those that may still be there are handed out again.
+    /// Records the outcome of revoking expired leases. Those that may still exist are retried.
     pub fn settle(&self, ids: &[LeaseId], answer: &Result<Outcome, RequestFailure>) -> Revocation {
         let leases = ids.len();
         let revocation = match answer {
@@ -193,7 +193,7 @@ impl Lessor {
                 tracing::debug!(leases, "revoked expired leases");
                 Revocation::Done
             }
-            // Some that are missing are passed over: this is the answer if all are.
+            // Missing leases are skipped; this error means that all were missing.
             Ok(Err(RequestError::LeaseNotFound)) => {
                 tracing::debug!(leases, "expired leases were already revoked");
                 Revocation::Done
@@ -217,14 +217,14 @@ impl Lessor {
         self.state.lock().leading().is_none_or(|leading| leading.table.is_empty())
     }
 
-    /// The term that the leases are served in.
+    /// The term of the active table.
     pub(crate) fn term(&self) -> Option<u64> {
         self.state.lock().leading().map(|leading| leading.term)
     }
 }
 
-/// Does what takes long without holding up other tasks: Raft's runtime may have this thread only. The simulator's has
-/// no other place for it, see [`blocking`](crate::blocking::blocking).
+/// Runs slow work without blocking other tasks, since Raft's runtime may have only this thread. Inline in the
+/// simulator: see [`blocking`](crate::blocking::blocking).
 fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
@@ -254,10 +254,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_while_the_table_is_made_is_followed_in_order() {
+    fn writes_applied_while_the_table_loads_are_replayed_in_order() {
         let lessor = Lessor::new();
         lessor.open(3, || ());
-        // More than may be left for the end.
+        // More than can be replayed under the lock.
         let many = (10..10 + 2 * LAST_WRITES_MAX as i64).map(|id| Write::LeaseSet(lease(id, 60)));
         lessor.observe(&[applied(many.collect())]);
         let (gone, back) = (Write::LeaseRemove(LeaseId(1)), Write::LeaseSet(lease(1, 90)));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_comes_too_late_or_misses_too_much_is_not_used() {
+    fn a_stale_or_overflowed_table_is_not_activated() {
         let lessor = Lessor::new();
         lessor.open(3, || ());
         lessor.demote();

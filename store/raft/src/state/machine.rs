@@ -1,4 +1,4 @@
-//! openraft's state machine: the keyspace, and everyone who follows it.
+//! openraft's state machine: applies entries to the keyspace and publishes the results.
 
 use std::{
     io,
@@ -40,18 +40,18 @@ use crate::{
     wire,
 };
 
-/// Commands committed to the keyspace at once.
+/// Maximum commands per keyspace commit.
 const COMMIT_COMMANDS_MAX: usize = 8_192;
 
-/// Commands that are applied on Raft's own thread if they need nothing from the disk, and their bytes: less than a millisecond's work.
+/// Limits on the commands and bytes applied inline on Raft's thread when they need no disk read: under a millisecond.
 const AT_ONCE_COMMANDS_MAX: usize = 64;
 const AT_ONCE_BYTES_MAX: u64 = 256 * 1024;
 
-/// The cluster record that says what members compare next. Whoever applies an entry that sets it marks the keyspace as it is
-/// then ([`Keyspace::mark`]): so all members look at the same state, also at what no revision tells apart.
+/// The cluster record that starts a consistency check round. Applying it marks the current view ([`Keyspace::mark`]),
+/// so that all members hash the same state, including the parts that have no revision.
 pub const COMPARISON_RECORD: &str = "digest/chosen";
 
-/// What the state machine and its blocking work share.
+/// The state shared by the state machine and its blocking work.
 pub(crate) struct Machine {
     pub keyspace: Arc<Keyspace>,
     pub log: Log<StoredEntry>,
@@ -62,21 +62,21 @@ pub(crate) struct Machine {
     pub retention: Retention,
     /// Where checkpoints are made and received.
     pub snapshots_dir: PathBuf,
-    /// Before this, openraft only looks around.
+    /// False during startup, while openraft only inspects the state.
     pub running: AtomicBool,
-    /// Told when old versions may be removed.
+    /// Notified when there are compacted versions to remove.
     pub compacted: Notify,
-    /// Told when the log is worth compacting.
+    /// Notified when the log should be purged.
     pub log_grown: Notify,
     pub applied_entries: AtomicU64,
     pub applied_bytes: AtomicU64,
     pub snapshot_number: AtomicU64,
-    /// How long commits to the keyspace take.
+    /// Latency of keyspace commits.
     pub commits: Durations,
-    /// Since when one has been under way.
+    /// Start of the commit in progress.
     pub committing_since: Mutex<Option<Instant>>,
     pub counts: Counts,
-    /// Who waits for space on the keyspace's disk.
+    /// Keyspace writes that wait for disk space.
     pub space_waiters: SpaceWaiters,
 }
 
@@ -84,12 +84,12 @@ pub(crate) struct Machine {
 pub(crate) struct StateMachine(pub Arc<Machine>);
 
 impl Machine {
-    /// How long the commit has taken that is under way; nothing if none is.
+    /// Duration of the commit in progress; zero if there is none.
     pub fn committing_for(&self) -> Duration {
         self.committing_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Lets others see how long a commit takes.
+    /// Runs a commit, exposing its duration to the stall monitor.
     fn timed<T>(&self, commit: impl FnOnce() -> T) -> T {
         *self.committing_since.lock() = Some(Instant::now());
         let committed = commit();
@@ -97,8 +97,8 @@ impl Machine {
         committed
     }
 
-    /// As [`Machine::commit`], for few commands that need nothing from the disk; `None` if these are not such, and then nothing was changed.
-    /// It saves two switches between threads, and Raft's own thread is not held up by more than a message takes.
+    /// Like [`Machine::commit`], inline, for a few commands that need no disk read. Returns `None` without changing
+    /// anything if they do. This saves two thread switches, and blocks Raft's thread no longer than handling a message.
     fn commit_at_once(&self, entries: &[Entry], wanted: bool) -> Option<Vec<Outcomes>> {
         let is_special = entries.last().is_none_or(ends_commit) || members::concerns(entries.iter());
         if is_special || self.space_waiters.check_simulated_full().is_err() {
@@ -113,8 +113,8 @@ impl Machine {
         Some(if wanted { outcomes(entries, applied) } else { Vec::new() })
     }
 
-    /// Commits consecutive entries, of which only the last may be a membership; their outcomes, where `wanted`, come back in
-    /// order. For want of space ([`io::ErrorKind::StorageFull`]) it fails without having changed anything.
+    /// Commits consecutive entries, of which only the last may be a membership, and returns their outcomes if `wanted`.
+    /// On [`io::ErrorKind::StorageFull`] nothing was changed.
     fn commit(&self, entries: &[Entry], wanted: bool) -> Result<Vec<Outcomes>, io::Error> {
         self.space_waiters.check_simulated_full()?;
         let Some(last) = entries.last() else {
@@ -137,14 +137,14 @@ impl Machine {
         Ok(if wanted { outcomes(entries, applied) } else { Vec::new() })
     }
 
-    /// Has the keyspace write what was applied since `started`, and counts it.
+    /// Writes the applied commands to the keyspace and records their metrics.
     fn write(
         &self,
         started: Instant,
         applied: &[Applied],
         write: impl FnOnce(&[Applied]) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        // Evidence for the next start, see `LogEnd`.
+        // Lets the next start detect a truncated log: see `LogEnd`.
         self.keyspace.note_log_kept(self.log.flushed_index());
         let begun = Instant::now();
         write(applied)?;
@@ -153,7 +153,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The membership that this entry is, encoded; what goes with it is added to `applied`.
+    /// The encoded membership, if this entry is one. Appends the accompanying writes to `applied`.
     fn membership(
         &self,
         entry: &Entry,
@@ -173,14 +173,14 @@ impl Machine {
         wire::encode(&new).map(Some).map_err(io::Error::other)
     }
 
-    /// Lets everyone know who the members are.
+    /// Publishes the current member list.
     pub fn publish_cluster_members(&self) -> Result<(), io::Error> {
         let cluster_members = ClusterMembers::read(&self.keyspace.view()).map_err(io::Error::other)?;
         self.cluster_members.send_replace(Arc::new(cluster_members));
         Ok(())
     }
 
-    /// Tells watchers, the lease table and waiting readers.
+    /// Notifies watchers, the lessor and waiting readers.
     fn publish(&self, last: &Entry, applied: &mut [Applied]) {
         self.feed.change_events(|events| applied.iter_mut().for_each(|applied| events.append(applied)));
         self.leases.observe(applied);
@@ -192,7 +192,7 @@ impl Machine {
         }
     }
 
-    /// Counts what was applied and asks for a snapshot when the log has grown.
+    /// Counts applied entries and bytes, and requests a purge when the log has grown.
     fn note_growth(&self, entries: u64, bytes: u64) {
         let entries = self.applied_entries.fetch_add(entries, Ordering::Relaxed) + entries;
         let bytes = self.applied_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -221,7 +221,7 @@ impl Machine {
         Ok(Snapshot { meta, snapshot: SnapshotData(None) })
     }
 
-    /// A snapshot with its files, of what is applied by now. Applying goes on beside it.
+    /// A snapshot with checkpoint files, of the currently applied state. Applying continues meanwhile.
     pub async fn snapshot_to_send(self: &Arc<Self>) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
         let attempt = || {
             let machine = self.clone();
@@ -262,7 +262,7 @@ impl Machine {
     }
 }
 
-/// What each entry's commands came to.
+/// Groups the commands' outcomes by entry.
 fn outcomes(entries: &[Entry], applied: Vec<Applied>) -> Vec<Outcomes> {
     let mut results = applied.into_iter().map(|applied| applied.result);
     entries.iter().map(|entry| Outcomes(results.by_ref().take(commands(entry).count()).collect())).collect()
@@ -276,8 +276,8 @@ fn commands(entry: &Entry) -> impl Iterator<Item = &Command> {
     commands.iter()
 }
 
-/// What goes with a membership must not come after what follows it in the log: members that take the same entries in other
-/// portions would come to other states. And what members compare they must have seen just then.
+/// Whether an entry must be the last of its commit. A membership's accompanying writes must precede later entries, or
+/// members that batch differently would diverge. A consistency check must mark the view right after its entry.
 fn ends_commit(entry: &Entry) -> bool {
     matches!(entry.payload, EntryPayload::Membership(_)) || chooses_comparison(entry)
 }
@@ -351,7 +351,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let Some(files) = snapshot.0 else {
             return Err(io::Error::other("the snapshot has no files"));
         };
-        // From here on the log may lack what the snapshot covers, should we crash before it is purged.
+        // Record the floor first: after a crash before the purge, the log may lack entries that the snapshot covers.
         let (tx, rx) = oneshot::channel();
         let floor = meta.last_log_id.map_or(0, |id| id.index);
         self.0.log.set_floor(floor, move |result| {
@@ -368,8 +368,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.0.space_waiters.wait_for_space(attempt).await
     }
 
-    /// What a snapshot would be of, without files. Whoever sends one makes them ([`Machine::snapshot_to_send`]): openraft asks for
-    /// a snapshot before it knows whether the member answers, twice a second while one does not, and applies nothing meanwhile.
+    /// The snapshot's metadata, without files; the sender creates those ([`Machine::snapshot_to_send`]). openraft
+    /// requests a snapshot before it knows whether the peer is reachable, twice a second while it is not, and applies
+    /// nothing meanwhile.
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
         if !self.0.running.load(Ordering::Acquire) {
             return Ok(None);

@@ -30,23 +30,23 @@ use crate::{
     wire,
 };
 
-/// Bytes of one chunk. Where members share a disk, a log's fsync waits for the piece that is being written: with four times as many bytes,
-/// the slowest writes of a second took a third longer.
+/// Chunk size. On a shared disk, a log fsync waits for the chunk being written; at four times this size, the slowest
+/// writes took a third longer.
 const CHUNK_BYTES: usize = 64 << 10;
-/// From one chunk to the next, on average: 64 MB a second. A member that sends as fast as it can has a core less for its clients, and where
-/// members share a disk, the log's fsyncs wait for what the receiver writes: the slowest writes of a second took three times as long.
+/// Average interval between chunks, which gives 64 MB/s. An unthrottled sender uses a whole core, and on a shared disk
+/// the receiver's writes delay log fsyncs: the slowest writes took three times as long.
 const CHUNK_PAUSE: Duration = Duration::from_millis(1);
-/// Bytes of a file that may be on their way to the disk before more are written.
+/// Bytes written to a file before waiting for their writeback.
 const WRITING_BYTES_MAX: u64 = 256 << 10;
 /// Chunks read ahead of the network.
 const CHUNKS_AHEAD_MAX: usize = 8;
-/// How long a receiver may take nothing. It waits for room no longer than half of that; a disk that hangs may hang for ever, and
-/// the files that are sent keep on this disk what was merged away since.
+/// Timeout for the receiver to accept a chunk: twice its longest wait for disk space. A stalled disk may never recover,
+/// and the checkpoint pins obsolete SST files here.
 const TAKEN_MAX: Duration = SNAPSHOT_WAIT_MAX.saturating_mul(2);
-/// Files a snapshot may have.
+/// Maximum files in a snapshot.
 const FILES_MAX: usize = 100_000;
 
-/// A directory that is removed when nobody needs it any more.
+/// A directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct TemporaryDir(pub PathBuf);
 
@@ -60,8 +60,8 @@ pub(crate) struct SnapshotFiles {
 impl Drop for TemporaryDir {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
-        // Tables that were merged away meanwhile have their last name here: giving back gigabytes takes its time, and heartbeats
-        // must not wait for it. What a shutdown leaves is removed at the next start.
+        // This may hold the last links to gigabytes of obsolete SST files, and heartbeats must not wait for their
+        // deletion. Leftovers from a shutdown are removed at the next start.
         detached(move || remove(&path));
     }
 }
@@ -74,8 +74,8 @@ fn remove(dir: &Path) {
     }
 }
 
-/// What a snapshot consists of: a checkpoint, or nothing but its metadata, where the live keyspace itself stands for
-/// it (it is on disk, and a checkpoint is made only when one has to be sent).
+/// A snapshot's checkpoint, or `None` if the live keyspace stands in for it. A checkpoint is created only when one must
+/// be sent.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotData(pub Option<Arc<SnapshotFiles>>);
 
@@ -124,7 +124,7 @@ pub(crate) fn send(
         if tx.send(first).await.is_err() {
             return;
         }
-        // A short stream is refused by the receiver, so that an error here needs no message of its own.
+        // The receiver rejects a truncated stream, so no error message needs to be sent.
         if let Err(error) = send_files(&files.dir.0, &files.checkpoint.files, &tx).await {
             tracing::warn!(%error, "failed to send a snapshot");
         }
@@ -168,7 +168,7 @@ async fn send_files(
     Ok(())
 }
 
-/// Receives a snapshot into `dir`, verified and synced. One that does not fit is waited for no longer than `space_wait_max`.
+/// Receives, verifies and syncs a snapshot in `dir`. Waits at most `space_wait_max` for enough disk space.
 pub(crate) async fn receive(
     mut parts: impl Stream<Item = Result<SnapshotPart, tonic::Status>> + Unpin,
     dir: PathBuf,
@@ -181,7 +181,7 @@ pub(crate) async fn receive(
     let vote = wire::decode(&manifest.vote)?;
     let meta = wire::decode(&manifest.meta)?;
     let checkpoint: Checkpoint = wire::decode(&manifest.checkpoint)?;
-    // Begun without room for it, it would take what log and keyspace still have.
+    // Starting without enough space would take what the log and the keyspace still have.
     let bytes = checkpoint.files.iter().fold(0, |bytes: u64, file| bytes.saturating_add(file.size_bytes));
     await_free_space(&dir, bytes, space_wait_max).await.map_err(io_error(&dir))?;
     let mut writer = FileWriter::new(dir, checkpoint.files.clone())?;
@@ -196,14 +196,14 @@ pub(crate) async fn receive(
     Ok((vote, openraft::Snapshot { meta, snapshot }))
 }
 
-/// Has the kernel write out what a file has; if told to, once it is through with what it was told before. Otherwise a whole table waits in
-/// the page cache for its fsync, and the log's fsyncs wait behind that; and nothing comes faster than the disk takes it.
+/// Starts writeback of a file, optionally after waiting for the previous one. Otherwise a whole SST file would sit in
+/// the page cache until its fsync and delay the log's fsyncs. Waiting also limits the transfer to the disk's speed.
 fn write_out(file: &File, waits: bool) -> io::Result<()> {
     let flags = libc::SYNC_FILE_RANGE_WRITE | if waits { libc::SYNC_FILE_RANGE_WAIT_BEFORE } else { 0 };
     // SAFETY: a plain system call on a descriptor that is open as long as `file` is borrowed.
     let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
     match Errno::result(result) {
-        // Not every kernel has it (gVisor's, WSL 1). The fsync at the end then does it all.
+        // Some kernels lack it (gVisor, WSL 1). The final fsync then writes everything.
         Err(Errno::ENOSYS) => Ok(()),
         result => Ok(result.map(drop)?),
     }
@@ -213,7 +213,7 @@ fn write_out(file: &File, waits: bool) -> io::Result<()> {
 struct FileWriter {
     dir: TemporaryDir,
     files: Vec<CheckpointFile>,
-    /// Open files by position; only the current one is open.
+    /// The open file and its index.
     current: Option<(usize, File)>,
     position: usize,
     offset: u64,
@@ -244,7 +244,7 @@ impl FileWriter {
                 if self.offset != self.files[open].size_bytes {
                     return Err(SnapshotError::Protocol(format!("{} is truncated", self.files[open].name)));
                 }
-                // Each chunk arrived as it was sent. This is about what the sender's disk has made of the file.
+                // Chunk checksums cover the transfer; this one detects corruption on the sender's disk.
                 if self.sum != self.files[open].crc32c {
                     return Err(SnapshotError::Protocol(format!("{}: wrong checksum", self.files[open].name)));
                 }
@@ -286,7 +286,7 @@ impl FileWriter {
         }
     }
 
-    /// Checks that everything came, and syncs the directory.
+    /// Checks that all files are complete, and syncs the directory.
     fn finish(mut self) -> Result<TemporaryDir, SnapshotError> {
         self.advance(self.files.len())?;
         File::open(&self.dir.0).and_then(|dir| dir.sync_all()).map_err(io_error(&self.dir.0))?;
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn files_are_sent_whole_at_a_pace_that_leaves_something_to_others() {
+    async fn files_are_sent_completely_at_a_limited_rate() {
         let dir = tempfile::TempDir::new().unwrap();
         let contents = vec![7; 4 * CHUNK_BYTES + 1];
         let files = ["a.sst", "b.sst"].map(|name| file(name, &contents));
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_missing_or_misplaced_chunk_is_refused_and_nothing_stays() {
+    fn a_corrupt_missing_or_misplaced_chunk_is_rejected_and_cleaned_up() {
         let mut flipped = chunk(0, 0, b"first");
         flipped.data = Bytes::from_static(b"fIrst");
         let damaged: [(&[SnapshotChunk], &str); 6] = [
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_leads_elsewhere_is_refused() {
+    fn a_file_name_with_a_path_is_rejected() {
         let dir = tempfile::TempDir::new().unwrap();
         for name in ["../a.sst", "/etc/a", "a/b", "", ".."] {
             assert!(FileWriter::new(dir.path().join("incoming"), vec![file(name, b"")]).is_err(), "{name:?}");

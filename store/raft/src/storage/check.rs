@@ -1,4 +1,4 @@
-//! Verifying a data directory offline: nothing in it is changed.
+//! Read-only offline verification of a data directory.
 
 use std::{
     fmt, fs, io,
@@ -15,10 +15,10 @@ use crate::storage::{log_end::LogEnd, log_store::StoredEntry};
 /// Bytes of entries decoded at once.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// What was found. A directory is sound if there are no problems.
+/// The result of a check. The directory is intact if there are no problems.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckReport {
-    /// What is sound, for people.
+    /// Human-readable descriptions of the intact parts.
     pub sound: Vec<String>,
     /// The first problem of each part, with file and offset as far as they are known.
     pub problems: Vec<String>,
@@ -32,8 +32,8 @@ struct LogFacts {
     has_vote: bool,
 }
 
-/// Verifies the identity, every record of the log, the keyspace with every checksum, and that log and keyspace fit.
-/// The member must not be running.
+/// Verifies the identity file, every log record, every keyspace checksum, and that log and keyspace are consistent. The
+/// member must not be running.
 pub fn check_data(data_dir: &Path) -> CheckReport {
     let dir = data_dir.join("member");
     let mut report = CheckReport::default();
@@ -92,7 +92,7 @@ fn agree(log: &LogFacts, keyspace: &Verified) -> Result<String, String> {
     Ok(format!("log and keyspace agree: applied up to entry {applied}, durable up to entry {promised}"))
 }
 
-/// The file ends with the checksum of what stands before.
+/// The file ends with the checksum of its contents.
 fn check_identity(path: &Path) -> Result<(), String> {
     let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let Some((body, crc)) = bytes.split_last_chunk::<4>() else {
@@ -128,11 +128,11 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
     Ok(facts)
 }
 
-/// The machine's files, to be looked at and never changed: what would be written is passed over.
+/// Read-only access to local files. Writes are ignored.
 #[derive(Clone, Copy, Debug)]
 struct ReadOnlyFiles;
 
-/// A file to be looked at.
+/// A read-only file.
 struct ReadOnlyFile(Option<fs::File>, PathBuf);
 
 impl fmt::Debug for ReadOnlyFile {
@@ -214,13 +214,13 @@ impl Files for ReadOnlyFiles {
                 Err(fs::TryLockError::WouldBlock) => Ok(None),
                 Err(fs::TryLockError::Error(error)) => Err(error),
             },
-            // Nobody holds what is not there.
+            // A missing lock file is not locked.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Box::new(()))),
             Err(error) => Err(error),
         }
     }
 
-    /// Nothing is written, so nobody has to write it.
+    /// Nothing is written, so no writer thread is needed.
     fn start(&self, _: Box<dyn Work>) -> io::Result<Option<JoinHandle<()>>> {
         Ok(None)
     }

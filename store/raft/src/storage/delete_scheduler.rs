@@ -1,12 +1,11 @@
-//! The space of deleted files is given back in small steps.
+//! Frees the space of deleted files in small steps (ADR 0026).
 //!
-//! A file system frees a file in one go, and one that is mounted with `discard` lets no fsync through meanwhile: 11 ms for 32 MiB, and 0.5 ms
-//! for half a MiB (ext4 on a virtual disk, 2026-12-26). So a table or a segment of the log is opened before its owner deletes it. The name goes
-//! as ever, and the blocks stay until a thread has cut the file down. RocksDB's `DeleteScheduler` does the like for tables, but in steps of
-//! 64 MiB that its C interface cannot change.
+//! A file system frees a file all at once, and when mounted with `discard` it blocks every fsync meanwhile. So an SST
+//! file or a log segment is opened just before its owner deletes it. It is unlinked as usual, and a thread then
+//! truncates it gradually. RocksDB's own `DeleteScheduler` works in 64 MiB steps that its C API cannot change.
 //!
-//! Invariant: a file is cut only when closing it would free it, having no name and no other reader. So nobody can tell, closing it early is
-//! always right, and a process that dies leaves nothing behind.
+//! Invariant: a file is truncated only if closing it would free it: it has no name and no other reader. So the
+//! truncation is unobservable, closing early is always safe, and a crash leaves nothing behind.
 
 use std::{
     collections::VecDeque,
@@ -22,22 +21,24 @@ use std::{
 use nix::{libc, sys::statvfs::fstatvfs};
 use xebec_store_disk::CompactionListener;
 
-/// Bytes that one step frees, and the pause before it: 13 MB a second. A file of no more bytes is not worth holding.
+/// Bytes freed per step, and the pause before it: 13 MB/s. Smaller files are not held.
 const STEP_BYTES_MIN: u64 = 512 * 1024;
 const STEP_PAUSE: Duration = Duration::from_millis(40);
-/// Where files come faster than that, a step frees this part of all that is held, so that each waits about ten seconds.
+/// If files arrive faster, a step frees this fraction (1/n) of all held bytes, so that each file waits about ten
+/// seconds.
 const STEP_HELD_PART: u64 = 256;
-/// For so long at most a file is held. It may be in a checkpoint as well, or not be deleted after all.
+/// Maximum time a file is held. It may also be linked from a checkpoint, or not be deleted after all.
 const HELD_TIME_MAX: Duration = Duration::from_secs(30);
-/// Files that are held, and that may wait for the thread to take them. Any more are freed at once.
+/// Maximum held files, and maximum queued ones. Further files are freed at once.
 const HELD_FILES_MAX: usize = 128;
-/// With fewer free bytes on the disk, space matters more than latency, and nothing is held. It is eight times what a member calls nearly full.
+/// Below this free space, nothing is held, because space matters more than latency. Eight times the nearly-full
+/// threshold.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// `fcntl(2)`; the crate `libc` lacks it.
 const F_SETSIG: libc::c_int = 10;
 
-/// Where files are held. With the last handle, all that is left of them is freed.
+/// Handle to the truncating thread. Dropping the last one frees all held files.
 #[derive(Clone, Debug)]
 pub(crate) struct DeleteScheduler(SyncSender<Held>);
 
@@ -49,7 +50,7 @@ impl DeleteScheduler {
         Ok(Self(sender))
     }
 
-    /// The file at `path` is about to be deleted. One that cannot be held is freed as if nobody had asked.
+    /// Holds a file that is about to be deleted. If that fails, the deletion frees it at once.
     pub fn hold(&self, path: &Path) {
         match Held::open(path, Instant::now()) {
             Ok(Some(held)) => drop(self.0.try_send(held)),
@@ -67,7 +68,7 @@ impl CompactionListener for DeleteScheduler {
     }
 }
 
-/// The thread's work. It sleeps while nothing is held.
+/// The thread's loop. It sleeps while nothing is held.
 fn run(arrivals: &Receiver<Held>) {
     while let Ok(first) = arrivals.recv() {
         let mut files = VecDeque::from([first]);
@@ -85,7 +86,7 @@ fn run(arrivals: &Receiver<Held>) {
     }
 }
 
-/// Cuts a piece off the oldest file that is abandoned, and closes those that are not to be held any longer.
+/// Truncates the oldest abandoned file by one step, and closes the files that are no longer to be held.
 fn step(files: &mut VecDeque<Held>, now: Instant, free_bytes_min: u64) {
     files.retain(|held| now < held.until && held.free_bytes().is_ok_and(|free| free >= free_bytes_min));
     let step_bytes = step_bytes(files.iter().map(|held| held.bytes).sum());
@@ -104,7 +105,7 @@ fn step_bytes(held_bytes: u64) -> u64 {
 #[derive(Debug)]
 struct Held {
     file: File,
-    /// What is left of it.
+    /// The remaining size.
     bytes: u64,
     until: Instant,
 }
@@ -113,25 +114,26 @@ impl Held {
     fn open(path: &Path, now: Instant) -> io::Result<Option<Self>> {
         let file = OpenOptions::new().write(true).open(path)?;
         let metadata = file.metadata()?;
-        // A file system that counts no names would make every file look deleted.
+        // On a file system without link counts, every file would look deleted.
         let is_worth_it = metadata.len() > STEP_BYTES_MIN && metadata.nlink() > 0;
         Ok(is_worth_it.then(|| Self { file, bytes: metadata.len(), until: now + HELD_TIME_MAX }))
     }
 
-    /// Of the disk that it is on: the log may have one of its own.
+    /// Free space on the file's own disk, since the log may have a separate one.
     fn free_bytes(&self) -> io::Result<u64> {
         let disk = fstatvfs(&self.file)?;
         Ok(disk.blocks_available() * disk.fragment_size())
     }
 
-    /// Whether nothing but this handle keeps the file. No, where that cannot be told.
+    /// Whether this handle is the file's last reference; `false` if that cannot be determined.
     fn is_abandoned(&self) -> bool {
         let control = |command, argument: libc::c_int| {
             // SAFETY: the descriptor is open, and these commands take a number.
             unsafe { libc::fcntl(self.file.as_raw_fd(), command, argument) == 0 }
         };
         self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
-            // Should somebody open it through `/proc` during the lease: the usual signal for that would end the process, and this one is ignored.
+            // Opening the file through `/proc` during the lease sends a signal. The default one would kill the process;
+            // this one is ignored.
             && control(F_SETSIG, libc::SIGURG)
             // Granted only while no process has the file open otherwise (`fcntl(2)`, "Leases").
             && control(libc::F_SETLEASE, libc::F_WRLCK)
@@ -175,7 +177,7 @@ mod tests {
             fs::remove_file(self.path(name)).unwrap();
         }
 
-        /// How many steps' worth is left of each file after one more.
+        /// Runs a step, and returns each file's remaining size in steps.
         fn step(&mut self) -> Vec<u64> {
             step(&mut self.files, self.now, 0);
             self.files.iter().map(|held| held.file.metadata().unwrap().len() / STEP_BYTES_MIN).collect()
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_files_are_cut_step_by_step_and_one_after_the_other() {
+    fn deleted_files_are_truncated_in_steps_one_after_the_other() {
         let mut fixture = Fixture::holding(&["first", "second"]);
         fixture.delete("second");
         fixture.delete("first");
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_stays_whole_while_it_has_any_name_and_holds_no_other_up() {
+    fn a_linked_file_stays_intact_and_does_not_block_others() {
         let mut fixture = Fixture::holding(&["table", "other"]);
         assert_eq!(fixture.step(), [3, 3]);
         fs::hard_link(fixture.path("table"), fixture.path("in a checkpoint")).unwrap();
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_file_stays_whole_while_somebody_reads_it() {
+    fn a_deleted_file_stays_intact_while_it_has_a_reader() {
         let mut fixture = Fixture::holding(&["segment"]);
         let reader = File::open(fixture.path("segment")).unwrap();
         fixture.delete("segment");
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_deleted_after_all_is_let_go_as_it_is() {
+    fn a_file_that_is_never_deleted_is_released_intact() {
         let mut fixture = Fixture::holding(&["table"]);
         fixture.now += HELD_TIME_MAX;
         assert!(fixture.step().is_empty());
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_removes_loses_its_name_at_once_and_is_held_unless_it_is_small() {
+    fn a_removed_segment_is_unlinked_at_once_and_held_unless_it_is_small() {
         let dir = TempDir::new().unwrap();
         let (sender, arrivals) = mpsc::sync_channel(HELD_FILES_MAX);
         let files = ReservedFiles::new(Reserve::of(dir.path()), DeleteScheduler(sender));
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_keep_up_with_a_heavy_load_before_files_must_be_let_go() {
+    fn steps_keep_up_with_a_heavy_load_within_the_hold_time() {
         let arriving_bytes = ((200 << 20) as f64 * STEP_PAUSE.as_secs_f64()) as u64;
         let held_bytes = (0..10_000).fold(0, |held, _| held + arriving_bytes - step_bytes(held + arriving_bytes));
         let waited = STEP_PAUSE.mul_f64(held_bytes as f64 / arriving_bytes as f64);

@@ -1,9 +1,9 @@
-//! A keyspace without room: what is committed waits to be applied until there is space again.
+//! Makes keyspace writes wait while the disk is full.
 //!
-//! RocksDB refuses every write once a flush or a manifest did not fit (a hard error in its `error_handler.cc`), and goes on
-//! by itself a few seconds after there is room again. A write it refuses has changed nothing, so it is tried again, and Raft
-//! never hears of it. Meanwhile reads are served from what was applied, the server refuses what would grow, and a leader lets
-//! another one lead.
+//! RocksDB rejects every write once a flush or manifest update did not fit (a hard error in its `error_handler.cc`),
+//! and resumes a few seconds after space returns. A rejected write has no effect, so it is retried and Raft never sees
+//! the error. Meanwhile reads are served from the applied state, the server rejects growth, and a leader transfers
+//! leadership.
 
 use std::{
     error::Error,
@@ -23,33 +23,33 @@ use xebec_store_disk::DiskError;
 
 use crate::blocking::blocking;
 
-/// How long is waited before the same is tried again, and how often a log line says so.
+/// Pause between retries, and the interval of the log line.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const REMINDER: Duration = Duration::from_secs(10);
-/// With room on the disk for so long RocksDB should have gone on: it looks every 5 s, and this is two looks. If it has not, it holds
-/// its error to be fatal, or has overlooked that it is over (its `sst_file_manager_impl.cc` may drop a database from the list
-/// of those to be looked after while the next error comes), and only a start gets it out of that.
+/// How long RocksDB may keep rejecting writes after space returned: two of its 5 s recovery polls. After that it
+/// considers the error fatal or has missed the recovery (`sst_file_manager_impl.cc` can drop a database from its list
+/// while the next error arrives), and only a restart helps.
 const REJECTED_WITH_SPACE_MAX: Duration = Duration::from_secs(12);
 
-/// Whoever is sent a snapshot that does not fit waits so long for space before it refuses: the sender makes a new one for each
-/// attempt, and keeps it meanwhile.
+/// How long a receiver waits for space before it rejects a snapshot. The sender creates and holds a new checkpoint for
+/// each attempt.
 pub(crate) const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The disk under a keyspace, when there is no space on it.
+/// Frees space on the keyspace's disk when it is full.
 pub trait SpaceReclaimer: fmt::Debug + Send + Sync {
-    /// Whether writes fail whatever RocksDB says: only in simulations.
+    /// Whether writes must fail regardless of RocksDB. For the simulator only.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// Called while something waits: gives up what was kept for this. Whether there is room now. May block.
+    /// Releases reserved space while a write is waiting, and returns whether there is free space now. May block.
     ///
     /// # Errors
-    /// The operating system's.
+    /// Any I/O error.
     fn make(&self) -> io::Result<bool>;
 }
 
-/// A disk about which nothing is known.
+/// A reclaimer that has nothing to release and assumes free space.
 #[derive(Debug)]
 pub(crate) struct NoReclaimer;
 
@@ -59,19 +59,19 @@ impl SpaceReclaimer for NoReclaimer {
     }
 }
 
-/// Who waits for space on a keyspace's disk.
+/// Tracks the keyspace writes that wait for disk space.
 #[derive(Debug)]
 pub(crate) struct SpaceWaiters {
     room: Arc<dyn SpaceReclaimer>,
-    /// How many wait, and since when somebody does.
+    /// Number of waiters, and since when there has been one.
     waiting: AtomicU32,
     since: Mutex<Option<Instant>>,
-    /// Writes were refused for too long though there was room.
+    /// Set when writes were rejected for too long despite free space.
     is_stuck: AtomicBool,
     stop: CancellationToken,
 }
 
-/// One that waits, until it is dropped.
+/// Guard that counts one waiter.
 struct Waiter<'w>(&'w SpaceWaiters);
 
 impl<'w> Waiter<'w> {
@@ -96,26 +96,25 @@ impl SpaceWaiters {
         Self { room, waiting: AtomicU32::new(0), since: Mutex::default(), is_stuck: AtomicBool::new(false), stop }
     }
 
-    /// Whether the keyspace refuses writes for ever, unless it is opened anew.
+    /// Whether the keyspace rejects writes until it is reopened.
     pub fn is_stuck(&self) -> bool {
         self.is_stuck.load(Ordering::Acquire)
     }
 
-    /// For how long something has waited for space; nothing if nothing does.
+    /// How long writes have been waiting for space; `None` if none is.
     pub fn out_of_space_for(&self) -> Option<Duration> {
         self.since.lock().map(|since| since.elapsed())
     }
 
-    /// Fails where a simulated disk is full.
+    /// Fails if the simulated disk is full.
     pub fn check_simulated_full(&self) -> io::Result<()> {
         if self.room.is_full() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Tries until it is not for want of space that it fails, or the member stops. `attempt` must change nothing when it
-    /// fails so.
+    /// Retries `attempt` while it fails for lack of space, until the member stops. Such a failure must have no effect.
     ///
     /// # Errors
-    /// The attempt's.
+    /// The attempt's error.
     pub async fn wait_for_space<T, F>(&self, mut attempt: impl FnMut() -> F) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
@@ -155,10 +154,10 @@ impl SpaceWaiters {
     }
 }
 
-/// Waits until so many bytes fit on the disk under `path`, of which not all need exist, but no longer than `wait_max`.
+/// Waits at most `wait_max` until `bytes` are free on the disk of `path`, which need not exist yet.
 ///
 /// # Errors
-/// [`io::ErrorKind::StorageFull`] if they do not in time, and the operating system's.
+/// [`io::ErrorKind::StorageFull`] on timeout, or any I/O error.
 pub(crate) async fn await_free_space(path: &Path, bytes: u64, wait_max: Duration) -> io::Result<()> {
     let deadline = Instant::now() + wait_max;
     loop {
@@ -181,7 +180,7 @@ fn free_bytes(mut path: PathBuf) -> io::Result<u64> {
     Ok(stat.blocks_available() * stat.fragment_size())
 }
 
-/// The keyspace's error for Raft, which tells only want of space from the rest.
+/// Converts a keyspace error for Raft, which distinguishes only a full disk.
 pub(crate) fn disk_error(error: DiskError) -> io::Error {
     let kind = if error.is_full() { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
     io::Error::new(kind, error)
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_does_not_fit_is_tried_again_until_it_does() {
+    async fn a_write_is_retried_until_there_is_space() {
         let (waiting, _stop) = waiting();
         let mut attempts = 0;
         let outcome = waiting
@@ -221,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_never_fits_is_refused_after_a_while() {
+    async fn waiting_for_space_times_out() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("not/there/yet");
         await_free_space(&path, 1, Duration::ZERO).await.unwrap();
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn other_errors_refusals_in_spite_of_room_and_a_stop_end_the_wait() {
+    async fn other_errors_rejections_despite_free_space_and_a_stop_end_the_wait() {
         let (waiting, stop) = waiting();
         let full = || std::future::ready(Err::<(), _>(io::ErrorKind::StorageFull.into()));
         let failed = waiting.wait_for_space(|| std::future::ready(Err::<(), _>(io::ErrorKind::NotFound.into()))).await;

@@ -1,4 +1,4 @@
-//! What a member stands on, apart from its configuration.
+//! A member's storage environment: file system, retention limits and disk space handling.
 
 use std::sync::Arc;
 
@@ -8,27 +8,28 @@ use xebec_store_log::{Files, LocalFiles, LogOptions};
 
 use crate::storage::disk_space::{NoReclaimer, SpaceReclaimer};
 
-/// Entries applied after which the log is worth compacting.
+/// Applied entries after which the log is purged.
 const SNAPSHOT_ENTRIES: u64 = 50_000;
-/// Bytes of commands applied after which the log is worth compacting.
+/// Applied command bytes after which the log is purged.
 const SNAPSHOT_BYTES: u64 = 48 << 20;
-/// Bytes of log kept behind a snapshot, for followers that lag a little.
+/// Log bytes kept after a purge, for slightly lagging followers.
 const LOG_KEPT_BYTES: u64 = 16 << 20;
-/// The same while a snapshot is on its way. Whoever takes one needs what was written meanwhile, or is sent another, and so on.
+/// Log bytes kept while a snapshot is being sent. The receiver needs the entries written meanwhile, or it would need
+/// snapshot after snapshot.
 const LOG_KEPT_SENDING_BYTES: u64 = 4 << 30;
 
-/// On a small disk the log is shortened so often, and is kept so short, that each bound is no more than this part of it. What
-/// was not made durable is written once more after a crash, and that must fit into the reserve for a start.
+/// On a small disk, each log limit is at most this fraction (1/n) of it. Unflushed data is written again after a crash,
+/// and must fit in the startup reserve.
 const LOG_DISK_PART: u64 = 32;
-/// A table of the keyspace takes at most this part of the disk, and no less than [`TABLE_BYTES_MIN`]. A merge of ten must fit into the
-/// eighth of a disk that is kept free of new values.
+/// An SST file is at most this fraction (1/n) of the disk, and at least [`TABLE_BYTES_MIN`]. A RocksDB compaction of
+/// ten files must fit in the eighth of the disk that is kept free.
 const TABLE_DISK_PART: u64 = 128;
 const TABLE_BYTES_MIN: u64 = 2 << 20;
 
-/// How much of the past is kept at hand.
+/// Retention limits of the log and the event log.
 #[derive(Debug, Clone)]
 pub struct Retention {
-    /// Entries applied after which the keyspace is made durable and the log shortened.
+    /// Applied entries after which the keyspace is made durable and the log purged.
     pub snapshot_entries: u64,
     /// The same, in bytes of commands.
     pub snapshot_bytes: u64,
@@ -60,7 +61,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// The usual bounds, but less on a small disk.
+    /// The default limits, reduced for a small disk.
     fn on_disk(disk_bytes: u64) -> Self {
         let usual = Self::default();
         let part = disk_bytes / LOG_DISK_PART;
@@ -74,20 +75,20 @@ impl Retention {
     }
 }
 
-/// The file system of the log, and the bounds of what is kept: the machine's and the usual ones, or a simulator's.
+/// The log's file system and the storage limits: the real ones, or the simulator's.
 #[derive(Debug, Clone)]
 pub struct StorageEnv {
-    /// Where the log's files are.
+    /// The file system of the log.
     pub log_files: Arc<dyn Files>,
-    /// How much is kept.
+    /// The retention limits.
     pub retention: Retention,
-    /// Whether the keyspace's tables are merged by whoever makes them durable, so that a simulation replays exactly.
+    /// Whether RocksDB compactions run inline after a flush, so that a simulation replays exactly.
     pub compacts_inline: bool,
-    /// Bytes of one of the keyspace's tables.
+    /// Maximum size of an SST file.
     pub table_bytes_max: u64,
-    /// Who is told of the keyspace's tables before they are deleted.
+    /// Notified of SST files before they are deleted.
     pub replaced_tables: Option<Arc<dyn CompactionListener>>,
-    /// The space on the keyspace's disk.
+    /// Frees space on the keyspace's disk.
     pub room: Arc<dyn SpaceReclaimer>,
 }
 
@@ -105,7 +106,7 @@ impl Default for StorageEnv {
 }
 
 impl StorageEnv {
-    /// On a disk of so many bytes, if that is known.
+    /// The environment for a disk of this size, if it is known.
     pub(crate) fn on_disk(disk_bytes: Option<u64>) -> Self {
         match disk_bytes {
             Some(bytes) => Self {

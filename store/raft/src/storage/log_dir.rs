@@ -1,5 +1,5 @@
-//! A member's log on a disk of its own (etcd `--wal-dir`): `log` in the member's directory is then a link to where it lies, so that
-//! whoever looks for the log finds it, with the flag or without.
+//! `--wal-dir`: the Raft log on a separate disk. `log` in the member's directory is then a symlink, so the log is found
+//! with or without the flag.
 
 use std::{
     fs::{self, File},
@@ -14,25 +14,25 @@ use crate::{
     error::StartError,
 };
 
-/// The log's directory in a member's.
+/// The log's directory inside the member's.
 pub(crate) const LOG_DIR: &str = "log";
 
-/// Where `wal_dir` puts a member's log; nothing if that is within the member's own directory, where it is anyway. A directory of its
-/// own in there: etcd's files may lie beside it, or a disk's `lost+found`.
+/// The log's directory under `wal_dir`; `None` if that is inside the member's directory. It is a subdirectory, because
+/// etcd's files or `lost+found` may be next to it.
 ///
 /// # Errors
-/// The operating system does not say where the directories are.
+/// If the paths cannot be made absolute.
 pub(crate) fn separate_log_dir(data_dir: &Path, wal_dir: &Path) -> Result<Option<PathBuf>, StartError> {
     let whole = |path: &Path| absolute(path).map_err(|error| failed(path, &error.to_string()));
     let wal_dir = whole(wal_dir)?;
     Ok((!wal_dir.starts_with(whole(&member_dir(data_dir))?)).then(|| wal_dir.join(LOG_DIR)))
 }
 
-/// Puts the log of the member in `data_dir` under `wal_dir`, before the member starts. A log that is there already is not moved:
-/// that is the operator's to do, who knows what else uses the disks.
+/// Links the member's log to `wal_dir` before the start. An existing log is not moved: that is left to the operator,
+/// who knows what else uses the disks.
 ///
 /// # Errors
-/// The log is elsewhere, or gone; the text says what to do.
+/// If the log is elsewhere or missing. The message says what to do.
 pub fn place_log(data_dir: &Path, wal_dir: &Path) -> Result<(), StartError> {
     match separate_log_dir(data_dir, wal_dir)? {
         Some(target) => link_log(&member_dir(data_dir), &target),
@@ -40,7 +40,7 @@ pub fn place_log(data_dir: &Path, wal_dir: &Path) -> Result<(), StartError> {
     }
 }
 
-/// Lets the log of the member whose own directory this is lie in `target`.
+/// Makes the log of `member_dir` a symlink to `target`.
 pub(crate) fn link_log(member_dir: &Path, target: &Path) -> Result<(), StartError> {
     let link = member_dir.join(LOG_DIR);
     let io = |path: &Path| {
@@ -50,13 +50,13 @@ pub(crate) fn link_log(member_dir: &Path, target: &Path) -> Result<(), StartErro
     match fs::read_link(&link) {
         Ok(found) if found == target && target.is_dir() => return Ok(()),
         Ok(found) if found == target && !has_no_member(member_dir) => return Err(gone(target)),
-        // It was moved, together with its disk perhaps; or no member has ever begun here.
+        // The log was moved, possibly with its disk, or no member was ever started here.
         Ok(found) if !found.exists() && (holds_anything(target) || has_no_member(member_dir)) => {
             fs::remove_file(&link).map_err(io(&link))?;
         }
         Ok(found) => return Err(moves(&found, target)),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        // A directory, and no link.
+        // A real directory, not a symlink.
         Err(_) if holds_anything(&link) => return Err(moves(&link, target)),
         Err(_) => fs::remove_dir(&link).map_err(io(&link))?,
     }
@@ -66,10 +66,10 @@ pub(crate) fn link_log(member_dir: &Path, target: &Path) -> Result<(), StartErro
     File::open(member_dir).and_then(|dir| dir.sync_all()).map_err(io(member_dir))
 }
 
-/// Misses a log that lies apart, before a new one is begun in its place.
+/// Fails if the log's symlink dangles, before an empty log could be created in its place.
 ///
 /// # Errors
-/// Where it was.
+/// Names the missing directory.
 pub(crate) fn find_log(member_dir: &Path) -> Result<(), StartError> {
     match fs::read_link(member_dir.join(LOG_DIR)) {
         Ok(target) if !target.is_dir() => Err(gone(&target)),
@@ -86,7 +86,7 @@ fn gone(log_dir: &Path) -> StartError {
     failed(log_dir, "the Raft log directory is missing; check that its disk is mounted")
 }
 
-/// Whether there is anything in a directory. One that cannot be read counts as full.
+/// Whether a directory has entries. An unreadable one counts as non-empty.
 pub(crate) fn holds_anything(dir: &Path) -> bool {
     match fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_some(),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_lies_where_it_was_put_and_is_missed_when_its_disk_is_gone() {
+    fn a_separate_log_is_linked_and_reported_when_its_disk_is_missing() {
         let dir = tempfile::TempDir::new().unwrap();
         let (data, disk, other) = (dir.path().join("data"), dir.path().join("disk"), dir.path().join("other"));
         begin(&data);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_leads_nowhere_is_made_anew_where_no_member_has_begun() {
+    fn a_dangling_link_is_replaced_only_if_no_member_was_ever_started() {
         let dir = tempfile::TempDir::new().unwrap();
         let (data, disk) = (dir.path().join("data"), dir.path().join("disk"));
         place_log(&data, &disk).unwrap();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_beside_the_keyspace_is_moved_by_the_operator() {
+    fn an_existing_log_must_be_moved_by_the_operator() {
         let dir = tempfile::TempDir::new().unwrap();
         let (data, disk) = (dir.path().join("data"), dir.path().join("disk"));
         let log = data.join("member/log");

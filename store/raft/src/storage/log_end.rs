@@ -1,37 +1,37 @@
 //! Detects a Raft log that was truncated or replaced.
 
-/// Where the log ends, compared with the keyspace.
+/// The end of the log, compared with the keyspace.
 ///
-/// Entries are applied when a majority has them on disk, this member or not, and RocksDB makes tables of what was applied
-/// whenever it likes. So a member that loses its power while its own log disk is slow may find its keyspace ahead of its
-/// log. That is no damage: what the log lacks, this member never acknowledged, a majority of others has it, and the
-/// keyspace holds what it did; openraft goes on behind the keyspace, as after a snapshot. But a log that lacks what was
-/// once on its disk was cut or replaced, and the member may have acknowledged what is gone, and votes with it. To
-/// tell the two apart every commit of the keyspace carries how far the log was on disk by then (`Keyspace::log_kept`).
+/// Entries are applied once a majority has them on disk, with or without this member, and RocksDB flushes at any time.
+/// After a power loss with a slow log disk, the keyspace can therefore be ahead of the log. That is not corruption:
+/// this member never acknowledged the missing entries, a majority has them, and openraft continues after the keyspace
+/// as after a snapshot. But a log that lacks entries it once had on disk was truncated or replaced, and the member
+/// might vote without entries it acknowledged. To distinguish the two, every keyspace commit records the log's flushed
+/// index (`Keyspace::log_kept`).
 ///
-/// Making `apply` wait for the own fsync instead would rule the case out, but then one slow disk in a leader would slow
-/// down every write, which is what a majority is for.
+/// Making `apply` wait for the local fsync would avoid the case, but one slow disk on the leader would then slow every
+/// write.
 pub(crate) struct LogEnd {
     /// The log's last entry, purged ones included.
     pub last: u64,
     /// A snapshot covers everything up to here.
     pub floor: u64,
     pub has_vote: bool,
-    /// The log was on disk up to here.
+    /// The log's flushed index at the last keyspace commit.
     pub kept: u64,
     pub applied: u64,
 }
 
 impl LogEnd {
-    /// Whether the log lacks what was once on its disk.
+    /// Whether the log lacks entries that it once had on disk.
     pub fn is_cut(&self) -> bool {
         let lacks = |index: u64| index > self.last && index > self.floor;
-        // Whoever has applied anything has voted, or at least saved a leader's vote.
+        // A member that applied anything has saved a vote, its own or a leader's.
         lacks(self.kept) || (lacks(self.applied) && !self.has_vote)
     }
 
-    /// Whether the vote is gone, so that this member could vote a second time in the same term. A vote is on disk before any entry
-    /// but the first, in which a cluster begins.
+    /// Whether the vote is missing, so that this member could vote twice in a term. A vote is persisted before any
+    /// entry except the bootstrap entry.
     pub fn lacks_vote(&self) -> bool {
         !self.has_vote && self.last > self.floor
     }

@@ -23,15 +23,15 @@ use crate::{
 
 /// Bytes of entries read from the log at once.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// How long is waited before the log is asked again whether it has room: it has none while the disk is full or hangs.
+/// Poll interval while the log's queue is full, as it is on a full or stalled disk.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// A Raft entry as the log keeps it.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredEntry(pub Entry);
 
-/// Ends every entry in the log; readers pass over it. Most entries would end in zeros, and where those begin a sector of the disk, the
-/// log would take a flipped bit for a write that was cut short.
+/// Trailing byte of every entry, ignored by readers. Most entries would otherwise end in zeros, and if those began a
+/// disk sector the log would mistake a bit flip for a torn write.
 const CLOSING: u8 = 0xff;
 
 impl LogEntry for StoredEntry {
@@ -83,7 +83,7 @@ impl LogStore {
     }
 }
 
-/// Waits as long as too many entries wait for the disk already.
+/// Waits while the log's write queue is full.
 pub(crate) async fn wait_for_space(log: &Log<StoredEntry>) {
     while !log.has_room() {
         sleep(QUEUE_FULL_PAUSE).await;
@@ -104,7 +104,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-/// A callback for the log's writer and what to await for it.
+/// A completion callback for the log's writer, and a future for its result.
 pub(crate) fn flushed()
 -> (impl FnOnce(Result<(), LogError>) + Send + 'static, impl Future<Output = Result<(), io::Error>>) {
     let (tx, rx) = oneshot::channel();
@@ -185,7 +185,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<StoredEntry> = entries.into_iter().map(StoredEntry).collect();
-        // Of a leader's own; a follower's come when there is room. Raft does nothing else meanwhile, and others will lead.
+        // Only a leader waits here; a follower applies backpressure earlier. Raft is blocked meanwhile, so another
+        // member will be elected.
         wait_for_space(&self.log).await;
         let done = move |result: Result<(), LogError>| callback.io_completed(result.map_err(io::Error::from));
         Ok(self.log.append(entries, done)?)

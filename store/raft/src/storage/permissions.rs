@@ -1,4 +1,4 @@
-//! Who may look into a data directory: nobody but the member's own user.
+//! Restricts a data directory to the member's user.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
@@ -6,14 +6,13 @@ use xebec_store_log::PRIVATE_DIR_MODE;
 
 use crate::{cluster::identity::member_dir, storage::log_dir::LOG_DIR};
 
-/// Mode bits of everybody but a directory's owner.
+/// Mode bits of group and others.
 const OTHERS: u32 = 0o077;
 
-/// Keeps other users out of a data directory that is there already: earlier versions made it for everybody to read. May block.
+/// Removes other users' access to an existing data directory, which earlier versions created world-readable. May block.
 ///
-/// The member's own directories, which hold all data, are closed; that of the log may lie elsewhere. The one above is whatever
-/// `--data-dir` names, a mount point perhaps, and its owner's to close: as in etcd, that is only said (`client/pkg/fileutil`,
-/// `TouchDirAll`).
+/// The member's directory and the log's, which hold all data, are set to 0700. The `--data-dir` above them may be a
+/// mount point, so as in etcd it only gets a warning (`client/pkg/fileutil`, `TouchDirAll`).
 pub(crate) fn restrict_permissions(data_dir: &Path) {
     let member = member_dir(data_dir);
     for open in [member.join(LOG_DIR), member].iter().filter(|dir| is_open_to_others(dir)) {
@@ -34,7 +33,7 @@ pub(crate) fn restrict_permissions(data_dir: &Path) {
 fn is_open_to_others(dir: &Path) -> bool {
     match fs::metadata(dir) {
         Ok(metadata) => metadata.permissions().mode() & OTHERS != 0,
-        // It will be made closed.
+        // It will be created with mode 0700.
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => {
             tracing::warn!(dir = %dir.display(), %error, "failed to read the data directory's permissions");
@@ -48,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_members_directories_are_closed_and_the_one_above_left_to_its_owner() {
+    fn member_directories_are_restricted_and_the_data_dir_is_left_alone() {
         let dir = tempfile::TempDir::new().unwrap();
         let (data_dir, member) = (dir.path().join("data"), dir.path().join("data/member"));
         restrict_permissions(&data_dir);

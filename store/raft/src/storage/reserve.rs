@@ -1,10 +1,10 @@
-//! Room that is kept free on the data's disk, so that a full disk can be emptied: files of allocated space, given up when
-//! the disk runs full, and taken again when there is room.
+//! The disk reserve: preallocated files that are released when the disk fills, so that it can be cleaned up, and
+//! reallocated when space returns.
 //!
-//! One is for a member that runs: deletions and compactions need some space. The other is for one that starts: neither
-//! RocksDB nor Raft can begin without writing (a manifest, a flush of what the log repeats, a vote), so that a member whose
-//! disk filled up behind its back could not even be asked to delete something. It is given up by halves, so that several
-//! starts in a row find some even if somebody else fills what was freed.
+//! One is for a running member, since deletions and compactions need space. The other is for startup: RocksDB and Raft
+//! must write to start (a manifest, a flush of replayed entries, a vote), so a member on a full disk could otherwise
+//! not even accept a deletion. It is released in halves, so that several starts find space even if another process
+//! takes what was freed.
 
 use std::{
     fmt, fs, io,
@@ -24,35 +24,35 @@ use crate::storage::{delete_scheduler::DeleteScheduler, disk_space::SpaceReclaim
 
 const FILE_NAME: &str = "reserve";
 const START_FILE_NAME: &str = "reserve-to-start";
-/// Bytes of each reserve on a large disk; on a smaller one its [`RESERVE_DISK_PART`]th.
+/// Size of each reserve; on a small disk, 1/[`RESERVE_DISK_PART`] of it.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 const RESERVE_DISK_PART: u64 = 16;
-/// A member starts as it is if so many bytes are free (or a reserve's worth, on a small disk). It takes less than the
-/// keyspace's write buffers, which may have to be flushed while the log is repeated.
+/// Free space needed to start without releasing a reserve (at most one reserve's size). It covers the memtables, which
+/// may be flushed during log replay.
 const START_BYTES: u64 = 32 << 20;
-/// A reserve to start is not cut to less than this: then all of it goes.
+/// Below this size, the startup reserve is released entirely instead of halved.
 const START_RESERVE_BYTES_MIN: u64 = 16 << 20;
-/// How long the log's writer waits before it tries again to write to a full disk, and how often it says so.
+/// Pause before the log's writer retries on a full disk, and the interval of the log line.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REMINDER: Duration = Duration::from_secs(10);
 
-/// A data directory's reserve. Several handles of one directory are the same.
+/// The reserve of a data directory. Handles for the same directory are equivalent.
 #[derive(Clone, Debug)]
 pub struct Reserve {
     path: PathBuf,
     start_path: PathBuf,
 }
 
-/// How much room a disk has.
+/// A disk's size and free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes of the file system.
     pub total_bytes: u64,
     /// Bytes that this process may still write.
     pub free_bytes: u64,
-    /// Bytes of the reserve; 0 while it is given up.
+    /// Size of the running reserve; 0 while it is released.
     pub reserved_bytes: u64,
-    /// Bytes of the reserve for a start.
+    /// Size of the startup reserve.
     pub start_reserved_bytes: u64,
 }
 
@@ -66,7 +66,7 @@ impl Reserve {
     /// Measures the disk. May block.
     ///
     /// # Errors
-    /// The operating system's.
+    /// Any I/O error.
     pub fn measure(&self) -> io::Result<DiskSpace> {
         let dir = self.path.parent().unwrap_or(Path::new("."));
         let stat = nix::sys::statvfs::statvfs(dir)?;
@@ -84,7 +84,7 @@ impl Reserve {
         RESERVE_BYTES_MAX.min(total_bytes / RESERVE_DISK_PART)
     }
 
-    /// Bytes of the disk that the data directory is or will be on; nothing if it cannot be measured.
+    /// Size of the disk that holds or will hold the data directory; `None` if it cannot be measured.
     pub(crate) fn disk_bytes(&self) -> Option<u64> {
         let dir = self.path.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
         match nix::sys::statvfs::statvfs(dir) {
@@ -96,20 +96,20 @@ impl Reserve {
         }
     }
 
-    /// Bytes without which nothing should be begun on a disk of this size.
+    /// Minimum free space for starting or resuming writes on a disk of this size.
     fn floor_bytes(total_bytes: u64) -> u64 {
         START_BYTES.min(Self::size_bytes(total_bytes))
     }
 
-    /// Allocates the running member's reserve. May block.
+    /// Allocates the running reserve. May block.
     ///
     /// # Errors
-    /// The operating system's, a full disk among them; nothing is left then.
+    /// Any I/O error, including a full disk. No partial file is left.
     pub fn take(&self) -> io::Result<()> {
         allocate(&self.path, Self::size_bytes(self.measure()?.total_bytes))
     }
 
-    /// Allocates the reserve for a start. May block.
+    /// Allocates the startup reserve. May block.
     ///
     /// # Errors
     /// As [`Reserve::take`].
@@ -117,18 +117,18 @@ impl Reserve {
         allocate(&self.start_path, Self::size_bytes(self.measure()?.total_bytes))
     }
 
-    /// Gives the running member's reserve up: its space is free at once.
+    /// Releases the running reserve immediately.
     ///
     /// # Errors
-    /// The operating system's.
+    /// Any I/O error.
     pub fn give_up(&self) -> io::Result<()> {
         remove(&self.path)
     }
 
-    /// Before anything of a member is opened: gives reserves up as far as the disk is too full to start on. May block.
+    /// Releases as much of the reserves as a start needs. Call before opening the log or the keyspace. May block.
     ///
     /// # Errors
-    /// The operating system's.
+    /// Any I/O error.
     pub(crate) fn free_space_to_start(&self) -> io::Result<()> {
         if !self.path.parent().is_some_and(Path::is_dir) {
             return Ok(());
@@ -160,7 +160,7 @@ impl SpaceReclaimer for Reserve {
     }
 }
 
-/// Makes a file of so much space; nothing is left if there is not enough.
+/// Allocates a file of `bytes`, and removes it again on failure.
 fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let file = create_private(path)?;
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
@@ -178,14 +178,14 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The machine's files, with a reserve: a write to a full disk first uses that up, and then waits for room. The log's
-/// writer thus never fails for want of space; what waits for it is not acknowledged, and nothing is lost.
+/// Local files with a reserve: a write to a full disk releases it and then waits for space. The log's writer thus never
+/// fails for lack of space; waiting entries are not acknowledged, and nothing is lost.
 #[derive(Clone, Debug)]
 pub(crate) struct ReservedFiles {
     reserve: Reserve,
-    /// What is removed is freed there.
+    /// Frees removed files gradually.
     delete_scheduler: DeleteScheduler,
-    /// Set when the member stops: then nothing waits any more.
+    /// Set when the member stops, to end all waiting.
     stops: Arc<AtomicBool>,
 }
 
@@ -209,7 +209,7 @@ impl ReservedFiles {
         Arc::new(ReservedFile { file, files: self.clone() })
     }
 
-    /// Tries until it is not for want of space that it fails.
+    /// Retries `attempt` while it fails for lack of space.
     fn wait_for_space<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut reminded: Option<Instant> = None;
         loop {
@@ -233,7 +233,7 @@ impl ReservedFiles {
 
 impl File for ReservedFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        // Written again from the start: what a failed attempt has left is overwritten.
+        // A retry rewrites from the start, overwriting any partial write.
         self.files.wait_for_space(|| self.file.write_all_at(bytes, offset))
     }
 
@@ -251,13 +251,13 @@ impl File for ReservedFile {
 
     fn write_prepared(&self, bytes: &[u8], offset: u64) -> io::Result<bool> {
         match self.file.write_prepared(bytes, offset) {
-            // A file system that never writes in place; the longer way waits for room.
+            // A copy-on-write file system. The regular write path waits for space.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(false),
             written => written,
         }
     }
 
-    // A failed sync is never tried again: what is on disk is unknown then.
+    // A failed sync is never retried, because the disk's contents are then unknown.
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_takes_its_space_and_gives_it_back() {
+    fn a_reserve_allocates_and_releases_its_space() {
         let (_dir, reserve) = reserve();
         reserve.take().unwrap();
         reserve.take_for_start().unwrap();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_with_room_takes_nothing_from_the_reserves() {
+    fn a_start_with_free_space_keeps_the_reserves() {
         let (_dir, reserve) = reserve();
         reserve.take().unwrap();
         reserve.take_for_start().unwrap();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_for_room_once_the_member_stops() {
+    fn nothing_waits_for_space_once_the_member_stops() {
         let (_dir, reserve) = reserve();
         let files = ReservedFiles::new(reserve, DeleteScheduler::start().unwrap());
         files.stop_waiting();

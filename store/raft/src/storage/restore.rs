@@ -1,4 +1,4 @@
-//! A data directory made from outside of Raft: what restoring a snapshot leaves behind.
+//! Creates a data directory outside of Raft, for restores and migrations.
 
 use std::{
     collections::BTreeMap,
@@ -22,18 +22,18 @@ use crate::{
     wire::{self, WireError},
 };
 
-/// Where a planted member's log begins: everything up to here is in the keyspace, so that whoever joins later is sent
-/// the keyspace, and cannot mistake it for an empty one.
+/// A restored member's log starts after this index. Everything before it counts as purged, so a member that joins later
+/// gets a snapshot and cannot mistake the keyspace for an empty one.
 const FIRST_INDEX: u64 = 1;
 const FIRST_TERM: u64 = 1;
-/// Where the directory grows before it counts.
+/// The staging directory, renamed when it is complete.
 const UNFINISHED: &str = "member.unfinished";
-/// Where a data directory that was etcd's keeps etcd's files.
+/// Where etcd's files are kept after its data directory was converted.
 pub const ETCDS_MEMBER_DIR: &str = "member.etcd";
-/// The same, as long as there is no member of ours in its place.
+/// Where they are during the conversion.
 pub const ETCDS_MEMBER_DIR_MOVING: &str = "member.etcd.unfinished";
 
-/// A new cluster's member whose keyspace is known beforehand. All members of the cluster must be planted with the same
+/// The data directory of a new cluster's member, with a preloaded keyspace. All members must be created with the same
 /// keyspace and the same cluster.
 #[derive(Clone, Debug)]
 pub struct RestoredDataDir {
@@ -41,40 +41,41 @@ pub struct RestoredDataDir {
     pub data_dir: PathBuf,
     /// The member's name.
     pub name: String,
-    /// The cluster's members with their peer URLs, this one among them.
+    /// The cluster's members with their peer URLs, including this one.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
-    /// Distinguishes this cluster from any other of equal members.
+    /// The initial cluster token, which goes into the IDs.
     pub token: String,
-    /// Where the log is to lie, if not with the keyspace (etcd `--wal-dir`).
+    /// A separate directory for the log (etcd `--wal-dir`).
     pub wal_dir: Option<PathBuf>,
-    /// Whether the data directory is etcd's: what is in it stays, and its `member` makes room when everything is complete.
+    /// Whether the data directory is etcd's. Its contents are kept, and its `member` is renamed once the new one is
+    /// complete.
     pub takes_over: bool,
 }
 
-/// What a keyspace is filled up to.
+/// The revisions of a restored keyspace.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreRevisions {
     /// Its revision, if that is above the last version's.
     pub revision: Revision,
     /// Its compacted revision.
     pub compacted: Revision,
-    /// Up to which compaction old versions are removed.
+    /// The revision up to which compacted versions are already removed.
     pub cleaned: Revision,
 }
 
-/// A member could not be planted.
+/// A data directory could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Something is there already.
+    /// The directory is not empty.
     #[error("data-dir {0:?} not empty or could not be read")]
     NotEmpty(PathBuf),
-    /// The member is not one of the cluster's.
+    /// The member is not in the initial cluster.
     #[error("{0} is not in --initial-cluster")]
     UnknownMember(String),
-    /// The keyspace.
+    /// Writing the keyspace failed.
     #[error("keyspace: {0}")]
     Keyspace(#[from] DiskError),
-    /// The Raft log.
+    /// Writing the Raft log failed.
     #[error("raft log: {0}")]
     Log(#[from] LogError),
     /// The membership could not be encoded.
@@ -85,21 +86,22 @@ pub enum RestoreError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The directory could not be claimed.
+    /// Writing the identity file or linking the log failed.
     #[error(transparent)]
     Start(#[from] crate::StartError),
 }
 
 impl RestoredDataDir {
-    /// Makes the member's directory; `fill` loads the keyspace. The directory counts only when all of it is on disk: of an
-    /// attempt that fails nothing stays, and one that is interrupted leaves something that no member starts on.
+    /// Creates the member's directory; `fill` loads the keyspace. The directory becomes valid only when it is
+    /// completely on disk. A failed attempt leaves nothing, and an interrupted one nothing that a member would start
+    /// on.
     ///
     /// # Errors
-    /// [`RestoreError`], or what `fill` returns.
+    /// [`RestoreError`], or the error of `fill`.
     pub fn create<E: From<RestoreError>>(
         &self,
         fill: impl FnOnce(&mut Loader) -> Result<RestoreRevisions, E>,
@@ -111,7 +113,7 @@ impl RestoredDataDir {
         make_dirs(&unfinished).map_err(io(&unfinished))?;
         self.populate(&unfinished, log_dir.as_deref(), identity, fill).inspect_err(|_| {
             if let Err(error) = discard(&unfinished) {
-                // The next attempt begins with that.
+                // The next attempt removes it first.
                 tracing::warn!(dir = %unfinished.display(), %error, "failed to remove an incomplete data directory");
             }
         })?;
@@ -126,7 +128,7 @@ impl RestoredDataDir {
         Ok(identity)
     }
 
-    /// Puts everything that a member has into `unfinished`, and its log into `log_dir` if that is to lie apart.
+    /// Writes the member's files into `unfinished`, and its log into `log_dir` if that is set.
     fn populate<E: From<RestoreError>>(
         &self,
         unfinished: &Path,
@@ -148,7 +150,7 @@ impl RestoredDataDir {
             link_log(unfinished, log_dir).map_err(RestoreError::from)?;
         }
         create_log(&unfinished.join(LOG_DIR), &log_id)?;
-        // What is planted is a memory to go on from.
+        // Restored data counts as persistent state, so the member skips bootstrap.
         let metadata = MemberMetadata { stage: Stage::Active, ..MemberMetadata::new(identity) };
         Ok(metadata.write(unfinished).map_err(RestoreError::from)?)
     }
@@ -173,7 +175,7 @@ impl RestoredDataDir {
         }
     }
 
-    /// Where the log is to lie, if apart: no other may be there.
+    /// The separate log directory, if any. It must be empty.
     fn separate_log_dir(&self) -> Result<Option<PathBuf>, RestoreError> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         match separate_log_dir(&self.data_dir, wal_dir)? {
@@ -211,7 +213,7 @@ fn io(path: &Path) -> impl FnOnce(std::io::Error) -> RestoreError {
     move |source| RestoreError::Io { path, source }
 }
 
-/// Removes what an attempt has left, and its log where that lies apart: it was begun in an empty directory.
+/// Removes a failed attempt, including its separate log, whose directory was empty before.
 fn discard(unfinished: &Path) -> std::io::Result<()> {
     if let Ok(log) = fs::read_link(unfinished.join(LOG_DIR))
         && log.exists()
@@ -221,7 +223,7 @@ fn discard(unfinished: &Path) -> std::io::Result<()> {
     fs::remove_dir_all(unfinished)
 }
 
-/// A log that holds nothing, and knows that nothing up to `log_id` will ever be in it.
+/// Creates an empty log that is purged up to `log_id`.
 fn create_log(dir: &Path, log_id: &LogId) -> Result<(), RestoreError> {
     let log: Log<StoredEntry> = Log::open(LogOptions::new(dir))?;
     let (tx, rx) = mpsc::channel();
@@ -240,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_that_was_interrupted_is_begun_anew_with_its_log_and_one_that_was_not_stays() {
+    fn an_interrupted_restore_is_redone_and_a_complete_one_is_kept() {
         let dir = tempfile::TempDir::new().unwrap();
         let restored = RestoredDataDir {
             data_dir: dir.path().join("data"),
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn etcds_directory_makes_room_only_for_one_that_is_complete() {
+    fn etcds_directory_is_renamed_only_for_a_complete_restore() {
         let dir = tempfile::TempDir::new().unwrap();
         let restored = RestoredDataDir {
             data_dir: dir.path().to_owned(),

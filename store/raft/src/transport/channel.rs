@@ -29,31 +29,30 @@ use crate::{
 /// Metadata key: the cluster the caller belongs to.
 pub(crate) const CLUSTER_KEY: &str = "x-xebec-cluster";
 
-/// Metadata key: the member the caller means.
+/// Metadata key: the intended receiver.
 pub(crate) const TO_KEY: &str = "x-xebec-to";
 
-/// Metadata key: the member that calls.
+/// Metadata key: the caller.
 pub(crate) const FROM_KEY: &str = "x-xebec-from";
 
-/// Metadata key: the incarnation that the caller knows of the member it means.
+/// Metadata key: the receiver's incarnation, as the caller knows it.
 const INCARNATION_KEY: &str = "x-xebec-incarnation";
 
-/// Metadata key of a refusal: the caller, since it was removed from the cluster.
+/// Metadata key of a rejection: the caller's ID, if it was removed from the cluster.
 const REMOVED_KEY: &str = "x-xebec-removed";
 
-/// Bytes of one message between members; far above any batch.
+/// Maximum size of a peer message, far above any batch.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 512 << 20;
 
-/// What carries calls to a member: a channel, or a simulated network.
+/// The transport to a peer: a channel, or a simulated network.
 pub type PeerTransport = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, TransportError>;
 
-/// A call that could not be carried; the cause is its source.
+/// A transport failure, with its cause as the source.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct TransportError(#[source] pub BoxError);
 
-/// Opens the way to a member with these peer URLs, without connecting yet. The server provides it, since it knows about
-/// TLS.
+/// Creates a lazily connecting transport for these peer URLs. The server provides it, since it handles TLS.
 pub type Dialer = Arc<dyn Fn(&[String]) -> Result<PeerTransport, String> + Send + Sync>;
 
 /// A channel as a transport.
@@ -62,13 +61,13 @@ pub fn transport(channel: Channel) -> PeerTransport {
     BoxCloneSyncService::new(channel.map_err(|error| TransportError(error.into())))
 }
 
-/// Marks every request with the cluster, the member it is meant for and the one it comes from.
+/// Adds the cluster, receiver and caller IDs to every request.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerHeaders {
     pub cluster: u64,
     pub to: MemberId,
     pub from: MemberId,
-    /// Which data directory the cluster knows the member by.
+    /// The receiver's registered incarnation.
     pub known: Option<u64>,
 }
 
@@ -88,7 +87,7 @@ impl Interceptor for PeerHeaders {
 
 type Marked = InterceptedService<PeerTransport, PeerHeaders>;
 
-/// A channel to a member, which hears if that member says that this one was removed.
+/// A channel to a peer. Sets the exit signal if the peer reports that this member was removed.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerChannel {
     pub inner: Marked,
@@ -119,9 +118,9 @@ impl Service<http::Request<Body>> for PeerChannel {
     }
 }
 
-/// Refuses requests of other clusters, for other members, of removed ones, and while this member does not take part. A member that began
-/// anew where the cluster knows another data directory has forgotten its votes, and ends: one whose flags name nobody else, as those of
-/// a first master do, has nobody to ask before.
+/// Rejects requests for another cluster or member, from a removed member, or before bootstrap. If the caller knows
+/// another incarnation for this member, its data directory was lost and it exits. That catches a member whose flags
+/// name no peers to ask, such as the first master.
 #[derive(Debug, Clone)]
 pub(crate) struct CheckHeaders {
     pub cluster: u64,

@@ -1,8 +1,7 @@
-//! Questions to another member, many under way on one stream.
+//! Multiplexes peer requests over long-lived streams.
 //!
-//! A call of its own for each would cost more than most answers: headers both ways, a stream of HTTP/2, and a task at either end.
-//! What that changes for whoever asks: an answer that never came says as little as before, but questions end together when
-//! the stream does.
+//! A separate RPC for each would cost more than most responses: headers in both directions, an HTTP/2 stream and a task
+//! at each end. The difference for callers is that all requests on a stream fail together.
 
 use std::{
     collections::HashMap,
@@ -25,21 +24,21 @@ use xebec_proto::xebec::peer::v1::{
 
 use crate::{transport::channel::PeerChannel, types::MemberId};
 
-/// Questions of one kind that a member answers another at a time. It has a few under way: one round of readers, one of renewals, two
-/// entries, and whatever clients ask of single leases. More are there only while nobody answers.
+/// Maximum concurrent requests per stream. Normally there are few: a batch of readers, a batch of renewals, two
+/// entries, and clients' TTL requests. More accumulate only while the peer does not respond.
 pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 256;
 
-/// Something that a member may ask of another.
+/// A request type of the multiplexed stream.
 pub(crate) trait PeerRequest {
     type Answer;
 
     fn question(self) -> question::About;
 
-    /// `None`: that answers something else.
+    /// `None` if the response has another type.
     fn answer(answer: answer::About) -> Option<Self::Answer>;
 }
 
-/// Pairs each question with its answer.
+/// Pairs each request type with its response type.
 macro_rules! asked {
     ($($variant:ident: $question:ty => $answer:ty,)*) => {
         $(impl PeerRequest for $question {
@@ -67,7 +66,7 @@ asked! {
     LeaseRemaining: LeaseRemainingRequest => LeaseRemainingResponse,
 }
 
-/// A refusal as it goes over the wire.
+/// An error status as a stream message.
 pub(crate) fn refusal(status: &Status) -> answer::About {
     answer::About::Refusal(Refusal { code: status.code() as i32, message: status.message().to_owned() })
 }
@@ -75,25 +74,25 @@ pub(crate) fn refusal(status: &Status) -> answer::About {
 type Reply = oneshot::Sender<Result<answer::About, Status>>;
 type ResponseReceiver = oneshot::Receiver<Result<answer::About, Status>>;
 
-/// Who waits for an answer on a line.
+/// The requests waiting for a response on a stream.
 #[derive(Debug)]
 enum Pending {
     Open {
         last: u64,
         replies: Vec<(u64, Reply)>,
     },
-    /// Nothing comes any more, for this reason.
+    /// The stream closed with this status.
     Closed(Status),
 }
 
-/// A stream of questions to one member.
+/// A request stream to one peer.
 #[derive(Debug)]
 struct RpcStream {
     questions: mpsc::Sender<Question>,
     pending: Arc<Mutex<Pending>>,
 }
 
-/// Ends a line when whoever listens is gone, however that ends.
+/// Closes the stream's state when the reader task ends for any reason.
 struct ResponseReader(Arc<Mutex<Pending>>);
 
 impl ResponseReader {
@@ -115,7 +114,7 @@ impl Drop for ResponseReader {
 }
 
 impl RpcStream {
-    /// Opens the stream. That takes no round trip: questions follow at once.
+    /// Opens the stream. Requests can be sent at once, without a round trip.
     fn open(client: RaftClient<PeerChannel>, runtime: &Handle) -> Self {
         let (questions, asked) = mpsc::channel(REQUESTS_IN_FLIGHT_MAX);
         let pending = Arc::new(Mutex::new(Pending::Open { last: 0, replies: Vec::new() }));
@@ -127,14 +126,14 @@ impl RpcStream {
         Self { questions, pending }
     }
 
-    /// The number of the next question, and where its answer will come; or why the line is over.
+    /// Allocates a request number and its response channel, or returns why the stream closed.
     fn register_request(&self) -> Result<(u64, ResponseReceiver), Status> {
         match &mut *self.pending.lock() {
             Pending::Closed(reason) => Err(reason.clone()),
             Pending::Open { last, replies } => {
                 let (reply, answer) = oneshot::channel();
                 *last += 1;
-                // Who has given up need not be told.
+                // Drop cancelled requests.
                 replies.retain(|(_, reply)| !reply.is_closed());
                 replies.push((*last, reply));
                 Ok((*last, answer))
@@ -149,7 +148,7 @@ fn send_reply(reply: Reply, answer: Result<answer::About, Status>) {
     }
 }
 
-/// Hands out answers until none come any more, and says why.
+/// Dispatches responses until the stream ends, and returns why it did.
 async fn read_responses(
     mut client: RaftClient<PeerChannel>,
     asked: mpsc::Receiver<Question>,
@@ -157,7 +156,7 @@ async fn read_responses(
 ) -> Status {
     let mut answers = match client.ask(ReceiverStream::new(asked)).await {
         Ok(answers) => answers.into_inner(),
-        // Nobody has looked at a question: whether it was even connected is for the caller to see.
+        // No request was processed. Keep the status, so that the caller can tell whether the connection failed.
         Err(status) => return status,
     };
     loop {
@@ -175,22 +174,21 @@ async fn read_responses(
                 }
             }
             Ok(None) => return Status::unavailable("the peer closed the RPC stream"),
-            // Whatever it was, it must not be taken for a refusal: some questions may have been answered.
+            // Never report this as a rejection: some requests may have been processed.
             Err(status) => return Status::unavailable(status.message()),
         }
     }
 }
 
-/// The lines to all members that were asked something. Each kind of question has its own: an answer that has to wait must not
-/// hold up others that need not.
+/// The open streams, one per peer and request type, so that a slow response does not delay other types.
 #[derive(Debug, Default)]
 pub(crate) struct RpcStreams(Mutex<HashMap<(MemberId, Discriminant<question::About>), RpcStream>>);
 
 impl RpcStreams {
-    /// Asks a member, on the line to it or on a new one. Whoever does not wait any more may drop this.
+    /// Sends a request on the peer's stream, opening one if needed. Cancel-safe.
     ///
     /// # Errors
-    /// What the member refuses with, and what ended the line or kept it from being opened.
+    /// The peer's error status, or why the stream closed or failed to open.
     pub async fn ask<Q: PeerRequest>(
         &self,
         to: MemberId,
@@ -214,7 +212,7 @@ impl RpcStreams {
                 }
             }
         };
-        // Fails only when the line is over, and then the reply says why.
+        // Fails only if the stream closed, and then the reply carries the reason.
         if questions.send(Question { number, about: Some(about) }).await.is_err() {
             tracing::trace!("peer request sent on a closed RPC stream");
         }
@@ -253,7 +251,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn lines_carry_answers_and_refusals_and_are_opened_again_when_they_are_over() {
+    async fn streams_carry_responses_and_errors_and_reopen_after_closing() {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
         assert!(matches!(member.propose(Command::Compact { revision: Revision(99) }).await, Ok(Err(_))));

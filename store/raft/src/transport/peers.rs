@@ -25,7 +25,7 @@ use crate::{
     types::{LogId, MemberId, MemberNode, TypeConfig},
 };
 
-/// What a connection is for. Each purpose has its own, so that none waits behind another's bytes.
+/// The purpose of a connection. Each has its own, to avoid head-of-line blocking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
     Replication,
@@ -39,14 +39,14 @@ pub(crate) struct Peers {
     cluster: u64,
     own: MemberId,
     dial: Dialer,
-    /// Where members are reached now, which openraft's tasks may have learned long ago.
+    /// The current peer addresses. Those that openraft's tasks hold may be outdated.
     members_watch: watch::Receiver<Arc<ClusterMembers>>,
     exit_signal: Arc<ExitSignal>,
     /// Connections live on Raft's runtime, whoever uses them first.
     runtime: Handle,
     channels: Mutex<HashMap<(MemberId, Purpose), (MemberNode, PeerTransport)>>,
     streams: RpcStreams,
-    /// The last index of which another member was told that it is committed.
+    /// The highest commit index sent to any peer.
     commit_told: AtomicU64,
     traffic: Traffic,
 }
@@ -90,17 +90,17 @@ impl Peers {
         &self.traffic
     }
 
-    /// The last index of which this member has told another that it is committed.
+    /// The highest commit index that this member has sent to any peer.
     pub fn commit_told(&self) -> u64 {
         self.commit_told.load(Ordering::SeqCst)
     }
 
-    /// Notes what another member is about to learn of commits, by a message or a snapshot.
+    /// Records a commit index that is about to be sent in a message or a snapshot.
     pub fn tell_commit(&self, committed: Option<&LogId>) {
         self.commit_told.fetch_max(committed.map_or(0, |id| id.index), Ordering::SeqCst);
     }
 
-    /// A channel to a member: to where the last committed membership has it, or else to `node`.
+    /// A channel to a peer, at its address in the applied membership or else at `node`.
     fn channel(&self, to: MemberId, node: &MemberNode, purpose: Purpose) -> Result<PeerChannel, String> {
         let cluster_members = self.members_watch.borrow().clone();
         let node = cluster_members.node(to).unwrap_or(node);
@@ -119,7 +119,7 @@ impl Peers {
         Ok(PeerChannel { inner, from: self.own, exit_signal: self.exit_signal.clone() })
     }
 
-    /// A client for Raft's own calls.
+    /// A client for Raft RPCs.
     pub fn raft(
         &self,
         to: MemberId,
@@ -130,17 +130,17 @@ impl Peers {
         Ok(RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX))
     }
 
-    /// Asks a member something that members ask all the time.
+    /// Sends a request to a peer on a multiplexed stream.
     ///
     /// # Errors
-    /// What it refuses with, or that no answer came.
+    /// The peer's error status, or a transport error.
     pub async fn ask<Q: PeerRequest>(&self, to: MemberId, node: &MemberNode, question: Q) -> Result<Q::Answer, Status> {
         let dial =
             || self.raft(to, node, Purpose::Forward).map_err(|error| Status::failed_precondition(error.to_string()));
         self.streams.ask(to, question, &self.runtime, dial).await
     }
 
-    /// A client for what only the leader does. `None` if it cannot be dialled.
+    /// A client for leader-only RPCs; `None` if the peer cannot be dialed.
     pub fn leader(&self, to: MemberId, node: &MemberNode) -> Option<LeaderClient<PeerChannel>> {
         match self.channel(to, node, Purpose::Forward) {
             Ok(channel) => Some(LeaderClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)),

@@ -1,4 +1,4 @@
-//! Proposals: everything that waits goes into one log entry, here or at the leader.
+//! Submits batches of commands as log entries, locally or through the leader.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -23,17 +23,17 @@ use crate::{
     write::queue::{ProposalBatch, Proposals, Reply},
 };
 
-/// Entries that may be committed and not yet applied here before nothing more is proposed (etcd
-/// `server/etcdserver/v3_server.go`, `maxGapBetweenApplyAndCommitIndex`).
+/// Maximum committed but unapplied entries before proposals are rejected (etcd `server/etcdserver/v3_server.go`,
+/// `maxGapBetweenApplyAndCommitIndex`).
 const UNAPPLIED_ENTRIES_MAX: u64 = 5_000;
-/// How long an answer may still come after the leader it was asked of was replaced.
+/// How long to wait for a former leader's response after a leader change.
 const CHANGED_GRACE: Duration = Duration::from_millis(300);
 
 /// Why a batch got no outcomes.
 enum Failure {
-    /// Surely not proposed: may be tried again, and is answered so when the time is up.
+    /// Certainly not proposed, so it can be retried. This failure is returned at the deadline.
     Untouched(RequestFailure),
-    /// Must be answered.
+    /// Not retryable.
     Final(RequestFailure),
 }
 
@@ -45,10 +45,10 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// Replicates a command and answers with what came of it.
+    /// Replicates a command and returns its outcome.
     ///
     /// # Errors
-    /// See [`RequestFailure`] for which of them leave it open whether the command happened.
+    /// [`RequestFailure`] documents for each variant whether the command may have been applied.
     pub async fn propose(&self, command: Command) -> Result<Outcome, RequestFailure> {
         let begun = Instant::now();
         let (reply, answer) = oneshot::channel();
@@ -57,7 +57,7 @@ impl Proposer {
         outcome.map_err(|failure| self.node.explain(failure, begun))
     }
 
-    /// Queues all of these commands, or none: then nothing happened. The answer has what comes of each.
+    /// Queues all of these commands or none, and returns a future of their outcomes.
     pub fn queue_all(
         &self,
         commands: Vec<Command>,
@@ -68,7 +68,7 @@ impl Proposer {
         Ok(async { answer.await.unwrap_or(Err(RequestFailure::Stopped)) })
     }
 
-    /// Sees entry after entry through, until it is dropped.
+    /// Submits batch after batch until it is dropped.
     pub async fn run(self) {
         let _closing = Closing(self.proposals.clone());
         loop {
@@ -78,7 +78,7 @@ impl Proposer {
     }
 }
 
-/// Nobody may wait for entries that are not proposed any more.
+/// Fails all queued proposals when the proposer task ends.
 struct Closing(Arc<Proposals>);
 
 impl Drop for Closing {
@@ -98,7 +98,7 @@ async fn submit(node: RaftNode, mut pending: ProposalBatch) {
         biased;
         outcomes = &mut submitted => outcomes,
         _ = leaders.changed() => {
-            // What an earlier leader still owes must not keep others from the next one.
+            // A batch pending at the former leader must not block proposals to the new one.
             pending.release_slot();
             submitted.await
         }
@@ -106,7 +106,7 @@ async fn submit(node: RaftNode, mut pending: ProposalBatch) {
     pending.answer(outcomes);
 }
 
-/// Proposes commands as one entry at whoever leads, again and again while it is sure that nobody took them.
+/// Proposes commands as one entry at the leader, retrying as long as they were certainly not accepted.
 async fn submit_commands(
     node: &RaftNode,
     commands: Vec<Command>,
@@ -177,7 +177,7 @@ async fn propose_at(
     response.outcomes.iter().map(|outcome| wire::decode(outcome).map_err(malformed)).collect()
 }
 
-/// Awaits an answer of the leader, but not for long once another one leads.
+/// Awaits the leader's response, but only briefly once the leader has changed.
 async fn watched<T>(
     node: &RaftNode,
     leader: MemberId,
@@ -189,7 +189,7 @@ async fn watched<T>(
         if leaders.wait_for(|now| *now != Some(leader)).await.is_err() {
             std::future::pending::<()>().await;
         }
-        // A dead process answers nothing, even if its kernel takes its time to end its connections.
+        // A dead process will not respond, even if its kernel is slow to close its connections.
         if node.leader_contact().gone() != Some(leader) {
             tokio::time::sleep(CHANGED_GRACE).await;
         }
@@ -206,7 +206,7 @@ async fn watched<T>(
 
 fn classify(status: &Status) -> Failure {
     if was_not_sent(status) {
-        // Who hears its leader may still have no way to it.
+        // A member may receive from its leader and still be unable to dial it.
         return Failure::Untouched(RequestFailure::TimeoutDueToConnectionLost);
     }
     match status.code() {
@@ -220,7 +220,7 @@ fn classify(status: &Status) -> Failure {
     }
 }
 
-/// Fills in what only the leader knows.
+/// Stamps commands with the cluster clock, which only the leader has.
 fn stamp(node: &RaftNode, commands: &Arc<[Command]>) -> Arc<[Command]> {
     let Some(now) = node.lessor().now().filter(|_| commands.iter().any(Command::needs_stamp)) else {
         return commands.clone();
@@ -242,7 +242,7 @@ mod tests {
     use crate::{start::ELECTION_MILLIS_DEFAULT, storage::env::StorageEnv, testing::lone_member, types::TypeConfig};
 
     #[test]
-    fn a_leader_that_cannot_be_called_is_told_from_one_that_does_not_lead() {
+    fn an_unreachable_leader_is_distinguished_from_a_non_leader() {
         let answer = |status: &Status| match classify(status) {
             Failure::Untouched(failure) => failure.to_string(),
             Failure::Final(failure) => panic!("{failure}"),
@@ -256,7 +256,7 @@ mod tests {
     async fn nothing_is_proposed_while_too_many_entries_wait_to_be_applied() {
         let dir = tempfile::tempdir().unwrap();
         let member = lone_member(dir.path(), ELECTION_MILLIS_DEFAULT, StorageEnv::default()).await;
-        // Refused, but only when it is applied.
+        // Rejected, but only at apply time.
         let propose = || member.propose(Command::Compact { revision: Revision(99) });
         assert!(matches!(propose().await, Ok(Err(_))));
         let entries = (0..=UNAPPLIED_ENTRIES_MAX).map(|_| member.0.node.raft().client_write(Batch(Arc::default())));
@@ -266,7 +266,7 @@ mod tests {
             metrics.local_committed.is_some_and(|committed| committed.index >= last)
         };
         member.0.node.raft().wait(Some(REQUEST_TIMEOUT)).metrics(is_known, "the last commit").await.unwrap();
-        // As if applying were so far behind.
+        // Simulate that much apply lag.
         member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX - 1);
         assert!(matches!(propose().await, Err(RequestFailure::TooManyRequests)));
         member.feed().publish(revision, last - UNAPPLIED_ENTRIES_MAX);

@@ -1,8 +1,8 @@
-//! Commands that wait to be proposed, and when the next entry leaves with them.
+//! The proposal queue, which batches commands into log entries.
 //!
-//! An entry costs every member an fsync, a few messages and switches between threads, however many commands it has. So
-//! while one is under way, another leaves only with as many commands as that one had (Nagle's rule for small packets, RFC 896, for
-//! entries): under load there are few and large ones, and who comes while nothing is under way never waits.
+//! An entry costs every member an fsync, several messages and thread switches, however many commands it has. So while
+//! one is in flight, a second is proposed only once it has as many commands (like Nagle's algorithm, RFC 896). Under
+//! load entries are few and large, and a command that arrives at an idle queue never waits.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -15,20 +15,20 @@ use xebec_store_core::Command;
 
 use crate::{error::RequestFailure, types::Outcome, wire};
 
-/// Commands in one log entry.
+/// Maximum commands per log entry.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 4_096;
-/// Bytes of commands in one log entry; one larger command still fits alone.
+/// Maximum command bytes per log entry. A single larger command gets its own entry.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// So many commands are always worth an entry beside another.
+/// This many commands always justify a second in-flight entry.
 const ENOUGH_COMMANDS: usize = 256;
-/// Commands that may wait (etcd refuses at 5,000 entries between committed and applied).
+/// Maximum queued commands (etcd rejects at 5,000 committed but unapplied entries).
 const WAITING_MAX: usize = 20_000;
 
-/// Who waits for what comes of commands.
+/// The receiver of commands' outcomes.
 pub(crate) enum Reply {
-    /// A request of this member's own clients, for one command.
+    /// A local client's request, for one command.
     One(oneshot::Sender<Result<Outcome, RequestFailure>>),
-    /// Another member, for so many commands.
+    /// A follower's forwarded batch of this many commands.
     Many(usize, oneshot::Sender<Result<Vec<Outcome>, RequestFailure>>),
 }
 
@@ -40,7 +40,7 @@ impl Reply {
         }
     }
 
-    /// Answers with the next of `outcomes`, of which there are enough, or with what happened to all.
+    /// Sends the next outcomes, of which there must be enough, or the batch's failure.
     fn send(self, outcomes: &mut Result<impl Iterator<Item = Outcome>, RequestFailure>) {
         let is_gone = match (self, outcomes) {
             (Self::One(reply), Ok(outcomes)) => outcomes.next().is_none_or(|outcome| reply.send(Ok(outcome)).is_err()),
@@ -54,7 +54,7 @@ impl Reply {
     }
 }
 
-/// Commands that came together and stay together.
+/// Commands that were queued together and go into the same entry.
 struct Group {
     bytes: usize,
     deadline: Instant,
@@ -65,7 +65,7 @@ struct Group {
 struct State {
     commands: VecDeque<Command>,
     groups: VecDeque<Group>,
-    /// How many commands each entry has that is under way.
+    /// The command count of each in-flight entry.
     in_flight: Vec<usize>,
     is_closed: bool,
 }
@@ -76,7 +76,7 @@ impl State {
         match self.in_flight[..] {
             [] => waiting > 0,
             [one] => waiting >= one.min(ENOUGH_COMMANDS),
-            // One is on its way to the disks while another is applied.
+            // At most two: one being replicated while another is applied.
             _ => false,
         }
     }
@@ -96,17 +96,17 @@ impl State {
     }
 }
 
-/// The commands of a member that wait.
+/// A member's queued commands.
 #[derive(Default)]
 pub(crate) struct Proposals {
     state: Mutex<State>,
     proposable: Notify,
-    /// The last index of which a follower needs to know soon whether it is committed.
+    /// The highest commit index that a follower's readers are waiting for.
     commit_wanted: watch::Sender<u64>,
 }
 
 impl Proposals {
-    /// Queues these commands as a whole, or refuses them as a whole.
+    /// Queues all of these commands or none.
     pub fn push(
         &self,
         commands: impl AsRef<[Command]> + IntoIterator<Item = Command>,
@@ -131,7 +131,7 @@ impl Proposals {
         Ok(())
     }
 
-    /// The commands of the next entry, once it may leave.
+    /// Waits until the next batch may be proposed, and returns it.
     pub async fn next(self: &Arc<Self>) -> ProposalBatch {
         loop {
             {
@@ -150,13 +150,13 @@ impl Proposals {
         }
     }
 
-    /// Whether another entry follows soon the one that is looked at.
+    /// Whether another entry will follow the current one soon.
     pub fn is_busy(&self) -> bool {
         let state = self.state.lock();
         state.in_flight.len() > 1 || !state.commands.is_empty()
     }
 
-    /// A follower has readers that wait until it has applied this index, which is committed.
+    /// Records that a follower's readers wait for this committed index.
     pub fn want_commit(&self, index: u64) {
         self.commit_wanted.send_if_modified(|wanted| {
             let is_news = index > *wanted;
@@ -165,14 +165,14 @@ impl Proposals {
         });
     }
 
-    /// Ends when readers wait for more than the index `told`.
+    /// Resolves when readers wait for an index above `told`.
     pub async fn more_wanted_than(&self, told: u64) {
         if self.commit_wanted.subscribe().wait_for(|wanted| *wanted > told).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Refuses everything from now on, and lets go of who waits.
+    /// Rejects further commands, and fails the queued ones.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
@@ -193,7 +193,7 @@ impl Proposals {
     }
 }
 
-/// An entry that counts as under way until this is dropped.
+/// Guard that counts an entry as in flight.
 pub(crate) struct InFlight {
     proposals: Arc<Proposals>,
     count: usize,
@@ -205,7 +205,7 @@ impl Drop for InFlight {
     }
 }
 
-/// The commands of one entry, and who waits for them.
+/// The commands of one entry, and their receivers.
 pub(crate) struct ProposalBatch {
     pub commands: Vec<Command>,
     groups: Vec<Group>,
@@ -213,7 +213,7 @@ pub(crate) struct ProposalBatch {
 }
 
 impl ProposalBatch {
-    /// By when the last of them wants to be answered.
+    /// The latest deadline among its commands.
     pub fn deadline(&self) -> Instant {
         self.groups.iter().map(|group| group.deadline).max().unwrap_or_else(Instant::now)
     }
@@ -223,14 +223,14 @@ impl ProposalBatch {
         std::mem::take(&mut self.commands)
     }
 
-    /// Nothing waits for this entry any more before it leaves.
+    /// Stops counting this entry as in flight, so that the next can be proposed.
     pub fn release_slot(&mut self) {
         self.in_flight = None;
     }
 
-    /// Answers everybody: with one outcome for each command, or with what happened to all of them.
+    /// Responds to all receivers, with one outcome per command or with a common failure.
     pub fn answer(self, outcomes: Result<Vec<Outcome>, RequestFailure>) {
-        // The next entry may leave while these are told.
+        // Let the next entry be proposed while the responses are sent.
         drop(self.in_flight);
         let count: usize = self.groups.iter().map(|group| group.reply.count()).sum();
         let mut outcomes = match outcomes {
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_entry_leaves_when_it_is_as_large_as_the_first_and_never_a_third() {
+    async fn a_second_entry_is_proposed_when_it_is_as_large_as_the_first_and_never_a_third() {
         let proposals = Arc::new(Proposals::default());
         let _waiting = push(&proposals, 3);
         let first = proposals.next().await;
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(second.commands.len(), 4);
         let _waiting = push(&proposals, 100);
         assert!(proposals.next().now_or_never().is_none());
-        // With the first arrived, the rest is worth an entry beside the second.
+        // With the first entry done, the rest is enough for a second in-flight entry.
         first.answer(Err(RequestFailure::Timeout));
         let mut third = proposals.next().now_or_never().unwrap();
         assert_eq!(third.commands.len(), 100);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_proposed_together_is_answered_together() {
+    async fn commands_queued_together_are_answered_together() {
         let proposals = Arc::new(Proposals::default());
         let (large, small) = (push(&proposals, BATCH_COMMANDS_MAX), push(&proposals, 1));
         let pending = proposals.next().await;
