@@ -1,5 +1,5 @@
-//! Users, roles and tokens in `meta`: a record each, so that a change costs what it changes. All of them are in memory
-//! while the keyspace is open, since every request asks.
+//! Users, roles and tokens in `meta`, one record each, so that a change writes only what it changes. All of them are
+//! kept in memory while the keyspace is open, since every request needs them.
 
 use rocksdb::{Direction, IteratorMode};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::DiskError;
 use crate::database::Database;
 use crate::options::Column;
 
-/// What all these records' names begin with.
+/// The common prefix of these records' names.
 pub(crate) const PREFIX: &[u8] = b"auth/";
 const ROLE: &[u8] = b"auth/role/";
 const STATUS: &[u8] = b"auth/status";
@@ -22,7 +22,7 @@ struct Status {
     revision: u64,
 }
 
-/// The record that a change sets, or removes.
+/// The record that a change sets or removes.
 pub(crate) fn record(change: &AuthChange) -> (Vec<u8>, Option<Vec<u8>>) {
     match change {
         AuthChange::Status { enabled, revision } => {
@@ -37,7 +37,7 @@ pub(crate) fn record(change: &AuthChange) -> (Vec<u8>, Option<Vec<u8>>) {
     }
 }
 
-/// Reads all of it.
+/// Reads the whole auth state.
 pub(crate) fn load(database: &Database) -> Result<AuthState, DiskError> {
     let mut state = AuthState::default();
     let start = IteratorMode::From(PREFIX, Direction::Forward);
@@ -82,7 +82,7 @@ mod tests {
     use xebec_store_core::auth::PasswordHash;
 
     #[test]
-    fn records_read_back_and_others_are_malformed() {
+    fn records_round_trip_and_garbage_is_malformed() {
         let user = User {
             name: "ann".into(),
             password: Some(PasswordHash("$2a$04$x".into())),

@@ -12,10 +12,10 @@ use crate::history;
 use crate::options::Column;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, RECORD_PREFIX, STATE_NAME, State};
 
-/// Bytes of an entry's writes, as they are under load. Others make it grow.
+/// Initial capacity: the typical size of one entry's writes under load.
 const USUAL_BYTES: usize = 16 << 10;
 
-/// Applied commands on their way into one atomic write.
+/// Collects applied commands into one atomic write.
 pub(crate) struct Batch<'d> {
     database: &'d Database,
     batch: WriteBatch,
@@ -75,7 +75,8 @@ impl<'d> Batch<'d> {
             Write::LeaseRemove(id) => self.delete(Column::Leases, encoding::lease_key(*id)),
             Write::Compact(revision) => {
                 let State { cleaning, compacted, .. } = &mut self.state;
-                // Deletions at the revision compacted before were left, and may go now, those that were passed already, too.
+                // Tombstones at the previous compact revision were kept and can now be removed, including those already
+                // scanned.
                 if cleaning.next_revision == *compacted {
                     cleaning.next_sub = 0;
                 }
@@ -120,12 +121,13 @@ impl<'d> Batch<'d> {
     }
 
     fn add_delete(&mut self, revision: Revision, sub: u32, prev: &KeyValue) {
-        // A history from elsewhere may have lost the version before to compaction.
+        // In an imported history, the previous version may have been compacted.
         let was_there = prev.mod_revision.0 > 0;
         if was_there {
             self.state.digest = self.state.digest.wrapping_sub(digest::of(prev));
         }
-        // A life that began and ended in one transaction is in no revision; an earlier one may have ended there.
+        // A key created and deleted in one transaction exists at no revision, but an earlier generation may have ended
+        // there.
         if was_there && prev.create_revision < revision {
             let waypoint = Waypoint { create_revision: prev.create_revision, prev_mod: prev.mod_revision };
             self.put_waypoint(&prev.key, revision, &waypoint);
@@ -158,12 +160,12 @@ impl<'d> Batch<'d> {
         std::mem::take(&mut self.digests)
     }
 
-    /// Writes everything, the state with it, and returns the state.
+    /// Writes the batch together with the state, and returns the state.
     pub(crate) fn write(self) -> Result<State, DiskError> {
         self.write_now(true)
     }
 
-    /// As [`Batch::write`]; unless it `waits`, at once or not at all.
+    /// Like [`Batch::write`], but non-blocking unless `waits` is set.
     pub(crate) fn write_now(mut self, waits: bool) -> Result<State, DiskError> {
         let encoded = bincode::serialize(&self.state).expect("the state is plain data, which bincode can always write");
         self.put(Column::Meta, STATE_NAME, encoded);

@@ -1,4 +1,4 @@
-//! What can be done at once, without waiting for the disk: most of what a cluster writes all the time.
+//! Non-blocking reads from memory. They cover most of a cluster's steady-state writes.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -12,17 +12,17 @@ use crate::encoding::{self, CurrentValue, Malformed};
 use crate::options::Column;
 use crate::{DiskError, View};
 
-/// Bytes of versions that are read before the rest is refused: a transaction may compare a large value again and again.
+/// Read budget in bytes, since a transaction may compare a large value many times.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
-/// A [`View`] that reads what is in memory, and not much of it, and refuses everything else with [`DiskError::WouldWait`].
+/// A [`View`] that reads a bounded amount from memory and fails everything else with [`DiskError::WouldWait`].
 pub struct CacheOnlyView<'v> {
     view: &'v View,
     read_bytes: Cell<usize>,
 }
 
 impl View {
-    /// This view, for whoever must not wait for the disk.
+    /// A non-blocking version of this view.
     pub fn cache_only(&self) -> CacheOnlyView<'_> {
         CacheOnlyView { view: self, read_bytes: Cell::new(0) }
     }
@@ -58,7 +58,7 @@ impl CacheOnlyView<'_> {
         };
         match self.read(Column::Current, key, parse)? {
             Some(Some(kv)) => Ok(Some(kv)),
-            // The value is elsewhere.
+            // The value is stored in `by_revision`.
             Some(None) => Err(DiskError::WouldWait),
             None => Ok(None),
         }
@@ -94,7 +94,7 @@ impl ReadView for CacheOnlyView<'_> {
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError> {
         let KeyRange::Key(key) = range else { return would_wait() };
         if let Some(kv) = self.get(key, at)? {
-            // One key only: there is nothing to break off.
+            // A single key: there is no scan to stop.
             let (ControlFlow::Continue(()) | ControlFlow::Break(())) = visit(kv);
         }
         Ok(())

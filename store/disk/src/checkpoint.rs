@@ -11,7 +11,7 @@ use crate::keyspace::{check_state, record_durable};
 use crate::marker::{Marker, TableSum, Tables, sync_dir};
 use crate::{DiskError, Keyspace, View};
 
-/// A whole keyspace as files, at one position of the log.
+/// A file-level copy of the keyspace at one log position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The last log entry in it.
@@ -27,7 +27,7 @@ pub struct Checkpoint {
 /// One file of a [`Checkpoint`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointFile {
-    /// Its name within the checkpoint's directory: no path.
+    /// The file name within the checkpoint's directory, without a path.
     pub name: String,
     /// Its size.
     pub size_bytes: u64,
@@ -36,18 +36,18 @@ pub struct CheckpointFile {
 }
 
 impl Keyspace {
-    /// Makes a checkpoint in `dir`, which must not exist and is best on the same file system: tables are then linked,
-    /// not copied. Writers are not held up. The caller removes `dir` when it is no longer needed.
+    /// Creates a checkpoint in `dir`, which must not exist. On the same file system, tables are hard-linked instead of
+    /// copied. Does not block writers. The caller removes `dir`.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn checkpoint(&self, dir: &Path) -> Result<Checkpoint, DiskError> {
         let view = self.view();
         let database = view.database();
-        // Flushes first, since there is no write-ahead log to take along.
+        // Flushes first, since there is no write-ahead log to copy.
         rocksdb::checkpoint::Checkpoint::new(database.db())
             .and_then(|checkpoint| checkpoint.create_checkpoint(dir))
-            // Not noted as damage: a file that is missing may be one of the checkpoint's.
+            // Not recorded as corruption: the missing file may be one of the checkpoint's.
             .map_err(|error| DiskError::engine(database.dir(), error))?;
         if self.options.compacts_inline {
             database.settle()?;
@@ -74,28 +74,27 @@ impl Keyspace {
                 files.push(CheckpointFile { name, size_bytes, crc32c });
             }
         }
-        // Not by name alone: RocksDB numbers the tables of one flush in the order of a map by address, and what is sent
-        // in which portions must follow from a simulation's seed.
+        // Not sorted by name alone: RocksDB numbers the tables of one flush in pointer order, and the chunks sent must
+        // be deterministic in the simulator.
         files.sort_by(|a, b| (a.size_bytes, &a.name).cmp(&(b.size_bytes, &b.name)));
         Ok(Checkpoint { position, membership, revision, files })
     }
 
-    /// The tables of `database` whose checksums the marker has: reading 20 GB to add them up once more takes a minute. Whoever gets them
-    /// compares, and so finds what has changed on this disk since.
+    /// The tables of `database` whose checksums are in the marker. Recomputing them for 20 GB takes a minute. The
+    /// receiver verifies them, which also detects later corruption on this disk.
     fn known_tables(&self, database: &Arc<Database>) -> Tables {
         let marker = self.marker.lock();
-        // After an installation the marker is about another database, which may have other tables of the same names.
+        // After a snapshot install, the marker describes another database, whose tables may have the same names.
         if Arc::ptr_eq(self.published.load().database(), database) { marker.tables.clone() } else { Tables::new() }
     }
 
-    /// Replaces the keyspace by the checkpoint in `dir`. Its tables must be on disk and have the checksums that it names: whoever
-    /// receives them sees to that, and reading 20 GB once more takes a minute, in which the member answers no other. Crash-safe: before
-    /// the marker is renamed the old keyspace is valid, after it the new one, and the next open removes the other. Views that are still
-    /// held keep showing the old one. `dir` itself is left alone.
+    /// Replaces the keyspace with the checkpoint in `dir`. The receiver must already have synced its tables and
+    /// verified their checksums: rereading 20 GB here would block the member for a minute. Crash-safe: the old keyspace
+    /// is valid until the marker is renamed, the new one after that, and the next open removes the other. Existing
+    /// views keep showing the old keyspace. `dir` is not modified.
     ///
     /// # Errors
-    /// [`DiskError::Corrupt`] names a file of `dir` that is not what the checkpoint says; the keyspace is then
-    /// unchanged.
+    /// [`DiskError::Corrupt`] names a file in `dir` that does not match the checkpoint; the keyspace is then unchanged.
     pub fn install_checkpoint(&self, dir: &Path, checkpoint: &Checkpoint) -> Result<(), DiskError> {
         let _writer = self.writer.lock();
         let mut marker = self.marker.lock();
@@ -140,14 +139,14 @@ impl Keyspace {
     }
 }
 
-/// RocksDB's own log and lock are not data; options are what this program passes at every open.
+/// RocksDB's info log and lock file are not data, and options are passed at every open.
 fn is_part_of_checkpoint(name: &str) -> bool {
     name == "CURRENT" || name == "IDENTITY" || name.starts_with("MANIFEST-") || name.ends_with(".sst")
 }
 
-/// Brings one file of a checkpoint into the new database's directory, durably.
+/// Durably links or copies one checkpoint file into the new database's directory.
 fn bring_in(from: &Path, target: &Path, file: &CheckpointFile) -> Result<(), DiskError> {
-    // A name comes from another member: it must not lead anywhere else.
+    // The name comes from a peer: reject path traversal.
     if !is_part_of_checkpoint(&file.name) || file.name.contains(['/', '\\']) {
         return Err(DiskError::corrupt(from.join(&file.name), None, "not a name of a checkpoint's file"));
     }
@@ -164,7 +163,7 @@ fn bring_in(from: &Path, target: &Path, file: &CheckpointFile) -> Result<(), Dis
         return Err(DiskError::corrupt(source, None, "the checksum does not match"));
     }
     let destination = target.join(&file.name);
-    // Tables never change, so a link will do; RocksDB may append to the others.
+    // Tables are immutable, so a hard link is enough; RocksDB may append to other files.
     if is_table && fs::hard_link(&source, &destination).is_ok() {
         return Ok(());
     }

@@ -13,33 +13,33 @@ use crate::sizes::{change_bytes, version_bytes};
 use crate::state::Cleaning;
 use crate::{DiskError, Keyspace, View};
 
-/// Changes that one [`Keyspace::compact_step`] looks at, so that commits wait for it less than a millisecond.
+/// Changes scanned by one [`Keyspace::compact_step`], so that it blocks commits for less than a millisecond.
 pub const COMPACTION_STEP_EVENTS_MAX: usize = 100;
-/// A step also ends once it has read so many bytes of changes and of the versions before them: a hundred values may have 150 MB.
+/// Byte limit for one step, counting changes and their previous versions. A hundred values can be 150 MB.
 const STEP_READ_BYTES_MAX: usize = 512 * 1024;
-/// Changes that a step looks at between two pauses: about a tenth of a millisecond's work.
+/// Changes scanned between two yields: about 0.1 ms of work.
 const EVENTS_BETWEEN_PAUSES: usize = 8;
 
-/// How long whoever wants space back waits until tables are written without what was removed. RocksDB goes on with it in any case.
+/// How long a space reclaim waits for RocksDB to rewrite tables. RocksDB continues after the timeout.
 const REWRITE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What a step of removing compacted versions has done.
+/// The result of one step of removing compacted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionStep {
     /// Nothing is left to remove.
     Done,
-    /// There is more; this step did so much.
+    /// More remains to be removed.
     More {
-        /// Changes looked at: [`COMPACTION_STEP_EVENTS_MAX`], or fewer where values are large.
+        /// Changes scanned: [`COMPACTION_STEP_EVENTS_MAX`], or fewer if values are large.
         looked_at: usize,
-        /// Versions and deletions removed.
+        /// Versions and tombstones removed.
         removed: usize,
     },
 }
 
-/// What one step decided.
+/// The deletions of one step.
 struct Plan {
-    /// Changes to remove, and with them the versions that they made.
+    /// Changes to remove, together with the versions that they created.
     changes: Vec<[u8; 12]>,
     waypoints: Vec<Vec<u8>>,
     freed_bytes: u64,
@@ -48,37 +48,38 @@ struct Plan {
 }
 
 impl Keyspace {
-    /// Removes some of the versions that a compaction has made unreadable. The compaction itself is a command and was
-    /// complete when it was committed; this only gives the space back. Call it from a thread of its own until it says
-    /// [`CompactionStep::Done`]; it continues after a restart.
+    /// Removes some of the versions that a compaction made unreadable. The compaction itself is a command and took
+    /// effect when committed; this only reclaims space. Call it from a dedicated thread until it returns
+    /// [`CompactionStep::Done`]. Progress survives a restart.
     ///
-    /// A version may go when it was superseded at or before the compacted revision; so may a deletion that lies before that revision: a
-    /// watch may still start exactly there. Waypoints up to that revision lead to nothing that anybody may read.
+    /// A version is removable if it was superseded at or before the compact revision. A tombstone is removable only if
+    /// it is before that revision, since a watch may still start exactly there. Waypoints up to that revision point to
+    /// nothing readable.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn compact_step(&self) -> Result<CompactionStep, DiskError> {
         self.compact_step_pausing(|| {})
     }
 
-    /// As [`Keyspace::compact_step`], and calls `pause` every few changes while it decides what to remove, which is most of its work. No lock is
-    /// held then: a pause delays this step and nobody else.
+    /// Like [`Keyspace::compact_step`], but calls `pause` every few changes during the scan, which is most of the work.
+    /// No lock is held then, so a pause delays only this step.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn compact_step_pausing(&self, pause: impl FnMut()) -> Result<CompactionStep, DiskError> {
         let view = self.view();
         let state = view.state();
         if state.cleaning.done >= state.compacted {
             return Ok(CompactionStep::Done);
         }
-        // Decided without the writer's lock: nothing but this step changes entries that old.
+        // Planned without the writer's lock: only this step modifies entries that old.
         let plan = plan(&view, state.compacted, pause)?;
         let _writer = self.writer.lock();
         let latest = self.view();
         let is_same = latest.state().cleaning == state.cleaning && latest.state().compacted == state.compacted;
         if !Arc::ptr_eq(latest.database(), view.database()) || !is_same {
-            // A snapshot was installed, more was compacted, or another thread has done this step.
+            // A snapshot was installed, the compact revision advanced, or another thread did this step.
             return Ok(CompactionStep::More { looked_at: 0, removed: 0 });
         }
         let mut batch = Batch::new(latest.database(), latest.state().clone());
@@ -99,7 +100,7 @@ impl Keyspace {
         Ok(if done { CompactionStep::Done } else { more })
     }
 
-    /// Versions and deletions that compaction has removed since the start: etcd's database has a key for each.
+    /// Versions and tombstones removed by compaction since startup. Each is one key in etcd's backend.
     pub fn removed_versions(&self) -> u64 {
         self.removed.load(Ordering::Relaxed)
     }
@@ -110,7 +111,7 @@ impl Keyspace {
         view.state().cleaning.done >= view.state().compacted
     }
 
-    /// How many revisions up to the compacted one have not been looked at yet.
+    /// The number of revisions up to the compact revision that are not scanned yet.
     pub fn revisions_to_clean(&self) -> u64 {
         let view = self.view();
         let state = view.state();
@@ -120,16 +121,16 @@ impl Keyspace {
         u64::try_from(state.compacted.0 - state.cleaning.next_revision.0).unwrap_or(0)
     }
 
-    /// Writes removals to tables, so that RocksDB gives their space back in its own time: what is in memory it does not merge.
+    /// Flushes deletions to tables so that RocksDB's background compaction can reclaim their space.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn flush_removals(&self) -> Result<(), DiskError> {
         self.view().database().flush()
     }
 
-    /// Makes RocksDB give back the space of what compaction has removed, now and not in its own time: after
-    /// [`CompactionStep::Done`]. It may write the whole history anew.
+    /// Forces RocksDB to reclaim the space of removed versions now. Call it after [`CompactionStep::Done`]. It may
+    /// rewrite the whole history.
     pub fn reclaim(&self) {
         let view = self.view();
         let database = view.database();
@@ -159,7 +160,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
         }
         let Some((entry, value)) = iterator.item() else {
             view.database().finished(&iterator)?;
-            // The changes at the compacted revision itself stay until the next compaction.
+            // Changes at the compact revision itself stay until the next compaction.
             plan.cleaning = Cleaning { done: compacted, next_revision: compacted, next_sub: 0 };
             return Ok(plan);
         };
@@ -174,7 +175,7 @@ fn plan(view: &View, compacted: Revision, mut pause: impl FnMut()) -> Result<Pla
             if let Some((sub, value_bytes, version)) = before {
                 read_bytes += value_bytes;
                 if history::has_waypoint(version) {
-                    // It is there still if the version came from elsewhere.
+                    // It still exists if the version was imported.
                     plan.waypoints.push(encoding::waypoint_key(key, change.prev_mod));
                 }
                 plan.freed_bytes += version_bytes(key, value_bytes) + change_bytes(key);
@@ -208,7 +209,7 @@ mod tests {
     use crate::Options;
     use crate::testing::commit;
 
-    /// A put whose value cannot be compressed.
+    /// A put with an incompressible value.
     fn put(key: u32, value_words: u32) -> Command {
         let mut crc = key;
         let words = (0..value_words).flat_map(|word| {
@@ -218,21 +219,21 @@ mod tests {
         Command::Put(Put { key: key.to_string().into(), value: words.collect(), ..Put::default() })
     }
 
-    /// Flushes, and waits until RocksDB has nothing more to do.
+    /// Flushes, and waits until RocksDB is idle.
     fn settle(keyspace: &Keyspace) {
         keyspace.make_durable().unwrap();
         keyspace.view().database().settle().unwrap();
     }
 
-    /// The tables of the history, once they have settled.
+    /// The history's tables once RocksDB is idle.
     fn history_tables(keyspace: &Keyspace) -> BTreeSet<String> {
         settle(keyspace);
         let tables = keyspace.view().database().db().live_files().unwrap().into_iter();
         tables.filter(|table| table.column_family_name == Column::ByRevision.name()).map(|table| table.name).collect()
     }
 
-    /// How many of the tables of a history are written anew for the removal of its oldest versions. All tables up to the one with the
-    /// number `settled_after` are in the lowest level.
+    /// The number of history tables rewritten when the oldest versions are removed. Tables up to number `settled_after`
+    /// are in the bottommost level.
     fn tables_rewritten(settled_after: u32) -> usize {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = Keyspace::open(dir.path(), Options { table_bytes_max: 1 << 20, ..Options::default() }).unwrap();
@@ -254,10 +255,10 @@ mod tests {
     }
 
     #[test]
-    fn a_step_looks_at_fewer_changes_where_values_are_large() {
+    fn step_scans_fewer_changes_when_values_are_large() {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = Keyspace::open(dir.path(), Options::default()).unwrap();
-        // Three of these are more than a step reads, and a change that replaces one counts as two.
+        // Three of these exceed a step's byte limit, and an overwrite counts twice.
         commit(&keyspace, &vec![put(0, 50_000); 6]);
         commit(&keyspace, &[Command::Compact { revision: keyspace.view().current_revision() }]);
         let steps: Vec<_> = (0..4).map(|_| keyspace.compact_step().unwrap()).collect();
@@ -266,12 +267,12 @@ mod tests {
     }
 
     #[test]
-    fn removing_the_oldest_versions_leaves_the_tables_of_later_ones_alone() {
+    fn removing_oldest_versions_does_not_rewrite_later_tables() {
         assert_eq!(tables_rewritten(15), 1);
     }
 
     #[test]
-    fn removing_the_oldest_versions_leaves_most_new_tables_alone() {
+    fn removing_oldest_versions_rewrites_few_new_tables() {
         let rewritten = tables_rewritten(9);
         assert!((1..=2).contains(&rewritten), "{rewritten}");
     }

@@ -1,4 +1,5 @@
-//! Word of the tables that a merge has replaced, before RocksDB deletes them. Its Rust binding has no listeners; its C interface has.
+//! Notification of the tables that a RocksDB compaction replaced, before they are deleted. The Rust binding has no
+//! event listeners, so this uses the C API.
 
 use std::ffi::{OsStr, c_char, c_void};
 use std::os::unix::ffi::OsStrExt;
@@ -11,19 +12,20 @@ use rocksdb::AsRawPtr;
 
 type CompactionJobInfo = ffi::rocksdb_compactionjobinfo_t;
 
-/// Who wants to know of tables before they are deleted.
+/// Notified of tables before RocksDB deletes them.
 pub trait CompactionListener: fmt::Debug + Send + Sync {
-    /// A merge has read `table`, which is still there. It is deleted once nobody reads it, unless the merge has failed.
+    /// A RocksDB compaction has read `table`, which still exists. It is deleted when its last reader is done, unless
+    /// the compaction failed.
     ///
-    /// Called on the merge's thread, which waits meanwhile. A panic ends the process.
+    /// Called on the compaction thread, which it blocks. A panic aborts the process.
     fn expect_deletion(&self, table: &Path);
 }
 
-/// Has every database that is opened with `options` tell `listener`.
+/// Registers `listener` for every database opened with `options`.
 pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn CompactionListener>) {
     let state = Box::into_raw(Box::new(listener)).cast();
-    // SAFETY: `state` is what `merged` and `release` take it for, and RocksDB calls `release` once, after all else. It calls each of the
-    // functions without asking whether it is there. The options own the listener from here on.
+    // SAFETY: `state` has the type that `merged` and `release` expect, and RocksDB calls `release` once, last. It calls
+    // every function without a null check. The options own the listener from here on.
     unsafe {
         let listener = ffi::rocksdb_eventlistener_create(
             state,
@@ -43,7 +45,7 @@ pub(crate) fn listen(options: &mut rocksdb::Options, listener: Arc<dyn Compactio
     }
 }
 
-/// `DBImpl::BackgroundCompaction` calls this while it still holds the version that has the merge's inputs.
+/// `DBImpl::BackgroundCompaction` calls this while it still holds the version with the compaction's inputs.
 unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *const CompactionJobInfo) {
     // SAFETY: `state` is from `listen`, and `info` lives until this returns.
     let (listener, read, written) = unsafe {
@@ -57,16 +59,16 @@ unsafe extern "C" fn merged(state: *mut c_void, _: *mut ffi::rocksdb_t, info: *c
             ),
         )
     };
-    // A table that has only moved to another level is among both.
+    // A table that was only moved to another level is in both lists.
     for table in read.into_iter().filter(|table| !written.contains(table)) {
         listener.expect_deletion(table);
     }
 }
 
-/// One of a merge's lists of tables.
+/// A compaction's input or output tables.
 ///
 /// # Safety
-/// `info` must outlive the result, and the two functions must be about the same list.
+/// `info` must outlive the result, and both functions must refer to the same list.
 unsafe fn paths<'info>(
     info: *const CompactionJobInfo,
     count: unsafe extern "C" fn(*const CompactionJobInfo) -> usize,
@@ -74,14 +76,14 @@ unsafe fn paths<'info>(
 ) -> Vec<&'info Path> {
     let path = |index| {
         let mut length = 0;
-        // SAFETY: the index is within the list, whose strings are `info`'s own.
+        // SAFETY: the index is in bounds, and `info` owns the strings.
         let bytes = unsafe {
             let start = at(info, index, &raw mut length);
             slice::from_raw_parts(start.cast::<u8>(), length)
         };
         Path::new(OsStr::from_bytes(bytes))
     };
-    // SAFETY: as the caller has promised.
+    // SAFETY: guaranteed by the caller.
     (0..unsafe { count(info) }).map(path).collect()
 }
 
@@ -108,7 +110,7 @@ mod tests {
     use crate::testing::commit;
     use crate::{Keyspace, Options};
 
-    /// The tables that were announced while they were still there.
+    /// The tables reported while they still existed.
     #[derive(Debug, Default)]
     struct Announced(Mutex<BTreeSet<PathBuf>>);
 
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_announced_before_they_are_deleted_and_those_that_only_move_are_not() {
+    fn listener_gets_tables_before_deletion_but_not_moved_tables() {
         let (dir, announced) = (tempfile::tempdir().unwrap(), Arc::new(Announced::default()));
         let options = Options { replaced_tables: Some(announced.clone()), ..Options::default() };
         let keyspace = Keyspace::open(dir.path(), options).unwrap();

@@ -1,15 +1,14 @@
-//! How many keys lie between fences, so that the count of a large range is a sum.
+//! An in-memory index of key counts per block, so that counting a large range is a sum.
 //!
-//! etcd answers every Range with the exact count of its whole range, whatever the limit, and has all keys in memory for
-//! that. Here they are on disk, each beside its value: going through 20 GB takes two minutes, and for a transaction with
-//! a put and a Range every member does it while it applies, with all other writes waiting. So the keyspace is cut into
-//! blocks of some thousand keys, and of each block the first key and the number of keys are in memory. A count adds up
-//! the blocks that lie in its range, and goes through keys at the two ends only.
+//! etcd returns the exact count of the whole range with every Range, whatever the limit, using its in-memory key index.
+//! Here keys are on disk beside their values. Scanning 20 GB takes two minutes, and for a transaction with a put and a
+//! Range every member would scan during apply, blocking all other writes. So the keyspace is split into blocks of a few
+//! thousand keys, and each block's first key and key count are kept in memory. A count sums the blocks inside its range
+//! and scans only at the two ends.
 //!
-//! Commits keep the numbers exact: keys that are new or deleted change one, and those that are written again none. After
-//! a start the blocks are counted in the background, from the first key on, and later those are cut that have grown
-//! ([`Keyspace::count_block`]). Nothing of it is on disk, and a checkpoint comes with a database, and so with fences, of
-//! its own.
+//! Commits keep the counts exact. After startup the blocks are counted in the background, in key order, and blocks that
+//! grow are split later ([`Keyspace::count_block`]). The index is not persisted; an installed checkpoint starts with a
+//! new one.
 
 use std::task::{Context, Poll};
 
@@ -22,56 +21,56 @@ use crate::database::Database;
 use crate::options::Column;
 use crate::{DiskError, Keyspace, View};
 
-/// Keys of a block when it is made; it is cut when it has more than twice as many. Whoever counts a range goes through
-/// part of one block at each of its ends, and twenty million keys have ten thousand fences: about a megabyte.
+/// Keys in a new block; it is split at twice as many. A range count scans part of one block at each end. Twenty million
+/// keys need ten thousand blocks: about a megabyte.
 const BLOCK_KEYS: u64 = 2_048;
 
-/// Bytes of keys and values after which a count pauses, wherever it is: values are read with their keys, and may be large.
+/// Bytes of keys and values after which a scan pauses. Values are read with their keys and may be large.
 const BLOCK_BYTES_MAX: usize = 4 << 20;
 
-/// Times that a count is carried on to what was committed meanwhile, before it is given up. Each time takes less than
-/// the one before, and so less is committed meanwhile.
+/// Attempts to catch a count up with concurrent commits. Each round is shorter than the last, so fewer commits arrive
+/// during it.
 const CATCH_UP_ROUNDS_MAX: usize = 16;
 
-/// The fences of one database.
+/// The count index of one database.
 pub(crate) struct CountIndex(Mutex<Inner>);
 
-/// Invariant: every block has as many keys at revision `at` as its fence says. The writer carries them on with every
-/// commit, before it publishes the view that shows it: so `at` is the newest revision that any view shows, or the next.
+/// Invariant: every block's count is exact at revision `at`. The writer updates the counts with every commit before it
+/// publishes the view, so `at` is the newest visible revision or the next one.
 struct Inner {
     block_keys: u64,
-    /// `None` while nothing was counted or committed since the database was opened.
+    /// `None` until the first count or commit after the database was opened.
     at: Option<Revision>,
-    /// In order, and never empty: the first one stands before every key.
+    /// Sorted and never empty. The first block starts before every key.
     blocks: Vec<Block>,
-    /// Keys could not be read. Nobody tries again, and what was not counted stays so.
+    /// A read failed. There is no retry, and uncounted blocks stay uncounted.
     is_given_up: bool,
 }
 
-/// Where a block begins; it ends at the next fence.
+/// A block of keys; it ends where the next one starts.
 struct Block {
     start: Box<[u8]>,
-    /// The keys in the block. `None` in the last one only, while that was not counted.
+    /// The number of keys. `None` only for the last block, until it is counted.
     keys: Option<u64>,
 }
 
 /// Consecutive keys that were counted.
 struct Counted {
     start: Bytes,
-    /// The key behind them; `None` if there is no end.
+    /// The exclusive end; `None` if unbounded.
     end: Option<Bytes>,
     at: Revision,
     keys: u64,
 }
 
-/// The blocks that lie in a range as a whole.
+/// The blocks entirely inside a range.
 pub(crate) struct Blocks {
-    /// All of them together.
+    /// Their combined range.
     pub(crate) range: KeyRange,
     pub(crate) keys: u64,
-    /// The revision at which they have so many keys.
+    /// The revision at which the count is exact.
     pub(crate) at: Revision,
-    /// Whether what else the range has lies in two blocks that were counted as well.
+    /// Whether the rest of the range lies in two blocks that are also counted.
     pub(crate) is_nearly_all: bool,
 }
 
@@ -83,8 +82,8 @@ impl Default for CountIndex {
 }
 
 impl CountIndex {
-    /// Follows what the writer has committed after revision `before`, before it is published. Whether a block is to be
-    /// counted that was not before.
+    /// Applies the writer's commits after revision `before`, ahead of their publication. Returns whether a block now
+    /// needs counting.
     pub(crate) fn observe(&self, before: Revision, applied: &[Applied]) -> bool {
         self.0.lock().observe(before, applied)
     }
@@ -100,7 +99,7 @@ impl Inner {
         let Some(last) = applied.last() else { return false };
         let mut is_uncounted = false;
         if self.at.is_some_and(|at| at != before) {
-            // Something was written that nobody told, as a `Loader` does.
+            // A write bypassed the index, as a `Loader`'s does.
             self.blocks = nothing_counted();
             is_uncounted = true;
         }
@@ -120,7 +119,7 @@ impl Inner {
         is_uncounted
     }
 
-    /// The place of the block that `key` lies in.
+    /// The index of the block that contains `key`.
     fn place(&self, key: &[u8]) -> Option<usize> {
         self.blocks.partition_point(|block| *block.start <= *key).checked_sub(1)
     }
@@ -128,7 +127,7 @@ impl Inner {
     fn within(&self, range: &KeyRange) -> Option<Blocks> {
         let first = self.blocks.partition_point(|block| *block.start < **range.start());
         let behind = match range.end() {
-            // The last block that begins before the end, or with it, is not in the range as a whole.
+            // The last block that starts at or before the end is not entirely inside the range.
             Some(end) => self.place(&end)?,
             None => self.blocks.partition_point(|block| block.keys.is_some()),
         };
@@ -142,7 +141,7 @@ impl Inner {
         })
     }
 
-    /// The first block that was not counted or has too many keys, and how many of them to count at once.
+    /// The first block that is uncounted or too large, and how many keys to count at once.
     fn uncounted(&self) -> Option<(KeyRange, u64)> {
         if self.is_given_up {
             return None;
@@ -152,10 +151,9 @@ impl Inner {
         Some((span(copy(&self.blocks[place]), self.blocks.get(place + 1).map(copy)), self.block_keys))
     }
 
-    /// Takes over what was counted. If it was counted at another revision, nothing happens, and the error is the one it
-    /// should have been.
+    /// Stores a count. If it was taken at another revision, nothing changes and the error is the required revision.
     fn settle(&mut self, counted: &Counted) -> Result<(), Revision> {
-        // As long as nobody has told of a commit, the database is at the revision that it was opened with.
+        // Until the first commit, the database is at the revision at which it was opened.
         let at = *self.at.get_or_insert(counted.at);
         if at != counted.at {
             return Err(at);
@@ -164,11 +162,11 @@ impl Inner {
         Ok(())
     }
 
-    /// Notes the keys of a block, or those at its front: then a fence comes behind them, and the others are the rest.
+    /// Records the count of a block, or of its first keys, in which case the block is split after them.
     fn cut(&mut self, counted: &Counted) {
         let Some(place) = self.place(&counted.start) else { return };
         if *self.blocks[place].start != *counted.start {
-            // Another thread has moved the fences. What is still to be done is found again.
+            // Another thread changed the block boundaries. Remaining work is found again later.
             return;
         }
         let block_end = self.blocks.get(place + 1).map(copy);
@@ -182,7 +180,7 @@ impl Inner {
         self.merge();
     }
 
-    /// Takes away fences between blocks that have few keys left. It is enough to look when there is a new one.
+    /// Merges adjacent blocks that have few keys left. Checking after each split is enough.
     fn merge(&mut self) {
         let keys_max = self.block_keys;
         self.blocks.dedup_by(|next, block| match (block.keys, next.keys) {
@@ -195,7 +193,7 @@ impl Inner {
     }
 }
 
-/// One block of all keys, not counted yet. It begins with the smallest key there can be: none is empty.
+/// One uncounted block that covers all keys. It starts at the smallest possible key; the empty key is invalid.
 fn nothing_counted() -> Vec<Block> {
     vec![Block { start: Box::from([0u8]), keys: None }]
 }
@@ -213,12 +211,11 @@ pub(crate) fn span(start: Bytes, end: Option<Bytes>) -> KeyRange {
 }
 
 impl Keyspace {
-    /// Counts some thousand keys where that is still to be done, so that the count of a large range need not go through
-    /// all of them. Call it from a thread that may block, whenever [`Keyspace::poll_uncounted`] is ready. Counts are
-    /// exact whether or not anybody does.
+    /// Counts a few thousand keys for the index, so that large range counts need no full scan. Call it from a blocking
+    /// thread whenever [`Keyspace::poll_uncounted`] is ready. Counts are exact even if it is never called.
     ///
     /// # Errors
-    /// If the disk cannot be read. Then nothing more is counted before a checkpoint is installed, or the next start.
+    /// On a read error. Indexing then stops until a checkpoint is installed or the member restarts.
     pub fn count_block(&self) -> Result<(), DiskError> {
         let view = self.view();
         let settled = count_uncounted(&view).and_then(|counted| match counted {
@@ -231,9 +228,9 @@ impl Keyspace {
         settled
     }
 
-    /// Whether there are keys to count. If not, the task is woken when there are; only the one that asked last.
+    /// Whether there are keys to count. If not, the most recent caller is woken when there are.
     pub fn poll_uncounted(&self, context: &mut Context<'_>) -> Poll<()> {
-        // Before it looks, so that whoever leaves something to count after that finds whom to wake.
+        // Register before checking, so that no wakeup is lost.
         *self.counting.lock() = Some(context.waker().clone());
         match self.view().database().count_index().0.lock().uncounted() {
             Some(_) => Poll::Ready(()),
@@ -241,7 +238,7 @@ impl Keyspace {
         }
     }
 
-    /// Wakes whoever counts keys.
+    /// Wakes the counting task.
     pub(crate) fn wake_counting(&self) {
         let waker = self.counting.lock().take();
         if let Some(waker) = waker {
@@ -250,7 +247,7 @@ impl Keyspace {
     }
 }
 
-/// Counts the first keys of a block for which that is to be done, past the cache.
+/// Counts the first keys of a block that needs it, bypassing the block cache.
 fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
     let found = view.database().count_index().0.lock().uncounted();
     let Some((block, keys_max)) = found else { return Ok(None) };
@@ -274,8 +271,7 @@ fn count_uncounted(view: &View) -> Result<Option<Counted>, DiskError> {
     Ok(Some(counted))
 }
 
-/// Carries what was counted on to the revision that the fences are at, and hands it over. If more is written than can
-/// be followed, it is left to the next call.
+/// Advances a count to the index's revision and stores it. If it cannot catch up with writes, the next call retries.
 fn settle(database: &Database, mut counted: Counted) -> Result<(), DiskError> {
     for _ in 0..CATCH_UP_ROUNDS_MAX {
         let settled = database.count_index().0.lock().settle(&counted);
@@ -304,7 +300,7 @@ mod tests {
     use crate::{CompactionStep, Options};
 
     const KEYS: u32 = 60;
-    /// So few that these keys fill many blocks.
+    /// Small enough that these keys fill many blocks.
     const BLOCK_KEYS: u64 = 3;
 
     fn key(number: u32) -> Bytes {
@@ -334,7 +330,7 @@ mod tests {
         keyspace
     }
 
-    /// Replaces the keyspace by what it was before a last commit.
+    /// Replaces the keyspace with its state before the last commit.
     fn replace(keyspace: &Keyspace, checkpoint_dir: &Path) {
         let checkpoint = keyspace.checkpoint(checkpoint_dir).unwrap();
         commit(keyspace, &[puts(0, KEYS / 2)]);
@@ -370,7 +366,7 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Action {
         Commit(Vec<Command>),
-        /// A block is counted, and this committed before the fences hear of it.
+        /// A block is counted, and this is committed before the count is stored.
         Count(Vec<Command>),
         Hold,
         Compact,
@@ -410,7 +406,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
-        fn counts_are_exact_in_every_view_whatever_was_counted(
+        fn counts_are_exact_in_every_view_at_any_indexing_progress(
             actions in prop::collection::vec((action(), range(), 0i64..12), 1..40),
         ) {
             let dir = tempfile::tempdir().unwrap();
@@ -449,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_of_everything_is_a_sum_and_emptied_blocks_go() {
+    fn full_count_is_a_sum_and_empty_blocks_are_merged() {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = open(dir.path());
         let count_all = || {
@@ -467,7 +463,7 @@ mod tests {
         commit(&keyspace, &[puts(0, KEYS)]);
         assert_eq!(count_all(), (60, 20));
         commit(&keyspace, &[Command::DeleteRange(delete(0, KEYS - 1))]);
-        // What is emptied is merged when a block is cut the next time.
+        // Empty blocks are merged at the next split.
         commit(&keyspace, &[puts(KEYS, 10)]);
         assert_eq!(count_all().0, 11);
         assert!(count_all().1 <= 8);
@@ -482,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_counts_is_woken_by_a_block_that_has_grown_and_by_another_database() {
+    fn counting_task_is_woken_by_block_growth_and_by_a_new_database() {
         let dir = tempfile::tempdir().unwrap();
         let keyspace = open(dir.path());
         let woken = Arc::new(Woken(AtomicBool::new(false)));

@@ -1,15 +1,15 @@
-//! How many keys a large range has, without going through all of them each time.
+//! Counts large ranges without scanning them each time.
 //!
-//! A LIST answers with the exact count of its whole range, be its page 500 keys of a million (etcd keeps its index in memory
-//! for that; here it is on disk). What was counted once is remembered and carried on: to a later revision by the changes
-//! since, which `by_revision` has; and to the next page by the keys before it. So a list of pages costs what its pages cost,
-//! and a list that is repeated costs what changed meanwhile.
+//! A LIST returns the exact count of its whole range, even for a page of 500 keys out of a million (etcd has an
+//! in-memory index for that; here keys are on disk). Counts are cached and advanced: to a later revision using the
+//! changes in `by_revision`, and to the next page by subtracting the keys before it. So a paginated list costs only its
+//! pages, and a repeated list costs only what changed.
 //!
-//! What was not counted yet, or too long ago, is added up from the blocks between [fences](crate::count_index). All keys are gone
-//! through only where those are not there yet, and for a past from which too much has changed.
+//! Without a usable cached count, the [count index](crate::count_index) is summed. A full scan is needed only if the
+//! index is not built yet, or for an old revision with too many changes since.
 //!
-//! Counts kept per prefix with every write were the alternative: always there, but paid for by every write, also of what
-//! nobody lists.
+//! The alternative was per-prefix counts updated by every write. They would always be available, but every write would
+//! pay, even for keys that are never listed.
 
 use std::collections::VecDeque;
 
@@ -24,34 +24,33 @@ use crate::encoding::{self, Malformed};
 use crate::options::Column;
 use crate::{DiskError, View, scan};
 
-/// Counts below this are not worth remembering: they are quickly taken.
+/// Counts below this are cheap and not cached.
 const KEYS_MIN: u64 = 1_000;
-/// Changes that are gone through to carry a count on; more where the alternative is to go through many keys, see
-/// [`changes_worth`].
+/// Changes scanned to advance a count; more if the alternative is a large key scan, see [`changes_worth`].
 pub(crate) const CHANGES_MAX: usize = 10_000;
-/// Bytes of changes that are gone through: each has its value.
+/// Byte limit for scanned changes, which include their values.
 const CHANGES_BYTES_MAX: usize = 16 << 20;
-/// Keys that are gone through to carry a count on to a range that begins later.
+/// Keys scanned to advance a count to a range that starts later.
 const KEYS_BETWEEN_MAX: u64 = 2_000;
-/// Counts that are remembered.
+/// Capacity of the count cache.
 const ENTRIES_MAX: usize = 128;
 
-/// A count that was taken.
+/// A cached count.
 #[derive(Clone)]
 struct Entry {
     start: Bytes,
-    /// The key behind the range; `None` is no end.
+    /// The exclusive end of the range; `None` if unbounded.
     end: Option<Bytes>,
     at: Revision,
     count: u64,
 }
 
-/// The counts of one database, the latest first.
+/// The cached counts of one database, newest first.
 #[derive(Default)]
 pub(crate) struct Counts(Mutex<VecDeque<Entry>>);
 
 impl Counts {
-    /// Counts with the same end that may be carried on to `range` at `at`, those that begin nearest first.
+    /// Cached counts with the same end that can be advanced to `range` at `at`, nearest start first.
     fn candidates(&self, range: &KeyRange, at: Revision, compacted: Revision) -> Vec<Entry> {
         let end = range.end();
         let entries = self.0.lock();
@@ -76,7 +75,7 @@ impl Counts {
     }
 }
 
-/// How many keys `range` has at `at`: a remembered count carried on, or the blocks in it, or all of them gone through.
+/// The number of keys in `range` at `at`: from a cached count, the count index, or a full scan.
 pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, DiskError> {
     if range.is_empty() {
         return Ok(0);
@@ -85,7 +84,7 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, 
     let database = view.database();
     let counts = database.counts();
     let blocks = database.count_index().within(range);
-    // Then little is left to go through, and many changes would be more.
+    // Then little is left to scan, and replaying many changes would cost more.
     let is_quick = blocks.as_ref().is_some_and(|blocks| blocks.is_nearly_all);
     for entry in counts.candidates(range, at, view.state().compacted) {
         let changes_max = if is_quick { CHANGES_MAX } else { changes_worth(entry.count) };
@@ -103,13 +102,13 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision) -> Result<u64, 
     Ok(count)
 }
 
-/// How many changes are less work than so many keys.
+/// The number of changes that is cheaper to scan than `keys` keys.
 fn changes_worth(keys: u64) -> usize {
     CHANGES_MAX.max(usize::try_from(keys / 4).unwrap_or(usize::MAX))
 }
 
-/// The count of `range` at `at`, from one of a range that begins earlier or at an earlier revision. `None` if that is as
-/// much work as counting.
+/// The count of `range` at `at`, derived from a count with an earlier start or revision. `None` if that is no cheaper
+/// than a scan.
 fn advanced_count(
     view: &View,
     range: &KeyRange,
@@ -130,8 +129,9 @@ fn advanced_count(
     Ok(Some(count.saturating_add_signed(grown)))
 }
 
-/// The count of `range` at `at`, from the blocks in it and the keys before and behind them. The blocks are at the newest
-/// revision, which may be later than the view's: they are taken back to `at`. `None` if that is as much work as counting.
+/// The count of `range` at `at`, from the blocks inside it and the keys at both ends. The blocks are at the newest
+/// revision, which may be later than the view's, so they are rolled back to `at`. `None` if that is no cheaper than a
+/// scan.
 fn added_up(view: &View, range: &KeyRange, at: Revision, blocks: &Blocks) -> Result<Option<u64>, DiskError> {
     let changes_max = changes_worth(blocks.keys);
     let Some(grown) = growth(view.database(), &blocks.range, at, blocks.at, changes_max)? else { return Ok(None) };
@@ -143,8 +143,8 @@ fn added_up(view: &View, range: &KeyRange, at: Revision, blocks: &Blocks) -> Res
     Ok(Some(count))
 }
 
-/// By how many keys a range has grown after `from` through `to`, which the database has come to, whatever a view shows. `None`
-/// if too much has changed to look at, or a compaction may have taken some of it.
+/// The net number of keys added to a range after `from` through `to`, which the database has reached even if a view has
+/// not. `None` if there are too many changes or some may have been compacted.
 pub(crate) fn growth(
     database: &Database,
     range: &KeyRange,
@@ -155,7 +155,7 @@ pub(crate) fn growth(
     if from == to {
         return Ok(Some(0));
     }
-    // Every revision has a change at least.
+    // Every revision has at least one change.
     let is_near = usize::try_from(to.0 - from.0).is_ok_and(|revisions| revisions <= changes_max);
     if !is_near {
         return Ok(None);
@@ -163,7 +163,7 @@ pub(crate) fn growth(
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(encoding::revision_key(to.next(), 0));
     let mut iterator = database.db().raw_iterator_cf_opt(database.column(Column::ByRevision), options);
-    // The iterator shows the database as it was when it was made. Asked after that, no compaction is missed whose work it shows.
+    // The iterator is a snapshot. Reading the state after creating it covers every compaction whose deletions it shows.
     let state = database.read_state(ReadTier::All)?;
     if state.is_none_or(|state| state.compacted > from) {
         return Ok(None);
@@ -177,7 +177,7 @@ pub(crate) fn growth(
             grown += match (change.kind, change.prev_mod.0) {
                 (EventKind::Put, 0) => 1,
                 (EventKind::Put, _) => 0,
-                // A history from elsewhere may have lost the version before to compaction.
+                // In an imported history, the previous version may have been compacted.
                 (EventKind::Delete, 0) => 0,
                 (EventKind::Delete, _) => -1,
             };

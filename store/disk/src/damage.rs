@@ -1,9 +1,10 @@
-//! Damage that is found while a keyspace is open.
+//! Corruption detected while a keyspace is open.
 //!
-//! Above [`Options::verify_bytes_max`](crate::Options::verify_bytes_max) tables are opened without being read through, and a disk may
-//! change them at any time. Who reads a damaged block later gets an error, and the member would go on as if nothing were, until RocksDB
-//! merges the block: then it takes no writes any more, and the member stops. So an open database notes what its errors say, and
-//! [`Keyspace::damage`] tells, while there is time to replace the member. What nobody reads, [`Unverified`] finds.
+//! Above [`Options::verify_bytes_max`](crate::Options::verify_bytes_max), tables are opened without full verification,
+//! and a disk may corrupt them at any time. A read of a corrupt block fails, but the member would keep running until a
+//! RocksDB compaction reaches the block; RocksDB then rejects writes and the member stops. So the database records
+//! corruption errors and [`Keyspace::damage`] reports them while there is still time to replace the member.
+//! [`Unverified`] finds corruption in data that is not read.
 
 use std::fs;
 use std::io::{self, Read};
@@ -13,12 +14,12 @@ use std::sync::{Arc, OnceLock};
 use crate::marker::TableSum;
 use crate::{DiskError, Keyspace};
 
-/// The first damage that anybody has met in a database, in words.
+/// A description of the first corruption detected in a database.
 #[derive(Clone, Default)]
 pub(crate) struct Damage(Arc<OnceLock<Arc<str>>>);
 
 impl Damage {
-    /// Notes an error if it is for damage, and hands it on.
+    /// Records the error if it indicates corruption, and returns it.
     pub(crate) fn note(&self, error: DiskError) -> DiskError {
         if matches!(error, DiskError::Corrupt { .. }) {
             self.0.get_or_init(|| error.to_string().into());
@@ -28,15 +29,16 @@ impl Damage {
 }
 
 impl Keyspace {
-    /// The first damage that anybody has met in this keyspace's files since it was opened: which file, where, and what is wrong. A
-    /// checkpoint that takes the files' place takes it away.
+    /// The first corruption detected since the keyspace was opened: file, offset and cause. Installing a checkpoint
+    /// clears it.
     pub fn damage(&self) -> Option<Arc<str>> {
         self.view().database().damage().0.get().cloned()
     }
 
-    /// The tables that nobody has compared with their checksums since the start; `None` where [`Keyspace::open`] has read everything.
+    /// The tables whose checksums have not been verified since startup; `None` if [`Keyspace::open`] verified
+    /// everything.
     pub fn unverified(&self) -> Option<Unverified> {
-        // As long as it is held, the database stays the one that it is about.
+        // While the marker is locked, the database cannot be replaced.
         let marker = self.marker.lock();
         let view = self.view();
         if view.database().disk_bytes().is_ok_and(|bytes| bytes <= self.options.verify_bytes_max) {
@@ -48,12 +50,12 @@ impl Keyspace {
     }
 }
 
-/// Tables that are read through beside all other work, a little at a time.
+/// Tables that are verified incrementally in the background.
 pub struct Unverified {
-    /// Those to come.
+    /// The remaining tables.
     tables: Vec<(PathBuf, TableSum)>,
     reading: Option<Reading>,
-    /// That of their database.
+    /// Their database's corruption record.
     damage: Damage,
 }
 
@@ -62,16 +64,16 @@ struct Reading {
     path: PathBuf,
     file: fs::File,
     expected: TableSum,
-    /// What was read so far.
+    /// The size and checksum so far.
     found: TableSum,
 }
 
 impl Unverified {
-    /// Reads on, up to `bytes_max` bytes, which must not be 0; whether there may be more to read.
+    /// Verifies up to `bytes_max` more bytes, which must not be 0. Returns whether more may remain.
     ///
     /// # Errors
-    /// [`DiskError::Corrupt`] for a table that is not what was written or cannot be read, and [`DiskError::Io`] for one that cannot be
-    /// opened. The next call goes on with the next table.
+    /// [`DiskError::Corrupt`] for a table that is corrupt or unreadable, and [`DiskError::Io`] for one that cannot be
+    /// opened. The next call continues with the next table.
     pub fn read_on(&mut self, bytes_max: usize) -> Result<bool, DiskError> {
         let mut reading = match self.reading.take() {
             Some(reading) => reading,
@@ -79,7 +81,7 @@ impl Unverified {
                 let Some((path, expected)) = self.tables.pop() else { return Ok(false) };
                 match fs::File::open(&path) {
                     Ok(file) => Reading { path, file, expected, found: TableSum { size_bytes: 0, crc32c: 0 } },
-                    // Merged into others since.
+                    // Compacted away since.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
                     Err(source) => return Err(DiskError::Io { path, source }),
                 }
@@ -91,7 +93,7 @@ impl Unverified {
             if error.kind() == io::ErrorKind::OutOfMemory {
                 return Err(DiskError::Io { path: reading.path, source: error });
             }
-            // It was opened: this is the disk's answer.
+            // The file opened, so this is a media error.
             return Err(self.damage.note(DiskError::corrupt(reading.path, None, format!("cannot be read: {error}"))));
         }
         reading.found.crc32c = crc32c::crc32c_append(reading.found.crc32c, &bytes);

@@ -23,16 +23,16 @@ use crate::value_cache::ValueCache;
 /// Bytes read at a time while a file is checked.
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 
-/// RocksDB writes a table of the lowest level once more when it has grown old, to forget when each record came. Tables of `by_revision` are
-/// there at once, so that all values would be written twice: a tenth of the processor time under puts. An hour later most are gone, with
-/// the next compactions.
+/// RocksDB rewrites an old bottommost table to zero its sequence numbers. Tables of `by_revision` reach that level
+/// immediately, so all values would be written twice: 10% of CPU time under puts. After an hour most have been removed
+/// by compaction.
 const REWRITE_DELAY_NAME: &str = "bottommost_file_compaction_delay";
 const REWRITE_DELAY_SECONDS: &str = "3600";
 
-/// RocksDB's name for the number of tables that were flushed and not merged yet.
+/// RocksDB's property for the number of level 0 tables.
 const NUM_FILES_AT_LEVEL_0: &str = "rocksdb.num-files-at-level0";
 
-/// One opened RocksDB directory. When it was replaced, it is removed as soon as the last view of it is gone.
+/// An open RocksDB directory. Once replaced, it is removed when its last view is dropped.
 pub(crate) struct Database {
     dir: PathBuf,
     replaced: AtomicBool,
@@ -59,7 +59,7 @@ impl Database {
         set.map_err(|error| self.error(error))
     }
 
-    /// Writes those tables once more that were to wait for it, so that they lose what was removed while somebody could still read it.
+    /// Rewrites the tables whose rewrite was delayed, dropping deleted data that a snapshot still pinned earlier.
     pub(crate) fn rewrite_now(&self, time_max: Duration) -> Result<(), DiskError> {
         self.delay_rewrites("0")?;
         let mut options = WaitForCompactOptions::default();
@@ -72,7 +72,7 @@ impl Database {
         }
     }
 
-    /// Opens a directory that must not be changed, such as a checkpoint.
+    /// Opens a directory that must not be modified, such as a checkpoint.
     pub(crate) fn open_read_only(dir: &Path, block_cache_bytes: usize) -> Result<Database, DiskError> {
         let options = Options { block_cache_bytes, compacts_inline: true, ..Options::default() };
         let db =
@@ -93,22 +93,22 @@ impl Database {
         }
     }
 
-    /// What was written lately, in memory.
+    /// The cache of recently written values.
     pub(crate) fn value_cache(&self) -> &ValueCache {
         &self.value_cache
     }
 
-    /// Counts of large ranges.
+    /// The cache of large range counts.
     pub(crate) fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// How many keys there are from each fence to the next.
+    /// The index of key counts per block.
     pub(crate) fn count_index(&self) -> &CountIndex {
         &self.count_index
     }
 
-    /// What is wrong with its files, if anybody has met it.
+    /// Corruption detected in its files.
     pub(crate) fn damage(&self) -> &Damage {
         &self.damage
     }
@@ -129,21 +129,22 @@ impl Database {
         self.damage.note(DiskError::engine(&self.dir, error))
     }
 
-    /// Records that RocksDB holds to be whole, but that contradict each other, or are missing.
+    /// The error for records that pass RocksDB's checksums but are inconsistent or missing.
     pub(crate) fn corrupt(&self, reason: impl Into<String>) -> DiskError {
         self.damage.note(DiskError::corrupt(&self.dir, None, reason))
     }
 
-    /// An entry that RocksDB holds to be whole, but that is none of ours.
+    /// The error for an entry that passes RocksDB's checksums but cannot be decoded.
     pub(crate) fn malformed(&self, column: Column) -> DiskError {
         self.corrupt(format!("a record in column family {} is malformed", column.name()))
     }
 
-    /// Writes; `waits` as long as RocksDB's merges are behind, or fails with [`DiskError::WouldWait`].
+    /// Writes a batch. During a RocksDB write stall it blocks if `waits` is set, and otherwise fails with
+    /// [`DiskError::WouldWait`].
     pub(crate) fn write(&self, batch: WriteBatch, waits: bool) -> Result<(), DiskError> {
         let mut options = WriteOptions::default();
         options.set_no_slowdown(!waits);
-        // The Raft log repeats what a crash takes; see the crate's documentation.
+        // The Raft log replays what a crash loses; see the crate documentation.
         options.disable_wal(true);
         self.db().write_opt(batch, &options).map_err(|error| match error.kind() {
             ErrorKind::Incomplete if !waits => DiskError::WouldWait,
@@ -151,7 +152,7 @@ impl Database {
         })
     }
 
-    /// Brings every commit so far to disk, all column families at once.
+    /// Flushes all commits so far, atomically across column families.
     pub(crate) fn flush(&self) -> Result<(), DiskError> {
         let columns = Column::ALL.map(|column| self.column(column));
         let mut options = FlushOptions::default();
@@ -159,7 +160,7 @@ impl Database {
         self.db().flush_cfs_opt(&columns, &options).map_err(|error| self.error(error))
     }
 
-    /// Merges the tables of column families that have enough new ones, here and now.
+    /// Synchronously compacts column families that have enough new tables.
     pub(crate) fn compact_inline(&self) -> Result<(), DiskError> {
         for column in Column::ALL.map(|column| self.column(column)) {
             let new =
@@ -171,7 +172,7 @@ impl Database {
         self.settle()
     }
 
-    /// Waits until RocksDB's threads are done, the removal of replaced tables included.
+    /// Waits for RocksDB's background work, including the deletion of replaced tables.
     pub(crate) fn settle(&self) -> Result<(), DiskError> {
         self.db().wait_for_compact(&WaitForCompactOptions::default()).map_err(|error| self.error(error))
     }
@@ -190,13 +191,13 @@ impl Database {
         bincode::deserialize(bytes).map_err(|_| self.malformed(Column::Meta))
     }
 
-    /// Whether an iterator stopped because it was through, and not because it failed.
+    /// Checks that an iterator stopped at the end of its range and not on an error.
     pub(crate) fn finished(&self, iterator: &DBRawIteratorWithThreadMode<'_, DB>) -> Result<(), DiskError> {
         iterator.status().map_err(|error| self.error(error))
     }
 
-    /// Reads everything, every block against its checksum: first all blocks of all living tables, filters, properties
-    /// and indexes included, then every record.
+    /// Verifies all checksums: first all blocks of all live tables, including filters, properties and indexes, then
+    /// every record.
     pub(crate) fn verify(&self) -> Result<(), DiskError> {
         self.verify_blocks()?;
         for column in Column::ALL {
@@ -210,17 +211,17 @@ impl Database {
         Ok(())
     }
 
-    /// Reads the blocks of every living table against their checksums, those too that reading records does not need:
-    /// RocksDB takes a damaged filter or properties block for a missing one, and goes on without. It passes over the parts
-    /// of a filter that has several: damage there costs reads, and no value can be wrong by it.
+    /// Verifies the block checksums of every live table, including blocks that record reads do not need: RocksDB
+    /// silently treats a corrupt filter or properties block as missing. It skips the partitions of a partitioned
+    /// filter; corruption there costs reads but cannot produce a wrong value.
     fn verify_blocks(&self) -> Result<(), DiskError> {
         let mut failed = ptr::null_mut();
-        // SAFETY: the database is open for as long as `self` is borrowed, and `failed` is where the message's address goes.
+        // SAFETY: the database is open while `self` is borrowed, and `failed` receives the message pointer.
         unsafe { librocksdb_sys::rocksdb_verify_checksum(self.db().as_raw_ptr(), &raw mut failed) };
         if failed.is_null() {
             return Ok(());
         }
-        // SAFETY: RocksDB has put a string there that is ours now, and to be freed with its allocator.
+        // SAFETY: RocksDB stored a string there that we now own and must free with its allocator.
         let text = unsafe {
             let text = CStr::from_ptr(failed).to_string_lossy().into_owned();
             librocksdb_sys::rocksdb_free(failed.cast());
@@ -229,7 +230,7 @@ impl Database {
         Err(DiskError::unread(&self.dir, text))
     }
 
-    /// The living tables with their checksums. Those in `known` are taken over, the others are read through once.
+    /// The live tables with their checksums. Those in `known` are reused; the others are read once.
     pub(crate) fn sum_tables(&self, known: &Tables) -> Result<Tables, DiskError> {
         let mut tables = Tables::new();
         for file in self.db().live_files().map_err(|error| self.error(error))? {
@@ -248,7 +249,7 @@ impl Database {
         Ok(tables)
     }
 
-    /// Bytes of all files of the directory.
+    /// The total size of the directory's files.
     pub(crate) fn disk_bytes(&self) -> Result<u64, DiskError> {
         let mut bytes = 0;
         for entry in fs::read_dir(&self.dir).map_err(DiskError::io(&self.dir))? {
@@ -263,7 +264,7 @@ impl Database {
         Ok(bytes)
     }
 
-    /// Another database has taken this one's place.
+    /// Marks this database as replaced by another.
     pub(crate) fn mark_replaced(&self) {
         self.replaced.store(true, Ordering::Release);
     }
@@ -287,14 +288,15 @@ fn descriptors(options: &Options) -> Vec<ColumnFamilyDescriptor> {
         .into_iter()
         .map(|column| ColumnFamilyDescriptor::new(column.name(), column_options(column, &cache, options)))
         .collect();
-    // RocksDB insists on its default column family; nothing is kept in it. But the largest write buffer is what it wants to
-    // see free before it goes on after the disk was full (`SstFileManagerImpl::ReserveDiskBuffer`).
+    // RocksDB requires its default column family, which stays empty. Its write buffer size matters, though: after
+    // ENOSPC, RocksDB resumes only when the largest write buffer fits on the disk
+    // (`SstFileManagerImpl::ReserveDiskBuffer`).
     descriptors.push(ColumnFamilyDescriptor::new("default", column_options(Column::Meta, &cache, options)));
     descriptors
 }
 
-/// Checks the tables of the closed database in `dir` against what was recorded of them; those that are not there any
-/// more were compacted away, or RocksDB will miss them. `bytes_max` bounds what is read.
+/// Verifies the tables of the closed database in `dir` against their recorded checksums. A missing table was compacted
+/// away, or RocksDB will report it. Reads at most `bytes_max`.
 pub(crate) fn verify_tables(dir: &Path, recorded: &Tables, bytes_max: u64) -> Result<(), DiskError> {
     let reads_all = recorded.values().map(|sum| sum.size_bytes).sum::<u64>() <= bytes_max;
     for (name, expected) in recorded {
@@ -311,7 +313,7 @@ pub(crate) fn verify_tables(dir: &Path, recorded: &Tables, bytes_max: u64) -> Re
     Ok(())
 }
 
-/// The error for a table whose checksum is wrong; with the offset, if RocksDB can tell it.
+/// The error for a table with a checksum mismatch, with the offset if RocksDB can locate it.
 fn locate(dir: &Path, table: PathBuf) -> DiskError {
     let told = Database::open_read_only(dir, BLOCK_CACHE_BYTES).and_then(|database| database.verify());
     match told {
@@ -322,7 +324,7 @@ fn locate(dir: &Path, table: PathBuf) -> DiskError {
     }
 }
 
-/// Reads a file through.
+/// Computes a file's size and checksum.
 pub(crate) fn measure(path: &Path) -> Result<TableSum, DiskError> {
     let mut file = fs::File::open(path).map_err(DiskError::io(path))?;
     let mut buffer = vec![0; READ_BUFFER_BYTES];

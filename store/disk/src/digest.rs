@@ -1,10 +1,10 @@
-//! A sum over the living versions, kept with every commit: equal on all members at equal revisions.
+//! An incremental hash of the live versions, updated by every commit. It is equal on all members at equal revisions.
 //!
-//! Each version adds a hash of its record and takes away that of the version before, as it was read when the command was
-//! applied. A member that applies anything else, or that reads a version other than it wrote, has another sum from then
-//! on. Reading all records through and adding them up ([`Keyspace::scrub`]) finds what nobody has read since.
+//! Each version adds the hash of its record and subtracts that of the previous version, as read when the command was
+//! applied. A member that applies something else, or reads back a different version than it wrote, has a different
+//! digest from then on. [`Keyspace::scrub`] recomputes the digest to detect corruption in records that are not read.
 //!
-//! Everything else that members have in common is read and compared in [stretches](crate::range_hash), which say why.
+//! All other replicated state is compared by [range hashes](crate::range_hash), whose documentation explains why.
 
 use xebec_store_core::{KeyValue, ReadView, Revision};
 
@@ -12,27 +12,27 @@ use crate::encoding::{self, Current, CurrentValue};
 use crate::options::Column;
 use crate::{DiskError, Keyspace};
 
-/// Revisions whose digests are remembered, for comparison with members that are not as far.
+/// Revisions whose digests are kept for comparison with lagging members.
 pub(crate) const DIGESTS_KEPT_MAX: usize = 16 * 1024;
 
-/// What reading the living versions through came to.
+/// The result of recomputing the digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scrub {
     /// The revision that was read.
     pub revision: Revision,
-    /// The sum that was kept.
+    /// The stored digest.
     pub kept: u64,
-    /// The sum of what is there.
+    /// The recomputed digest.
     pub found: u64,
 }
 
-/// The hash of a living version. A CRC in the processor's own instructions: no noticeable part of a put.
+/// The hash of a live version. A hardware CRC, so its cost per put is negligible.
 pub(crate) fn of(kv: &KeyValue) -> u64 {
     let header = crc32c::crc32c_append(crc32c::crc32c(&kv.key), &encoding::version_header(kv));
     spread(&kv.key, crc32c::crc32c_append(header, &kv.value))
 }
 
-/// The hash of a version that `current` tells of. Where it does not have the value, the value's own checksum stands for it.
+/// The hash of a version from its `current` entry. If the entry has no inline value, the value's checksum is used.
 pub(crate) fn of_current(key: &[u8], current: &Current<'_>) -> u64 {
     let header = crc32c::crc32c_append(crc32c::crc32c(key), current.header);
     let sum = match current.value {
@@ -42,8 +42,9 @@ pub(crate) fn of_current(key: &[u8], current: &Current<'_>) -> u64 {
     spread(key, sum)
 }
 
-/// The CRC of two byte strings in a row, from theirs. A CRC is linear: the first is carried over as many zeros as the second has bytes.
-/// `crc32c_combine` squares a dozen matrices for that, which pays only where values are far larger than usual.
+/// The CRC of two concatenated byte strings, from their CRCs. A CRC is linear: the first is extended by as many zeros
+/// as the second has bytes. `crc32c_combine` squares a dozen matrices for that, which pays off only for unusually large
+/// values.
 fn combine(first: u32, second: u32, second_bytes: usize) -> u32 {
     static ZEROS: [u8; 32 << 10] = [0; _];
     match ZEROS.get(..second_bytes) {
@@ -52,12 +53,12 @@ fn combine(first: u32, second: u32, second_bytes: usize) -> u32 {
     }
 }
 
-/// The hash of a version's record, or of another one.
+/// The hash of a record.
 pub(crate) fn of_record(key: &[u8], value: &[u8]) -> u64 {
     spread(key, crc32c::crc32c_append(crc32c::crc32c(key), value))
 }
 
-/// A sum over 64 bits, so that sums of sums do not cancel.
+/// Spreads a checksum over 64 bits, so that sums of hashes do not cancel.
 fn spread(key: &[u8], sum: u32) -> u64 {
     let length = (key.len() as u64) << 32;
     // The finalizer of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
@@ -68,7 +69,7 @@ fn spread(key: &[u8], sum: u32) -> u64 {
 }
 
 impl Keyspace {
-    /// The digest of the keyspace at `revision`, if that is the present or among the last few thousand.
+    /// The digest of the keyspace at `revision`, if that is the current one or among the last few thousand.
     pub fn digest_at(&self, revision: Revision) -> Option<u64> {
         let view = self.view();
         if view.current_revision() == revision {
@@ -79,10 +80,10 @@ impl Keyspace {
         Some(digests[at].1)
     }
 
-    /// Reads every living version and adds up what is there. Writers are not held up.
+    /// Recomputes the digest from every live version. Does not block writers.
     ///
     /// # Errors
-    /// If the disk cannot be read, for instance because a block's checksum does not match.
+    /// On a read error, such as a block checksum mismatch.
     pub fn scrub(&self) -> Result<Scrub, DiskError> {
         let view = self.view();
         let mut found = 0u64;
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_and_its_record_have_one_hash() {
+    fn version_and_its_record_have_the_same_hash() {
         for value in [0, 1, 4096, 100_000] {
             let kv = version(value);
             assert_eq!(of(&kv), of_record(&kv.key, &encoding::version_record(&kv)));

@@ -1,17 +1,17 @@
-//! The bytes of keys and values, format 5. Numbers in keys are big-endian, so that they sort; numbers in values are
+//! The encoding of keys and values, format 5. Numbers in keys are big-endian so that they sort; numbers in values are
 //! little-endian.
 
 use bytes::Bytes;
 use xebec_store_core::{ClusterTime, EventKind, KeyValue, Lease, LeaseId, Revision};
 
-/// The format of everything in the directory.
+/// The on-disk format version.
 pub(crate) const FORMAT: u32 = 5;
 
 const NUMBER_BYTES: usize = 8;
-/// What a version has beside its key and its value.
+/// The size of a version's fixed header.
 pub(crate) const RECORD_HEADER_BYTES: usize = 4 * NUMBER_BYTES;
 
-/// A value that cannot be one of ours.
+/// A value that cannot be decoded.
 #[derive(Debug)]
 pub(crate) struct Malformed;
 
@@ -42,7 +42,7 @@ pub(crate) fn escape_key(key: &[u8], escaped: &mut Vec<u8>) {
     escaped.extend_from_slice(&[0, 1]);
 }
 
-/// `waypoints`: the key of the waypoint that `key` has at `revision`.
+/// `waypoints`: the key for `key` at `revision`.
 pub(crate) fn waypoint_key(key: &[u8], revision: Revision) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(key.len() + 2 + NUMBER_BYTES);
     escape_key(key, &mut encoded);
@@ -65,12 +65,12 @@ pub(crate) fn parse_waypoint_key(encoded: &[u8]) -> Result<(Vec<u8>, Revision), 
     Ok((key, Revision(i64::from_be_bytes(*revision))))
 }
 
-/// A version without its key: the numbers, and then what the client wrote.
+/// A version without its key: the header, then the client's value.
 pub(crate) fn version_record(kv: &KeyValue) -> Vec<u8> {
     [&version_header(kv), &*kv.value].concat()
 }
 
-/// What a [`version_record`] begins with.
+/// The header of a [`version_record`].
 pub(crate) fn version_header(kv: &KeyValue) -> [u8; RECORD_HEADER_BYTES] {
     let mut header = [0; RECORD_HEADER_BYTES];
     let numbers = [kv.create_revision.0, kv.mod_revision.0, kv.version, kv.lease.0];
@@ -80,7 +80,7 @@ pub(crate) fn version_header(kv: &KeyValue) -> [u8; RECORD_HEADER_BYTES] {
     header
 }
 
-/// Reads a [`version_record`]; the value is taken out by `copy`.
+/// Decodes a [`version_record`], extracting the value with `copy`.
 pub(crate) fn parse_version(
     key: Bytes,
     encoded: &[u8],
@@ -97,7 +97,7 @@ pub(crate) fn parse_version(
     })
 }
 
-/// The numbers of a version that reads of the past ask for.
+/// The header fields that historical reads need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Numbers {
     pub(crate) create_revision: Revision,
@@ -105,7 +105,7 @@ pub(crate) struct Numbers {
     pub(crate) version: i64,
 }
 
-/// The numbers of a [`version_record`] or a [`current_value`], without the rest.
+/// Decodes only the header of a [`version_record`] or a [`current_value`].
 pub(crate) fn parse_numbers(encoded: &[u8]) -> Result<Numbers, Malformed> {
     let mut reader = Reader(encoded);
     Ok(Numbers {
@@ -115,14 +115,14 @@ pub(crate) fn parse_numbers(encoded: &[u8]) -> Result<Numbers, Malformed> {
     })
 }
 
-/// Bytes of a value up to which `current` has it as well. Larger ones are in `by_revision` alone: to write them again with every merge of
-/// tables costs more than to look them up there.
+/// Values up to this size are also stored inline in `current`. Larger ones are only in `by_revision`: rewriting them in
+/// every RocksDB compaction costs more than the extra lookup.
 pub(crate) const VALUE_AT_HAND_BYTES_MAX: usize = 512;
 
 /// One entry of `current`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Current<'a> {
-    /// The [`version_header`] of what is true.
+    /// The [`version_header`] of the live version.
     pub(crate) header: &'a [u8],
     pub(crate) value: CurrentValue<'a>,
 }
@@ -131,16 +131,16 @@ pub(crate) struct Current<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CurrentValue<'a> {
     AtHand(&'a [u8]),
-    /// In the change that put it.
+    /// Stored in the `by_revision` entry of its put.
     ByRevision {
-        /// Its place among the changes of its revision.
+        /// The sub-revision.
         sub: u32,
         bytes: u32,
         crc32c: u32,
     },
 }
 
-/// `current`: the value, of what was put in that place of its revision.
+/// `current`: the value for a version at sub-revision `sub`.
 pub(crate) fn current_value(kv: &KeyValue, sub: u32) -> Vec<u8> {
     let header = version_header(kv);
     if kv.value.len() <= VALUE_AT_HAND_BYTES_MAX {
@@ -167,12 +167,12 @@ pub(crate) fn parse_current(encoded: &[u8]) -> Result<Current<'_>, Malformed> {
     Ok(Current { header, value })
 }
 
-/// What is known of a key at a waypoint.
+/// A key's state at a waypoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Waypoint {
-    /// When the life began that the change there belongs to.
+    /// The create revision of the key's generation.
     pub(crate) create_revision: Revision,
-    /// When the version before that change was made; 0 if there was none.
+    /// The mod revision of the previous version; 0 if there was none.
     pub(crate) prev_mod: Revision,
 }
 
@@ -209,36 +209,36 @@ pub(crate) fn parse_revision_key(encoded: &[u8]) -> Result<(Revision, u32), Malf
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Change<'a> {
     pub(crate) kind: EventKind,
-    /// The mod revision of the version before; 0 if there was none.
+    /// The mod revision of the previous version; 0 if there was none.
     pub(crate) prev_mod: Revision,
     pub(crate) key: &'a [u8],
-    /// The [`version_record`] of what a put made; nothing for a deletion.
+    /// The [`version_record`] of a put; empty for a deletion.
     pub(crate) made: &'a [u8],
 }
 
 impl Change<'_> {
-    /// Whether this made a version of `key`: one transaction may put a key and delete it.
+    /// Whether this is a put of `key`. One transaction may put a key and delete it.
     pub(crate) fn is_put_of(&self, key: &[u8]) -> bool {
         self.kind == EventKind::Put && self.key == key
     }
 
-    /// The value that was put; nothing for a deletion.
+    /// The value of a put; empty for a deletion.
     pub(crate) fn value(&self) -> &[u8] {
         self.made.get(RECORD_HEADER_BYTES..).unwrap_or_default()
     }
 
-    /// The numbers of the version that a put made.
+    /// The header fields of a put's version.
     pub(crate) fn numbers(&self) -> Result<Numbers, Malformed> {
         parse_numbers(self.made)
     }
 
-    /// The version that a put made.
+    /// The version that a put created.
     pub(crate) fn version(&self) -> Result<KeyValue, Malformed> {
         parse_version(Bytes::copy_from_slice(self.key), self.made, Bytes::copy_from_slice)
     }
 }
 
-/// What an entry of `by_revision` has beside its key and the version.
+/// The header size of a `by_revision` entry.
 pub(crate) const CHANGE_HEADER_BYTES: usize = 1 + NUMBER_BYTES + 4;
 
 /// `by_revision`: the value.
@@ -315,7 +315,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn waypoint_keys_sort_by_key_then_revision_and_read_back(a in key(), b in key(), x in 0i64..9, y in 0i64..9) {
+        fn waypoint_keys_sort_by_key_then_revision_and_round_trip(a in key(), b in key(), x in 0i64..9, y in 0i64..9) {
             let (left, right) = (waypoint_key(&a, Revision(x)), waypoint_key(&b, Revision(y)));
             prop_assert_eq!(left.cmp(&right), (&a, x).cmp(&(&b, y)));
             prop_assert_eq!(parse_waypoint_key(&left).unwrap(), (a, Revision(x)));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn records_read_back_and_short_ones_are_malformed() {
+    fn records_round_trip_and_truncated_ones_are_malformed() {
         let kv = KeyValue {
             key: Bytes::from_static(b"k"),
             value: Bytes::from_static(b"v"),

@@ -3,16 +3,16 @@ use std::path::{Path, PathBuf};
 
 use xebec_store_core::{LogPosition, Revision, ViewError};
 
-/// What can go wrong with the keyspace on disk.
+/// An error of the on-disk keyspace.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// A file is damaged, truncated or missing. Nothing was changed; the member must not start on it, and an operator
-    /// restores the directory or lets the member join anew.
+    /// A file is corrupt, truncated or missing. Nothing was modified. The member must not start; an operator restores
+    /// the directory or replaces the member.
     #[error("{}{}: {reason}", file.display(), offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default())]
     Corrupt {
         /// The file.
         file: PathBuf,
-        /// Where in the file, if that is known.
+        /// The offset in the file, if known.
         offset: Option<u64>,
         /// What is wrong.
         reason: String,
@@ -23,14 +23,14 @@ pub enum DiskError {
         /// The directory.
         dir: PathBuf,
     },
-    /// The directory was written by another format of this program.
+    /// The directory has an unsupported format version.
     #[error("{}: unsupported keyspace format {found}; this version reads format {known}", file.display())]
     Format {
-        /// The file that says so.
+        /// The file that records the version.
         file: PathBuf,
-        /// The format there.
+        /// The version found.
         found: u32,
-        /// The format here.
+        /// The supported version.
         known: u32,
     },
     /// The directory belongs to another cluster.
@@ -38,20 +38,20 @@ pub enum DiskError {
     OtherCluster {
         /// The directory.
         dir: PathBuf,
-        /// The cluster there.
+        /// The cluster ID found.
         found: u64,
-        /// The cluster asked for.
+        /// The expected cluster ID.
         expected: u64,
     },
-    /// Commits must come in the order of the log, each once.
+    /// Commits must be in log order, without duplicates.
     #[error("commit {position} does not come after {applied}")]
     OutOfOrder {
-        /// What was to be committed.
+        /// The rejected position.
         position: LogPosition,
-        /// What was committed already.
+        /// The last applied position.
         applied: LogPosition,
     },
-    /// The revisions of applied commands must follow one another.
+    /// The revisions of applied commands must be consecutive.
     #[error("applied command of revision {found} does not follow revision {current}")]
     RevisionGap {
         /// The command's revision.
@@ -59,44 +59,44 @@ pub enum DiskError {
         /// The keyspace's revision.
         current: Revision,
     },
-    /// The revision is not readable (any more).
+    /// The revision is compacted or in the future.
     #[error("revision {revision} is not between {compacted} and {current}")]
     Unreadable {
-        /// What was asked for.
+        /// The requested revision.
         revision: Revision,
         /// The lowest readable revision.
         compacted: Revision,
         /// The current revision.
         current: Revision,
     },
-    /// This cannot be done at once. Nothing was changed.
+    /// The operation would block. Nothing was modified.
     #[error("the operation would block on disk I/O")]
     WouldWait,
     /// A file operation failed.
     #[error("{}", path.display())]
     Io {
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// RocksDB failed otherwise: out of space, out of file descriptors, an I/O error.
+    /// Any other RocksDB error, such as no space, no file descriptors or an I/O error.
     #[error("RocksDB in {}", dir.display())]
     Engine {
         /// Its directory.
         dir: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: rocksdb::Error,
     },
 }
 
-/// How RocksDB begins what it says when the disk is full (`Status::IOError` with `kNoSpace`); its C interface gives no code.
+/// The prefix of RocksDB's message for a full disk (`Status::IOError` with `kNoSpace`). Its C API has no error codes.
 const NO_SPACE: &str = "IO error: No space left on device";
 
 impl DiskError {
-    /// Whether this is for want of space: nothing was changed, and the same may be tried again.
+    /// Whether the disk is full. Nothing was modified, and the operation can be retried.
     pub fn is_full(&self) -> bool {
         match self {
             DiskError::Io { source, .. } => source.kind() == io::ErrorKind::StorageFull,
@@ -105,7 +105,7 @@ impl DiskError {
         }
     }
 
-    /// Names the path of a failed file operation.
+    /// Adds the path to an I/O error.
     pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> DiskError {
         let path = path.to_owned();
         move |source| DiskError::Io { path, source }
@@ -115,9 +115,9 @@ impl DiskError {
         DiskError::Corrupt { file: file.into(), offset, reason: reason.into() }
     }
 
-    /// Sorts an error of RocksDB in the directory `dir`: damage is named with its file, as far as RocksDB tells it.
+    /// Classifies a RocksDB error in the directory `dir`. Corruption errors name the file if RocksDB does.
     pub(crate) fn engine(dir: &Path, source: rocksdb::Error) -> DiskError {
-        // RocksDB says only in words which file it means; the words are not matched for anything else.
+        // RocksDB names the file only in the message text, which is not matched for anything else.
         let text = source.to_string();
         let missing = text.contains("No such file or directory");
         match source.kind() {
@@ -132,9 +132,9 @@ impl DiskError {
         }
     }
 
-    /// What RocksDB's C interface says when it cannot read a table in `dir`.
+    /// Classifies the C API's message for an unreadable table in `dir`.
     pub(crate) fn unread(dir: &Path, text: String) -> DiskError {
-        // The words by which the crate tells kinds of errors, too.
+        // The `rocksdb` crate classifies errors by the same prefixes.
         if text.starts_with("Corruption: ") {
             return DiskError::corrupt(named_file(dir, &text), named_offset(&text), text);
         }
@@ -154,7 +154,7 @@ fn named_file(dir: &Path, text: &str) -> PathBuf {
         .map(|word| word.trim_end_matches('.'))
         .find(|word| word.ends_with(".sst") || word.contains("MANIFEST-") || word.ends_with("CURRENT"));
     match word {
-        // With the directory as it was opened, which may be a relative one.
+        // The path starts with the directory as opened, which may be relative.
         Some(word) if Path::new(word).starts_with(dir) => PathBuf::from(word),
         Some(word) => dir.join(word.trim_start_matches('/')),
         None => dir.to_owned(),
@@ -162,7 +162,7 @@ fn named_file(dir: &Path, text: &str) -> PathBuf {
 }
 
 fn named_offset(text: &str) -> Option<u64> {
-    // RocksDB has other words for the end of a table (`Footer::DecodeFrom` in its `table/format.cc`).
+    // RocksDB words footer errors differently (`Footer::DecodeFrom` in its `table/format.cc`).
     let (_, after) = text.split_once("offset ").or_else(|| text.split_once("Footer at "))?;
     let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().ok()

@@ -7,22 +7,23 @@ use crate::encoding::{self, Change, Malformed};
 use crate::options::Column;
 use crate::{DiskError, Keyspace, View};
 
-/// Changes that one [`Keyspace::events`] looks at, whether or not they are in the range that is asked for.
+/// Changes scanned by one [`Keyspace::events`] call, including those outside the requested range.
 pub const CATCH_UP_SCAN_EVENTS_MAX: usize = 20_000;
-/// Bytes of them after which it ends with the revision.
+/// Bytes after which the scan stops at the next revision boundary.
 const CATCH_UP_SCAN_BYTES_MAX: usize = 16 << 20;
 
-/// Events read from disk for a watcher that memory cannot serve.
+/// Events read from disk for an unsynced watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatchUp {
-    /// All events of the range from the first revision asked for through `through`.
+    /// All events in the range from the first requested revision through `through`.
     Events {
-        /// The events by revision, in order; revisions without any are left out.
+        /// The events in revision order; revisions without events are omitted.
         events: Vec<RevisionEvents>,
-        /// How far this reaches: as far as asked, or as far as the bounds allowed. Always whole revisions.
+        /// The last revision covered: the requested one, or an earlier one if a limit was reached. Revisions are never
+        /// split.
         through: Revision,
     },
-    /// The first revision asked for is compacted.
+    /// The first requested revision is compacted.
     Compacted {
         /// The lowest readable revision.
         compact_revision: Revision,
@@ -30,13 +31,13 @@ pub enum CatchUp {
 }
 
 impl Keyspace {
-    /// Reads the events of `range` from revision `from` through `to`, both included, until they weigh about
-    /// `bytes_max`. Hand the answer to [`WatchCursor::catch_up`](xebec_store_core::WatchCursor::catch_up).
+    /// Reads the events of `range` from revision `from` through `to`, inclusive, up to about `bytes_max`. Pass the
+    /// result to [`WatchCursor::catch_up`](xebec_store_core::WatchCursor::catch_up).
     ///
-    /// The version before a change is left out where compaction took it.
+    /// The previous version is omitted if it was compacted.
     ///
     /// # Errors
-    /// If the disk cannot be read.
+    /// On a read error.
     pub fn events(
         &self,
         from: Revision,
@@ -103,15 +104,15 @@ impl EventCollector {
     }
 }
 
-/// `None` for a put at the compacted revision that the same command undid: compaction takes it, as in etcd, and so it is
-/// left out whether or not it is removed yet.
+/// `None` for a put at the compact revision that the same command undid. Compaction removes it, as in etcd, so it is
+/// omitted even before its physical removal.
 fn event(view: &View, revision: Revision, sub: u32, change: &Change<'_>) -> Result<Option<Event>, DiskError> {
     let malformed = |Malformed| view.database().malformed(Column::ByRevision);
-    // etcd reads it at the revision before, which compaction may have taken.
+    // etcd reads it at the previous revision, which may be compacted.
     let has_prev = change.prev_mod.0 != 0 && revision.previous() >= view.compacted_revision();
     let prev_kv = match has_prev {
         false => None,
-        // The same command had put the key: what was there before the command is asked for.
+        // The same command put the key, so look up the version before the command.
         true if change.prev_mod == revision => view.version_at(change.key, revision.previous())?,
         true => {
             let version = view.put_at(change.key, change.prev_mod, sub, |_, before| before.version())?;

@@ -6,31 +6,31 @@ use xebec_store_snapshot::{BucketKey, bucket_key_bytes, encode_put, encode_tombs
 use crate::versions::{Version, VersionChange};
 use crate::{DiskError, Keyspace, View};
 
-/// Hashes that are remembered (etcd `hashStorageMaxSize`).
+/// Hashes that are cached (etcd `hashStorageMaxSize`).
 pub(crate) const HASHES_KEPT_MAX: usize = 10;
 
-/// A checksum over key-values, to compare members: etcd's, bit for bit.
+/// A checksum over key-values for comparing members, bit-identical to etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// The checksum (CRC-32C).
     pub hash: u32,
-    /// The revision up to which it reaches.
+    /// The last revision covered.
     pub hash_revision: Revision,
-    /// The lowest readable revision, from which on it counts; 0 if nothing was ever compacted (where etcd says -1).
+    /// The compact revision, where the hash starts; 0 if never compacted (etcd reports -1).
     pub compact_revision: Revision,
 }
 
 impl Keyspace {
-    /// Hashes the history up to `revision` (0 is the present) as etcd's `HashKV` does: the name of the bucket, then
-    /// keys and values as etcd stores them, in order of revision. Of what lies at or before the compacted revision
-    /// only versions count that are still true at `revision` (etcd `server/storage/mvcc/hash.go`, `kvHasher`).
+    /// Hashes the history up to `revision` (0 for the current one) like etcd's `HashKV`: the bucket name, then keys and
+    /// values in etcd's encoding, in revision order. At or before the compact revision, only versions still live at
+    /// `revision` count (etcd `server/storage/mvcc/hash.go`, `kvHasher`).
     ///
-    /// Reads the history through, and remembers the newest [few](HASHES_KEPT_MAX) outcomes: the same question is free
-    /// until the next compaction, and what was hashed up to the revision that is then compacted keeps its hash, which
-    /// could not be had again. etcd hashes whenever it compacts, and answers with that.
+    /// Scans the history and caches the newest [few](HASHES_KEPT_MAX) results. A repeated request is free until the
+    /// next compaction, and a hash at the revision that is then compacted stays available although it cannot be
+    /// recomputed. etcd hashes at every compaction and returns that hash.
     ///
     /// # Errors
-    /// [`DiskError::Unreadable`] for a compacted or future revision; otherwise if the disk cannot be read.
+    /// [`DiskError::Unreadable`] for a compacted or future revision, or a read error.
     pub fn hash_kv(&self, revision: Revision) -> Result<HashKv, DiskError> {
         let view = self.view();
         let (compacted, current) = (view.compacted_revision(), view.current_revision());
@@ -57,7 +57,7 @@ impl Keyspace {
 impl View {
     fn hash_history(&self, at: Revision) -> Result<u32, DiskError> {
         let compacted = self.compacted_revision();
-        // etcd leaves nothing out if it would have to leave out everything.
+        // etcd skips nothing if it would have to skip everything.
         let mut some_live = false;
         let mut stop_at_first = |_| {
             some_live = true;
@@ -73,7 +73,7 @@ impl View {
             let is_old = revision <= compacted && compacted.0 > 0;
             let key = |is_tombstone| bucket_key_bytes(&BucketKey { revision, sub, is_tombstone });
             let (key, value) = match &change {
-                // etcd before 3.5.16 removed the deletion at the compacted revision, newer ones keep it.
+                // etcd before 3.5.16 removed the tombstone at the compact revision; newer versions keep it.
                 VersionChange::Delete(_) if is_old => return ControlFlow::Continue(()),
                 VersionChange::Put(kv) => (key(false), encode_put(kv)),
                 VersionChange::Delete(name) => (key(true), encode_tombstone(name)),

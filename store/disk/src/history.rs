@@ -1,12 +1,12 @@
-//! Reads of the past.
+//! Historical reads.
 //!
-//! `current` has what is true now. What was true before is in `by_revision`, where every change names the revision of the version
-//! before it: from a later version of a key, one step leads to the one before. So that few steps are enough for a key that is written all
-//! the time, and that there is somewhere to begin with one that was deleted, some changes have a waypoint, by key: every deletion, and
-//! every [`WAYPOINT_VERSIONS`]th version of a key.
+//! `current` holds the live versions. Older ones are in `by_revision`, where every change records the revision of the
+//! previous version, so a key's versions form a backward chain. A waypoint is an index entry by key into that chain.
+//! Every deletion has one, so that a deleted key can be found, and so does every [`WAYPOINT_VERSIONS`]th version, which
+//! bounds the walk for frequently written keys.
 //!
-//! An index of all versions by key was the alternative, and what there was before. Every put has to write to it, at a place that no put
-//! before was near: that took a tenth of a put's processor time (ADR 0023), and few reads are of the past.
+//! The earlier design indexed all versions by key. Every put then made a random write to that index, which cost 10% of
+//! a put's CPU time (ADR 0023), and few reads are historical.
 
 use bytes::Bytes;
 use rocksdb::{DB, DBRawIteratorWithThreadMode};
@@ -17,7 +17,7 @@ use crate::options::Column;
 use crate::scan::{Listed, LiveKeys};
 use crate::{DiskError, View};
 
-/// Every so many versions of a key there is a waypoint, and this many steps back are the most that a read takes.
+/// The interval between a key's waypoints in versions, and so the most steps that a read takes.
 const WAYPOINT_VERSIONS: i64 = 32;
 
 /// Whether the version with this number has a waypoint.
@@ -26,10 +26,11 @@ pub(crate) fn has_waypoint(version: i64) -> bool {
 }
 
 impl View {
-    /// What `take` makes of the put of `key` at `revision` and its place there; `None` if there is none, or compaction took it.
+    /// Applies `take` to the put of `key` at `revision` and its sub-revision; `None` if there is none or it was
+    /// compacted.
     ///
-    /// `likely_sub` is tried first. Mostly a key has the same place in all transactions, and reading one entry costs a tenth of moving an
-    /// iterator, which has to look into every table.
+    /// `likely_sub` is tried first. A key usually has the same sub-revision in all transactions, and a point lookup
+    /// costs a tenth of an iterator seek, which touches every table.
     pub(crate) fn put_at<T>(
         &self,
         key: &[u8],
@@ -38,7 +39,7 @@ impl View {
         take: impl FnOnce(u32, &Change<'_>) -> Result<T, Malformed>,
     ) -> Result<Option<T>, DiskError> {
         let malformed = |Malformed| self.database().malformed(Column::ByRevision);
-        // What a large transaction deletes was mostly put by itself.
+        // Keys deleted by a large transaction were usually put individually.
         for sub in [likely_sub, 0].into_iter().take(if likely_sub == 0 { 1 } else { 2 }) {
             let Some(value) = self.read(Column::ByRevision, &encoding::revision_key(revision, sub))? else { continue };
             let change = encoding::parse_change(&value).map_err(malformed)?;
@@ -61,8 +62,8 @@ impl View {
         Ok(None)
     }
 
-    /// The version of `key` that was true at `at`, which is before the present. `live` are the numbers of the one that is true now, if
-    /// there is one; it was made after `at`.
+    /// The version of `key` at the past revision `at`. `live` is the header of the live version, if any, which is newer
+    /// than `at`.
     pub(crate) fn past_version(
         &self,
         key: &[u8],
@@ -77,7 +78,7 @@ impl View {
         self.version_before(key, at, live, waypoint)
     }
 
-    /// As [`View::past_version`]; `waypoint` is the first one after `at`, if it is needed.
+    /// Like [`View::past_version`]; `waypoint` is the first one after `at`, if needed.
     fn version_before(
         &self,
         key: &[u8],
@@ -85,7 +86,7 @@ impl View {
         live: Option<Numbers>,
         waypoint: Option<Waypoint>,
     ) -> Result<Option<KeyValue>, DiskError> {
-        // A life that was over before the present has ended with a waypoint.
+        // A generation that has ended has a waypoint at its deletion.
         match (waypoint, live) {
             (Some(waypoint), _) if waypoint.create_revision <= at => self.walk_back(key, waypoint.prev_mod, at),
             (None, Some(live)) if live.create_revision <= at => self.walk_back(key, live.mod_revision, at),
@@ -93,7 +94,8 @@ impl View {
         }
     }
 
-    /// The version of `key` at `at`, from the one that was made at `from`, which is of the same life and no earlier.
+    /// The version of `key` at `at`, walking back from the version at `from`, which is in the same generation and not
+    /// older.
     fn walk_back(&self, key: &[u8], from: Revision, at: Revision) -> Result<Option<KeyValue>, DiskError> {
         enum Step {
             There(KeyValue),
@@ -102,7 +104,7 @@ impl View {
         let (mut revision, mut sub) = (from, 0);
         while revision.0 > 0 {
             let step = self.put_at(key, revision, sub, |sub, change| {
-                // A version is never older than the one before it; else this would not end.
+                // The chain must go backward, or this would loop forever.
                 if change.prev_mod >= revision {
                     return Err(Malformed);
                 }
@@ -117,7 +119,7 @@ impl View {
         Ok(None)
     }
 
-    /// Whether the version of `key` that was made at `revision` was still true at `at`.
+    /// Whether the version of `key` created at `revision` was still live at `at`.
     pub(crate) fn was_live_at(&self, key: &[u8], revision: Revision, at: Revision) -> Result<bool, DiskError> {
         let malformed = |Malformed| self.database().malformed(Column::Current);
         let live = self.read(Column::Current, key)?;
@@ -131,14 +133,14 @@ impl View {
         Ok(self.past_version(key, at, live)?.is_some_and(|version| version.mod_revision == revision))
     }
 
-    /// The error for a version that must be there.
+    /// The error for a missing version that must exist.
     pub(crate) fn missing(&self, key: &[u8], revision: Revision) -> DiskError {
         self.database().corrupt(format!("the version of revision {revision} of {} is missing", key.escape_ascii()))
     }
 
     /// The first waypoint of `key` after `at`.
     fn next_waypoint(&self, key: &[u8], at: Revision) -> Result<Option<Waypoint>, DiskError> {
-        // Without a bound, it would go on to the next key that has one, past all that were removed.
+        // Without a bound, the iterator would scan over all tombstones to the next key with a waypoint.
         let upper = encoding::waypoint_key(key, Revision(i64::MAX));
         let mut iterator = self.iterate(Column::Waypoints, Some(upper));
         iterator.seek(encoding::waypoint_key(key, at.next()));
@@ -155,7 +157,7 @@ impl View {
     }
 }
 
-/// The keys of a range that were there at a moment in the past, in order.
+/// Iterates in order over the keys of a range at a past revision.
 pub(crate) struct HistoryScan<'v> {
     view: &'v View,
     at: Revision,
@@ -163,11 +165,11 @@ pub(crate) struct HistoryScan<'v> {
     waypoints: Waypoints<'v>,
 }
 
-/// A key on which [`HistoryScan`] stands.
+/// The key at a [`HistoryScan`]'s position.
 pub(crate) struct Found {
-    /// What is true of it now, if it is there.
+    /// The header of its live version, if any.
     live: Option<Numbers>,
-    /// Its first waypoint after the moment.
+    /// Its first waypoint after the scan's revision.
     waypoint: Option<Waypoint>,
 }
 
@@ -177,7 +179,7 @@ impl<'v> HistoryScan<'v> {
         Ok(HistoryScan { view, at, live, waypoints: Waypoints::new(view, range, at)? })
     }
 
-    /// Moves on to the next key that was there, unless it stands on one.
+    /// Seeks to the next key that existed at the revision, unless already at one.
     pub(crate) fn find(&mut self) -> Result<Option<Found>, DiskError> {
         loop {
             let (is_living, has_waypoint) = match (self.live.key(), self.waypoints.key()) {
@@ -203,7 +205,7 @@ impl<'v> HistoryScan<'v> {
         }
     }
 
-    /// The version of what [`HistoryScan::find`] has found; moves on.
+    /// Returns the version of the key that [`HistoryScan::find`] found, and advances.
     pub(crate) fn take(&mut self, found: &Found) -> Result<Option<Listed>, DiskError> {
         if found.live.is_some_and(|live| live.mod_revision <= self.at) {
             let version = self.live.listed()?;
@@ -216,7 +218,7 @@ impl<'v> HistoryScan<'v> {
         Ok(self.view.version_before(&key, self.at, found.live, found.waypoint)?.map(Listed::looked_up))
     }
 
-    /// Moves on from what [`HistoryScan::find`] has found.
+    /// Advances past the key that [`HistoryScan::find`] found.
     pub(crate) fn advance(&mut self, found: &Found) -> Result<(), DiskError> {
         if found.live.is_some() {
             self.live.advance()?;
@@ -228,12 +230,12 @@ impl<'v> HistoryScan<'v> {
     }
 }
 
-/// The keys of a range with their first waypoints after a moment.
+/// The keys of a range with their first waypoints after a revision.
 struct Waypoints<'v> {
     view: &'v View,
     iterator: DBRawIteratorWithThreadMode<'v, DB>,
     at: Revision,
-    /// Where the iterator stands.
+    /// The iterator's current entry.
     entry: Option<(Vec<u8>, Waypoint)>,
 }
 
@@ -264,7 +266,7 @@ impl<'v> Waypoints<'v> {
         self.settle(before)
     }
 
-    /// Moves on to the next key that has one, behind `before`.
+    /// Advances to the next key after `before` that has a waypoint.
     fn settle(&mut self, before: Option<Vec<u8>>) -> Result<(), DiskError> {
         let malformed = |Malformed| self.view.database().malformed(Column::Waypoints);
         while let Some((entry, value)) = self.iterator.item() {

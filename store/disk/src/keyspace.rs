@@ -22,14 +22,14 @@ use crate::options::Options;
 use crate::state::State;
 use crate::{DiskError, HashKv, View};
 
-/// The keyspace on disk. All methods take `&self`; one writer at a time is let in, readers never wait.
+/// The on-disk keyspace. All methods take `&self`; writers are serialized and readers never wait.
 ///
-/// Everything but [`Keyspace::view`], [`Keyspace::applied`], [`Keyspace::durable_position`], [`Keyspace::damage`] and
-/// [`Keyspace::poll_uncounted`] may block on the disk.
+/// Every method except [`Keyspace::view`], [`Keyspace::applied`], [`Keyspace::durable_position`], [`Keyspace::damage`]
+/// and [`Keyspace::poll_uncounted`] may block on the disk.
 pub struct Keyspace {
     pub(crate) dir: PathBuf,
     pub(crate) options: Options,
-    /// Held by whoever changes the keyspace.
+    /// Serializes writers.
     pub(crate) writer: Mutex<()>,
     /// The latest commit. Published by the writer, so that readers share one snapshot and see whole commits only.
     pub(crate) published: ArcSwap<View>,
@@ -38,27 +38,27 @@ pub struct Keyspace {
     pub(crate) hashes: Mutex<VecDeque<HashKv>>,
     /// The digests after the newest revisions, in order.
     pub(crate) digests: Mutex<VecDeque<(Revision, u64)>>,
-    /// The commit that is to be compared with other members'.
+    /// The commit to compare with other members.
     pub(crate) marked: Mutex<Option<Arc<View>>>,
-    /// Who counts keys, and waits for some that are not counted.
+    /// The waker of the task that counts keys.
     pub(crate) counting: Mutex<Option<Waker>>,
-    /// How far the member's own log is on disk, as it was last told.
+    /// The last reported flushed index of the local Raft log.
     log_kept: AtomicU64,
-    /// Versions and deletions that compaction has removed since the start.
+    /// Versions and tombstones removed by compaction since startup.
     pub(crate) removed: AtomicU64,
 }
 
 impl Keyspace {
-    /// Opens the keyspace in `dir`, or makes an empty one if `dir` is empty or missing.
+    /// Opens the keyspace in `dir`, or creates an empty one if `dir` is empty or missing.
     ///
     /// # Errors
-    /// [`DiskError::Corrupt`] names the file that is damaged, truncated or missing; nothing is repaired or reset.
-    /// [`DiskError::Locked`], [`DiskError::Format`], [`DiskError::OtherCluster`] as they say.
+    /// [`DiskError::Corrupt`] names the file that is corrupt, truncated or missing; nothing is repaired or reset. Also
+    /// [`DiskError::Locked`], [`DiskError::Format`] and [`DiskError::OtherCluster`].
     pub fn open(dir: &Path, options: Options) -> Result<Keyspace, DiskError> {
-        // What RocksDB makes below is open to everybody who gets that far: here is where others are kept out.
+        // RocksDB creates world-readable files, so this directory's mode is what protects them.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(DiskError::io(dir))?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            // What is synced in a directory is lost with the directory's own name.
+            // Synced files are lost if the directory's own entry is not durable.
             sync_dir(parent)?;
         }
         let marker = match Marker::read(dir)? {
@@ -101,7 +101,7 @@ impl Keyspace {
         })
     }
 
-    /// The latest commit. Never waits.
+    /// The latest commit. Never blocks.
     pub fn view(&self) -> Arc<View> {
         self.published.load_full()
     }
@@ -115,15 +115,15 @@ impl Keyspace {
         Ok((view.position(), view.membership()?))
     }
 
-    /// Commits applied commands, the position of the last log entry among them and, if given, a membership, in one
-    /// atomic write. Entries without a command commit with an empty list.
+    /// Atomically commits applied commands, the position of their last log entry and an optional membership. Entries
+    /// without a command commit an empty list.
     ///
-    /// Not synced: what a crash takes, Raft applies again, as long as its log is kept behind
+    /// Not synced: after a crash Raft replays the entries, provided that its log is kept after
     /// [`Keyspace::durable_position`].
     ///
     /// # Errors
-    /// [`DiskError::OutOfOrder`] and [`DiskError::RevisionGap`] if the commands were not applied to the state as it
-    /// is. After any error the member must stop applying.
+    /// [`DiskError::OutOfOrder`] and [`DiskError::RevisionGap`] if the commands were not applied to the current state.
+    /// After any error the member must stop applying.
     pub fn commit(
         &self,
         position: LogPosition,
@@ -133,10 +133,10 @@ impl Keyspace {
         self.commit_held(self.writer.lock(), position, membership, applied, true)
     }
 
-    /// As [`Keyspace::commit`], at once or not at all.
+    /// A non-blocking [`Keyspace::commit`].
     ///
     /// # Errors
-    /// [`DiskError::WouldWait`] if another commit or the disk would have to be waited for; otherwise as [`Keyspace::commit`].
+    /// [`DiskError::WouldWait`] if it would wait for another commit or the disk; otherwise as [`Keyspace::commit`].
     pub fn commit_at_once(&self, position: LogPosition, applied: &[Applied]) -> Result<(), DiskError> {
         let writer = self.writer.try_lock().ok_or(DiskError::WouldWait)?;
         self.commit_held(writer, position, None, applied, false)
@@ -163,7 +163,7 @@ impl Keyspace {
         }
         batch.state_mut().position = Some(position);
         let digests = batch.take_digests();
-        // What was not applied yet may still be truncated: it is no evidence of anything.
+        // Unapplied entries may still be truncated, so they prove nothing.
         batch.set_log_kept(self.log_kept.load(Ordering::Acquire).min(position.index));
         let state = batch.write_now(waits)?;
         before.database().value_cache().observe(applied);
@@ -177,32 +177,32 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Tells how far this member's own log is on disk; it goes with the next commits. Must never be more than is there.
+    /// Records the local Raft log's flushed index, which is stored with later commits. It must never exceed what is on
+    /// disk.
     pub fn note_log_kept(&self, index: u64) {
         self.log_kept.store(index, Ordering::Release);
     }
 
-    /// The last entry among the applied ones that this member's own log had on disk when the keyspace was committed; 0
-    /// if none is known. A log that ends before it was cut or replaced. After a checkpoint was installed this is the other
-    /// member's word until the next commit, and lies within the checkpoint.
+    /// The last applied entry that the local Raft log had on disk at the last commit; 0 if unknown. A log that ends
+    /// before it was truncated or replaced. After a checkpoint install and until the next commit, this is the sender's
+    /// value and lies within the checkpoint.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// On a read error.
     pub fn log_kept(&self) -> Result<u64, DiskError> {
         self.view().log_kept()
     }
 
-    /// The position up to which the keyspace comes back after any crash: Raft may purge its log this far and no
-    /// further.
+    /// The position up to which the keyspace survives any crash. Raft may purge its log only this far.
     pub fn durable_position(&self) -> Option<LogPosition> {
         self.marker.lock().promised
     }
 
-    /// Brings what was committed to disk, so that [`Keyspace::durable_position`] reaches at least the position at the
-    /// call, and returns it.
+    /// Flushes commits, so that [`Keyspace::durable_position`] reaches at least the position at the call, and returns
+    /// it.
     ///
     /// # Errors
-    /// If the disk refuses; the durable position stays.
+    /// On an I/O error; the durable position is then unchanged.
     pub fn make_durable(&self) -> Result<Option<LogPosition>, DiskError> {
         let view = self.view();
         view.database().flush()?;
@@ -213,7 +213,7 @@ impl Keyspace {
         let position = persisted.and_then(|state| state.position);
         let mut marker = self.marker.lock();
         if !Arc::ptr_eq(self.published.load().database(), view.database()) {
-            // A checkpoint was installed meanwhile; it came with a promise of its own.
+            // A checkpoint was installed meanwhile, with its own durable position.
             return Ok(marker.promised);
         }
         let promised = position.max(marker.promised);
@@ -227,11 +227,10 @@ impl Keyspace {
 }
 
 impl Drop for Keyspace {
-    /// Closes the database, and vouches for the tables that RocksDB has made since the last time. After a crash those
-    /// are checked by RocksDB alone.
+    /// Closes the database and records the checksums of new tables. After a crash only RocksDB checks those tables.
     fn drop(&mut self) {
         let view = self.view();
-        // Flushes what is in memory.
+        // Flushes the memtables.
         view.database().db().cancel_all_background_work(true);
         let marker = self.marker.lock().clone();
         if let Err(error) = record_durable(&self.dir, view.database(), marker) {
@@ -240,7 +239,7 @@ impl Drop for Keyspace {
     }
 }
 
-/// The first marker of an empty directory. From here on a crash is recognised: the marker knows of no database yet.
+/// Writes the first marker in an empty directory. It names no database yet, which identifies an interrupted creation.
 fn begin(dir: &Path) -> Result<Marker, DiskError> {
     for entry in fs::read_dir(dir).map_err(DiskError::io(dir))? {
         let name = entry.map_err(DiskError::io(dir))?.file_name();
@@ -254,7 +253,7 @@ fn begin(dir: &Path) -> Result<Marker, DiskError> {
     Ok(marker)
 }
 
-/// Makes an empty database; what an interrupted attempt left has promised nothing and is removed.
+/// Creates an empty database. Leftovers of an interrupted attempt hold no durable data and are removed.
 fn create(database_dir: &Path, options: &Options) -> Result<Database, DiskError> {
     if database_dir.exists() {
         fs::remove_dir_all(database_dir).map_err(DiskError::io(database_dir))?;
@@ -265,8 +264,8 @@ fn create(database_dir: &Path, options: &Options) -> Result<Database, DiskError>
     Ok(database)
 }
 
-/// RocksDB does not always say which table it cannot read, and then blames the manifest, which was found to be whole. It is
-/// one that nobody has vouched for: the others were checked before.
+/// RocksDB sometimes blames the manifest, which was already verified, for an unreadable table. The culprit is a table
+/// without a recorded checksum, since the others were verified too.
 fn add_suspect_files(error: DiskError, dir: &Path, vouched: &Tables) -> DiskError {
     let is_manifest =
         |file: &Path| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("MANIFEST-"));
@@ -291,7 +290,7 @@ fn require_dir(database_dir: &Path) -> Result<(), DiskError> {
     if database_dir.is_dir() { Ok(()) } else { Err(DiskError::corrupt(database_dir, None, "the directory is missing")) }
 }
 
-/// The state, if it is what the marker promised.
+/// Returns the state if it is consistent with the marker.
 pub(crate) fn check_state(database: &Database, marker: &Marker, options: &Options) -> Result<State, DiskError> {
     let Some(mut state) = database.read_state(ReadTier::All)? else {
         return Err(database.corrupt("the state record is missing"));
@@ -317,8 +316,8 @@ pub(crate) fn check_state(database: &Database, marker: &Marker, options: &Option
     Ok(state)
 }
 
-/// Notes in the marker what is on disk now, for the marker's generation and promise. Tables that the marker knows
-/// already are not read again.
+/// Records the current files in the marker, for its generation and durable position. Tables already in the marker are
+/// not reread.
 pub(crate) fn record_durable(dir: &Path, database: &Database, marker: Marker) -> Result<Marker, DiskError> {
     let name = manifest::current_manifest(database.dir())?;
     let path = database.dir().join(&name);
@@ -329,7 +328,7 @@ pub(crate) fn record_durable(dir: &Path, database: &Database, marker: Marker) ->
     Ok(marker)
 }
 
-/// Removes databases of other generations: replaced ones, and snapshots whose installation was interrupted.
+/// Removes databases of other generations: replaced ones and interrupted snapshot installs.
 fn remove_leftovers(dir: &Path, database_dir: &Path) -> Result<(), DiskError> {
     for entry in fs::read_dir(dir).map_err(DiskError::io(dir))? {
         let entry = entry.map_err(DiskError::io(dir))?;

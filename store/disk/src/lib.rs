@@ -1,26 +1,29 @@
-//! The keyspace on disk: RocksDB column families under [`xebec_store_core`]'s [`ReadView`](xebec_store_core::ReadView).
+//! The on-disk keyspace: RocksDB column families behind [`xebec_store_core`]'s
+//! [`ReadView`](xebec_store_core::ReadView).
 //!
-//! A directory holds a marker file `KEYSPACE` and one RocksDB directory `db-<generation>`. Inside it:
+//! A directory holds a marker file `KEYSPACE` and one RocksDB directory `db-<generation>`, which contains:
 //!
 //! | column family | key | value |
 //! |---|---|---|
-//! | `current` | key | create, mod, version, lease of the living version, and its value or where that is |
-//! | `by_revision` | revision, sub-revision | put or delete, the mod revision of the version before, key, and what a put made |
-//! | `waypoints` | escaped key, revision | for deletions and some puts: when that life of the key began, and the version before |
+//! | `current` | key | create, mod, version and lease of the live version, and its value or a pointer to it |
+//! | `by_revision` | revision, sub-revision | put or delete, the previous mod revision, key, and a put's version |
+//! | `waypoints` | escaped key, revision | for deletions and some puts: create revision and previous mod revision |
 //! | `leases` | lease id | TTL and replicated deadline |
 //! | `lease_keys` | lease id, key | nothing |
 //! | `meta` | name | applied position, revisions, membership, cluster records |
 //!
-//! A read of the present touches `current` only, a watcher that lags and a snapshot `by_revision` only. [`history`] says how the past is read.
+//! A read at the current revision touches only `current`; an unsynced watcher and a snapshot read only `by_revision`.
+//! [`history`] describes historical reads.
 //!
-//! What comes in order of revision is cheap to write: its tables follow each other, and are not merged again until a compaction has removed
-//! much of them. So all values are there. Small ones are in `current` as well, where a list finds them one behind the other.
+//! Writes in revision order are cheap: their tables do not overlap and are not rewritten until a compaction has removed
+//! much of them. So all values are in `by_revision`. Small ones are also in `current`, where a list reads them
+//! sequentially.
 //!
-//! **What is durable when.** Commits bypass RocksDB's write-ahead log, because the Raft log, which is synced before
-//! anything is acknowledged, can repeat them: after a crash the keyspace comes back at the last flush, all column
-//! families at the same commit (atomic flush), and Raft applies the rest again. What Raft has purged cannot be
-//! repeated, so it may purge only up to [`Keyspace::durable_position`], which [`Keyspace::make_durable`] advances by a
-//! flush and notes in the marker. A directory that comes back behind what its marker promised is refused.
+//! **Durability.** Commits bypass RocksDB's write-ahead log, because the Raft log is synced before anything is
+//! acknowledged and can replay them. After a crash the keyspace recovers to the last flush, with all column families at
+//! the same commit (atomic flush), and Raft applies the rest again. Purged entries cannot be replayed, so Raft may
+//! purge only up to [`Keyspace::durable_position`], which [`Keyspace::make_durable`] advances with a flush and records
+//! in the marker. A directory that recovers to a position before the marker's is rejected.
 
 mod auth;
 mod batch;

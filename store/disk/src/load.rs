@@ -8,39 +8,38 @@ use crate::batch::Batch;
 use crate::state::Cleaning;
 use crate::{DiskError, Keyspace};
 
-/// Bytes of versions that are written at once.
+/// Bytes of versions per write batch.
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes a write weighs apart from its key and value, roughly.
+/// The approximate overhead of a write beyond its key and value.
 const FIXED_BYTES: usize = 128;
 
-/// Fills an empty keyspace with a history from elsewhere, in order of revision. Nothing counts until
-/// [`Loader::finish`].
+/// Imports a history into an empty keyspace, in revision order. Nothing is valid until [`Loader::finish`].
 pub struct Loader {
     keyspace: Keyspace,
     writes: Vec<Write>,
     bytes: usize,
-    /// The living versions of keys that `writes` changes.
+    /// The live versions of the keys that `writes` changes.
     latest: HashMap<Bytes, Option<KeyValue>>,
     revision: Revision,
 }
 
-/// Where a loaded keyspace stands.
+/// The final state of an imported keyspace.
 #[derive(Clone, Debug)]
 pub struct Loaded<'m> {
-    /// The log entry that it stands for.
+    /// Its log position.
     pub position: LogPosition,
     /// The membership in it.
     pub membership: &'m [u8],
-    /// Its revision, if that is above the last version's.
+    /// Its revision, if above the last version's.
     pub revision: Revision,
     /// Its compacted revision.
     pub compacted: Revision,
-    /// Up to which compaction old versions are removed.
+    /// The compact revision up to which old versions are removed.
     pub cleaned: Revision,
 }
 
 impl Loader {
-    /// Begins to fill a new keyspace.
+    /// Starts an import into a new keyspace.
     pub fn new(keyspace: Keyspace) -> Loader {
         Loader { keyspace, writes: Vec::new(), bytes: 0, latest: HashMap::new(), revision: Revision::EMPTY }
     }
@@ -50,12 +49,12 @@ impl Loader {
         self.revision
     }
 
-    /// Adds a version. What is older of its key must be here already, unless it was compacted away.
+    /// Adds a version. Older versions of its key must have been added, unless they were compacted.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn put(&mut self, sub: u32, kv: KeyValue) -> Result<(), DiskError> {
-        // A key's first version has none before it: no need to look.
+        // A key's first version has no predecessor to look up.
         let prev = if kv.version <= 1 { None } else { self.live(&kv.key)? };
         self.revision = self.revision.max(kv.mod_revision);
         self.latest.insert(kv.key.clone(), Some(kv.clone()));
@@ -63,33 +62,33 @@ impl Loader {
         self.add(Write::Put { sub, kv, prev })
     }
 
-    /// Adds the end of a key. A key that compaction has taken leaves no more than its revision.
+    /// Adds a deletion. For a compacted key, only the revision is kept.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn delete(&mut self, revision: Revision, sub: u32, key: &Bytes) -> Result<(), DiskError> {
         self.revision = self.revision.max(revision);
         let prev = self.live(key)?;
         self.latest.insert(key.clone(), None);
-        // Also without a version before: the deletion at the compacted revision is still an event.
+        // Even without a previous version, the deletion at the compact revision is an event.
         let prev = prev.unwrap_or_else(|| KeyValue { key: key.clone(), ..KeyValue::default() });
         self.add(Write::Delete { revision, sub, prev })
     }
 
-    /// Adds anything that has no revision: a lease, an alarm, a user.
+    /// Adds a write that has no revision, such as a lease, alarm or user.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn add(&mut self, write: Write) -> Result<(), DiskError> {
         self.bytes += FIXED_BYTES;
         self.writes.push(write);
         if self.bytes < BATCH_BYTES_MAX { Ok(()) } else { self.flush() }
     }
 
-    /// Completes the keyspace and brings it to disk.
+    /// Completes the import and makes it durable.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn finish(mut self, loaded: &Loaded<'_>) -> Result<(), DiskError> {
         self.flush()?;
         let view = self.keyspace.view();

@@ -1,9 +1,9 @@
-//! Checks RocksDB's `CURRENT` and `MANIFEST` before RocksDB opens them.
+//! Verifies RocksDB's `CURRENT` and `MANIFEST` before RocksDB opens them.
 //!
-//! RocksDB takes a manifest that ends early for one whose writer died, and goes on with the older state it describes,
-//! deleting newer tables as leftovers. Here the part that the marker vouches for must be there and whole. The format
-//! is that of RocksDB's logs: blocks of 32 KiB, records of checksum, length, type and payload
-//! (RocksDB wiki, "Write Ahead Log File Format").
+//! RocksDB treats a truncated manifest as the result of a crash: it recovers to the older state and deletes newer
+//! tables as obsolete. Here the prefix recorded in the marker must be present and intact. The format is RocksDB's log
+//! format: blocks of 32 KiB, with records of checksum, length, type and payload (RocksDB wiki, "Write Ahead Log File
+//! Format").
 
 use std::fs;
 use std::path::Path;
@@ -52,7 +52,7 @@ pub(crate) fn check(database: &Path, recorded: &(String, u64)) -> Result<(), Dis
     check_records(&path, &bytes, vouched)
 }
 
-/// Walks the records; all must be whole, but the last, if it lies behind what the marker vouches for.
+/// Verifies the records. Only the last may be torn, and only if it lies beyond the size recorded in the marker.
 fn check_records(path: &Path, bytes: &[u8], vouched: u64) -> Result<(), DiskError> {
     for (index, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
         let mut at = 0;
@@ -62,7 +62,7 @@ fn check_records(path: &Path, bytes: &[u8], vouched: u64) -> Result<(), DiskErro
             let header = &block[at..at + HEADER_BYTES];
             let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
             if header.iter().all(|byte| *byte == 0) {
-                // Space that was allocated ahead.
+                // Preallocated space.
                 break;
             }
             let Some(payload) = block.get(at + HEADER_BYTES..at + HEADER_BYTES + length) else {

@@ -1,5 +1,5 @@
-//! The marker file `KEYSPACE`: that this directory is a keyspace, which generation of it is the valid one, and what
-//! it has promised to hold. Replaced atomically; the rename of a new one is the commit point of a snapshot install.
+//! The marker file `KEYSPACE`. It identifies the directory as a keyspace and records the valid generation and the
+//! durable position. It is replaced atomically; the rename is the commit point of a snapshot install.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,18 +19,18 @@ const TITLE: &str = "xebec keyspace";
 pub(crate) struct Marker {
     /// Which `db-<generation>` is valid.
     pub(crate) generation: u64,
-    /// Raft may have purged its log up to here: the keyspace must never come back behind it.
+    /// The durable position. Raft may have purged its log up to here, so recovery must reach it.
     pub(crate) promised: Option<LogPosition>,
-    /// RocksDB's manifest and its size when this was written; `None` before the database was made.
+    /// RocksDB's manifest and its size at the time of writing; `None` before the database was created.
     pub(crate) manifest: Option<(String, u64)>,
-    /// RocksDB's tables when this was written. RocksDB checks blocks of data itself, but not every byte of a table.
+    /// RocksDB's tables at the time of writing. RocksDB checksums data blocks, but not every byte of a table.
     pub(crate) tables: Tables,
 }
 
 /// Tables by name.
 pub(crate) type Tables = BTreeMap<String, TableSum>;
 
-/// What a table, which never changes, is recognised by.
+/// The size and checksum of an immutable table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TableSum {
     pub(crate) size_bytes: u64,
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_reads_back_and_any_flipped_byte_is_refused() {
+    fn marker_round_trips_and_any_flipped_byte_is_rejected() {
         let marker = Marker {
             generation: 3,
             promised: Some(LogPosition { term: 4, node: 1, index: 99 }),

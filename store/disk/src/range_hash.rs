@@ -1,20 +1,21 @@
-//! Everything that members have in common, read from disk and added up, a stretch at a time, for comparison with other members.
+//! Hashes all replicated state from disk, one range at a time, for comparison with other members.
 //!
-//! The [digest](crate::digest) is carried on with every commit. It knows the living versions, as they were read when commands were
-//! applied, and tells at once who applied something else. Sums of everything else could be carried on the same way, and would bring
-//! little: a version enters the history when it leaves the living ones, so that a sum of the history says once more what the digest
-//! says, and every put would pay for it; a compaction would have to read all values that it removes, only to take them away from the
-//! sum; and no such sum notices what changes on disk before somebody reads it. So the rest is read: a few megabytes at a time cost
-//! next to nothing, and find both.
+//! The [digest](crate::digest) is updated by every commit. It covers the live versions as read during apply, and
+//! immediately detects a member that applied something else. Incremental hashes of the remaining state would add
+//! little. A version enters the history when it leaves the live set, so a history hash would repeat the digest at a
+//! cost to every put; a compaction would have to read every value that it removes just to subtract it; and no
+//! incremental hash detects corruption of data at rest. So the rest is scanned: a few megabytes at a time cost almost
+//! nothing and detect both kinds of fault.
 //!
-//! After the same log entry ([`Keyspace::mark`]) a stretch adds up to the same at every member, however the log was cut into commits,
-//! and however far each has come with removing what a compaction made unreadable: that is left out. Left out is
-//! also what a member notes for itself, and the membership: a cluster's first members each write it as their own flags have it,
-//! and know the others by other names, for instance out of DNS.
+//! After the same log entry ([`Keyspace::mark`]) a range has the same hashes on every member, regardless of commit
+//! batching and of progress in removing compacted versions, which are excluded. Member-local records are excluded too,
+//! and so is the membership: each initial member writes it from its own flags and may know the others by different
+//! names, for example from DNS.
 //!
-//! The history is read from the compacted revision on. What is still needed of the part before lies among versions that await their removal,
-//! and to tell them apart takes up to 32 reads each, which only members make that have not removed them yet: no stretch that the leader
-//! chooses would bound that. So an [old version](View::old_version) is read with the one record that names it, by every member alike.
+//! The history is scanned from the compact revision on. Older versions that are still needed lie among versions
+//! awaiting removal. Telling them apart takes up to 32 reads each, only on members that have not removed them yet, so
+//! no range chosen by the leader would bound that work. Instead, every member reads an [old version](View::old_version)
+//! through the one record that refers to it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -28,54 +29,54 @@ use crate::options::Column;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, STATE_NAME, State};
 use crate::{DiskError, Keyspace, View, auth, digest};
 
-/// How the column families follow each other: the small ones first.
+/// The scan order of the column families: small ones first.
 const ORDER: [Column; 6] =
     [Column::Meta, Column::Leases, Column::LeaseKeys, Column::Current, Column::Waypoints, Column::ByRevision];
 
-/// What a record weighs beside its bytes when a stretch is measured: many small ones take longer than a large one.
+/// The per-record overhead when sizing a range, since many small records take longer than one large one.
 const RECORD_BYTES: u64 = 64;
-/// The same for an old version, which is looked up by itself: a table's block is read for it.
+/// The same for an old version, whose point lookup reads a table block.
 const OLD_VERSION_BYTES: u64 = 4 * 1024;
 
-/// Records between two pauses of a reading: a third of a millisecond's work where each names an old version.
+/// Records between two yields: about 0.3 ms of work if each refers to an old version.
 const RECORDS_BETWEEN_PAUSES: u64 = 16;
 
-/// A place has so many bytes of a key at most: it goes through the log.
+/// The maximum key length in a cursor, which goes through the Raft log.
 const CURSOR_BYTES_MAX: usize = 1024;
 
 /// The part that has no records of its own.
 const SMALL_STATE: &str = "revisions, time and alarms";
 
-/// A place between two records of the state; by default before all of them.
+/// A position between two records of the state; by default the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ScanCursor {
-    /// The column family, by its number in [`ORDER`].
+    /// The column family's index in [`ORDER`].
     column: usize,
     key: Vec<u8>,
 }
 
 impl ScanCursor {
-    /// Before a record, and before others whose long keys begin alike.
+    /// The position before a record, and before others whose long keys share its prefix.
     fn before(column: usize, key: &[u8]) -> ScanCursor {
         ScanCursor { column, key: key[..key.len().min(CURSOR_BYTES_MAX)].to_vec() }
     }
 }
 
-/// A part of the state; by default all of it.
+/// A range of the state; by default all of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashRange {
-    /// Where it begins.
+    /// The start.
     pub from: ScanCursor,
-    /// Where it ends; `None` is behind everything.
+    /// The end; `None` if unbounded.
     pub to: Option<ScanCursor>,
 }
 
-/// What the records of a stretch add up to, by what they are, in words for people.
+/// The hashes of a range's records, keyed by a human-readable category.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RangeHashes(BTreeMap<String, u64>);
 
 impl RangeHashes {
-    /// What is not the same in both.
+    /// The categories whose hashes differ.
     pub fn differing<'s>(&'s self, other: &'s RangeHashes) -> Vec<&'s str> {
         let only_there = other.0.keys().filter(|name| !self.0.contains_key(*name));
         let names = self.0.keys().chain(only_there);
@@ -84,28 +85,28 @@ impl RangeHashes {
 }
 
 impl Keyspace {
-    /// Keeps the latest commit as it is now, for whoever [takes](Keyspace::take_marked) it, in place of one that nobody took.
+    /// Pins the latest commit for [`Keyspace::take_marked`], replacing any that was not taken.
     pub fn mark(&self) {
         *self.marked.lock() = Some(self.view());
     }
 
-    /// The commit that was marked last, unless somebody has taken it.
+    /// Takes the most recently marked commit, if it is still there.
     pub fn take_marked(&self) -> Option<Arc<View>> {
         self.marked.lock().take()
     }
 }
 
 impl View {
-    /// The stretch of about `bytes_max` that begins at `from`. Calls `pause` every few records.
+    /// The range of about `bytes_max` that starts at `from`. Calls `pause` every few records.
     ///
     /// # Errors
-    /// If the disk cannot be read.
+    /// On a read error.
     pub fn hash_range(&self, from: ScanCursor, bytes_max: u64, pause: impl FnMut()) -> Result<HashRange, DiskError> {
         let mut hash_range = HashRange { from, to: None };
         let (mut bytes, mut end) = (0, None);
         self.walk(&hash_range, pause, &mut |column, key, value| {
             if bytes >= bytes_max {
-                // One that ended where it began would be read for ever.
+                // An empty range would never make progress.
                 end = Some(ScanCursor::before(column, key)).filter(|end| *end > hash_range.from);
                 if end.is_some() {
                     return Ok(ControlFlow::Break(()));
@@ -121,10 +122,10 @@ impl View {
         Ok(hash_range)
     }
 
-    /// Reads a stretch and adds up what members have in common. Calls `pause` every few records. Writers are not held up.
+    /// Hashes the replicated records of a range. Calls `pause` every few records. Does not block writers.
     ///
     /// # Errors
-    /// If the disk cannot be read, for instance because a block's checksum does not match.
+    /// On a read error, such as a block checksum mismatch.
     pub fn range_hashes(&self, hash_range: &HashRange, pause: impl FnMut()) -> Result<RangeHashes, DiskError> {
         let State { revision, compacted, cluster_time, alarms, digest, .. } = self.state();
         let small = bincode::serialize(&(revision, compacted, cluster_time, alarms, digest))
@@ -147,7 +148,8 @@ impl View {
         Ok(RangeHashes(sums.into_iter().map(|(name, sum)| (name.to_owned(), sum)).collect()))
     }
 
-    /// Visits the records of a stretch with the numbers of their column families; of the history, those after the compacted revision.
+    /// Visits a range's records with their column family indexes. In the history, only records after the compact
+    /// revision are visited.
     fn walk(&self, hash_range: &HashRange, mut pause: impl FnMut(), visit: &mut Visit<'_>) -> Result<(), DiskError> {
         let HashRange { from, to } = hash_range;
         let mut visited: u64 = 0;
@@ -172,7 +174,7 @@ impl View {
         Ok(())
     }
 
-    /// Whether every member has this record, which was walked to, after the same entry of the log.
+    /// Whether every member has this visited record after the same log entry.
     fn is_common(&self, column: Column, key: &[u8]) -> Result<bool, DiskError> {
         let malformed = |Malformed| self.database().malformed(column);
         Ok(match column {
@@ -182,10 +184,11 @@ impl View {
         })
     }
 
-    /// The record of the version that this one names, if that was made no later than the compacted revision. Each version that was true
-    /// then is named once: by `current` if it still is, and else by the change that ended it.
+    /// The record of the version that this one refers to, if that is at or before the compact revision. Each version
+    /// live at that revision is referred to exactly once: by `current` if it is still live, otherwise by the change
+    /// that superseded it.
     fn old_version(&self, column: Column, key: &[u8], value: &[u8]) -> Result<Option<Record>, DiskError> {
-        // A record that makes no sense names nothing, and its own hash tells on it.
+        // A malformed record refers to nothing; its own hash exposes it.
         let Ok(Some((key, revision, likely_sub))) = named_version(column, key, value) else { return Ok(None) };
         if revision.0 == 0 || revision > self.state().compacted {
             return Ok(None);
@@ -202,10 +205,10 @@ struct Record {
     value: Vec<u8>,
 }
 
-/// A version's key, its revision, and its likely place there.
+/// A version's key, revision and likely sub-revision.
 type VersionName<'r> = (&'r [u8], Revision, u32);
 
-/// The living version that a record of `current` tells of, or the version before a change.
+/// The live version that a `current` record refers to, or the version before a change.
 fn named_version<'r>(column: Column, key: &'r [u8], value: &'r [u8]) -> Result<Option<VersionName<'r>>, Malformed> {
     Ok(match column {
         Column::Current => {
@@ -224,10 +227,10 @@ fn named_version<'r>(column: Column, key: &'r [u8], value: &'r [u8]) -> Result<O
     })
 }
 
-/// Takes the number of a column family, a key and a value.
+/// Takes a column family index, a key and a value.
 type Visit<'v> = dyn FnMut(usize, &[u8], &[u8]) -> Result<ControlFlow<()>, DiskError> + 'v;
 
-/// What a record is a part of.
+/// A record's category.
 fn part(column: Column, key: &[u8]) -> &'static str {
     match column {
         Column::Meta if key.starts_with(auth::PREFIX) => "users and roles",

@@ -1,4 +1,4 @@
-//! Ordered reads of a range. The present is in `current` alone; see [`history`](crate::history) for the rest.
+//! Ordered range reads. The current revision needs only `current`; see [`history`](crate::history) for older ones.
 
 use std::ops::ControlFlow;
 
@@ -11,20 +11,20 @@ use crate::history::HistoryScan;
 use crate::options::Column;
 use crate::{DiskError, View};
 
-/// Bytes of the first block that a scan copies keys and values into, and of the largest. One allocation serves many of them;
-/// a block stays in memory as long as one of them does.
+/// The first and the largest size of the buffers that a scan copies keys and values into. One allocation serves many of
+/// them and lives as long as any of them does.
 const COPY_BLOCK_BYTES_FIRST: usize = 4 * 1024;
 const COPY_BLOCK_BYTES_MAX: usize = 64 * 1024;
 
-/// Values that a list looks up at once, at first and at most: whoever breaks off soon has not waited for many. RocksDB reads for 32 together,
-/// however many it is given (`MultiGetContext::MAX_BATCH_SIZE`), and everything it has found holds a whole block in memory.
+/// The first and the largest batch of value lookups in a list, so that a caller that stops early has not waited for
+/// many. RocksDB batches at most 32 (`MultiGetContext::MAX_BATCH_SIZE`), and every result pins a whole block in memory.
 const LOOKUPS_AT_ONCE_FIRST: usize = 4;
 const LOOKUPS_AT_ONCE_MAX: usize = 32;
-/// Bytes of values after which no more are looked up with them, and versions that may wait for one that is.
+/// Limits on one lookup batch: bytes of values, and versions queued behind a pending lookup.
 const AHEAD_BYTES_MAX: usize = 1024 * 1024;
 const AHEAD_VERSIONS_MAX: usize = 256;
 
-/// Copies out of RocksDB's blocks, many small ones into one block of memory.
+/// Copies small values out of RocksDB's blocks into a shared buffer.
 struct Copies {
     block: BytesMut,
     block_bytes: usize,
@@ -68,12 +68,12 @@ pub(crate) fn scan(view: &View, range: &KeyRange, at: Revision, visit: &mut Visi
             }
         }
     }
-    // Whoever reads has broken off or not: there is nothing more to come.
+    // Whether or not the visitor stopped, nothing is left.
     let (ControlFlow::Continue(()) | ControlFlow::Break(())) = ahead.complete(visit)?;
     Ok(())
 }
 
-/// A version as a list finds it.
+/// A version found by a list.
 pub(crate) struct Listed {
     version: KeyValue,
     value: Value,
@@ -81,13 +81,13 @@ pub(crate) struct Listed {
 
 /// The value of a [`Listed`].
 enum Value {
-    /// It was there with the version.
+    /// Stored inline with the version.
     AtHand,
-    /// It has been looked up.
+    /// Already looked up.
     LookedUp,
-    /// It is to be looked up in `by_revision`.
+    /// Must be looked up in `by_revision`.
     Elsewhere {
-        /// Its place among the changes of its revision.
+        /// The sub-revision.
         sub: u32,
         bytes: usize,
     },
@@ -100,17 +100,17 @@ impl Listed {
     }
 }
 
-/// Versions on their way to whoever lists them, of which some still lack their values. Those are looked up some at a time, the first that lies
-/// first: what was written together is read together.
+/// A queue of listed versions, some of which still need their values. Those are looked up in sorted batches, so that
+/// values written together are read together.
 struct Ahead<'v> {
     view: &'v View,
     versions: Vec<KeyValue>,
-    /// Where a value lies, and the place of its version in `versions`.
+    /// Each value's `by_revision` key, and its version's index in `versions`.
     lookups: Vec<([u8; 12], usize)>,
-    /// How many of these versions take a look elsewhere, or took one, and after how many they are handed on.
+    /// The number of these versions that need or needed a lookup, and the number at which they are emitted.
     looks: usize,
     looks_max: usize,
-    /// Of the values of all these versions.
+    /// The total size of their values.
     bytes: usize,
 }
 
@@ -120,7 +120,7 @@ impl<'v> Ahead<'v> {
         Ahead { view, versions: Vec::new(), lookups: Vec::new(), looks: 0, looks_max, bytes: 0 }
     }
 
-    /// Hands a version on, now or after those that wait for their values.
+    /// Emits a version, now or after those that are waiting for their values.
     fn hand_on(&mut self, listed: Listed, visit: &mut Visit<'_>) -> Result<ControlFlow<()>, DiskError> {
         let Listed { version, value } = listed;
         let bytes = match value {
@@ -143,7 +143,7 @@ impl<'v> Ahead<'v> {
         self.complete(visit)
     }
 
-    /// Looks the values up and hands the versions on.
+    /// Looks up the values and emits the versions.
     fn complete(&mut self, visit: &mut Visit<'_>) -> Result<ControlFlow<()>, DiskError> {
         self.lookups.sort_unstable();
         let found = self.view.read_sorted(Column::ByRevision, self.lookups.iter().map(|(entry, _)| entry))?;
@@ -189,7 +189,7 @@ pub(crate) fn count(view: &View, range: &KeyRange, at: Revision, count_max: u64)
     Ok(count)
 }
 
-/// The living versions of a range.
+/// Iterates over the live versions of a range.
 pub(crate) struct LiveKeys<'v> {
     view: &'v View,
     iterator: DBRawIteratorWithThreadMode<'v, DB>,
@@ -213,7 +213,7 @@ impl<'v> LiveKeys<'v> {
         numbers.map_err(|Malformed| self.view.database().malformed(Column::Current))
     }
 
-    /// The version on which it stands.
+    /// The version at the current position.
     pub(crate) fn listed(&mut self) -> Result<Option<Listed>, DiskError> {
         let malformed = |Malformed| self.view.database().malformed(Column::Current);
         let Some((key, found)) = self.iterator.item() else { return Ok(None) };

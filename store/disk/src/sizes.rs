@@ -1,5 +1,5 @@
-//! How much is in the keyspace. What is alive is counted with every change: RocksDB's own estimate leaves out tables whose keys
-//! lie between those of others (`VersionStorageInfo::EstimateLiveDataSize`), which new ones always do, and came to a third.
+//! Keyspace size. Live bytes are counted with every change, because RocksDB's estimate omits tables that overlap others
+//! (`VersionStorageInfo::EstimateLiveDataSize`), as new tables always do, and reported a third of the true size.
 
 use serde::{Deserialize, Serialize};
 use xebec_store_core::Revision;
@@ -7,34 +7,34 @@ use xebec_store_core::Revision;
 use crate::encoding::{self, CHANGE_HEADER_BYTES, RECORD_HEADER_BYTES};
 use crate::{DiskError, Keyspace, View};
 
-/// How large the keyspace is.
+/// The size of the keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Bytes of every version that is not compacted away, as they were before compression (etcd `dbSizeInUse`).
+    /// The uncompressed size of all uncompacted versions (etcd `dbSizeInUse`).
     pub live_bytes: u64,
     /// Bytes of files (etcd `dbSize`).
     pub disk_bytes: u64,
-    /// Living keys.
+    /// Live keys.
     pub keys: u64,
 }
 
-/// What is alive, counted with every change.
+/// Live data, counted with every change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Held {
-    /// Living keys.
+    /// Live keys.
     pub(crate) keys: u64,
-    /// Bytes of versions and of changes, wherever they lie; small things (leases, users) are not in it.
+    /// Bytes of versions and changes in all column families, excluding small records such as leases and users.
     pub(crate) bytes: u64,
 }
 
 impl Held {
-    /// A version was put, the key's first one or not.
+    /// Accounts for a put, of a new or an existing key.
     pub(crate) fn add_put(&mut self, key: &[u8], value_bytes: usize, is_new: bool) {
         self.keys += u64::from(is_new);
         self.bytes += version_bytes(key, value_bytes) + change_bytes(key);
     }
 
-    /// A key was deleted, of which there was a version or, in a history from elsewhere, no more.
+    /// Accounts for a deletion. In an imported history the key may have no version left.
     pub(crate) fn add_delete(&mut self, key: &[u8], was_there: bool) {
         self.keys = self.keys.saturating_sub(u64::from(was_there));
         self.bytes += change_bytes(key);
@@ -42,13 +42,13 @@ impl Held {
 }
 
 impl View {
-    /// Bytes of every version that is not compacted away, as they were before compression. Costs nothing.
+    /// The uncompressed size of all uncompacted versions. Constant time.
     pub fn live_bytes(&self) -> u64 {
         self.state().held.bytes
     }
 }
 
-/// Bytes of a version, the living one or one in the history.
+/// The size of a live or historical version.
 pub(crate) fn version_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (key.len() + RECORD_HEADER_BYTES + value_bytes) as u64
 }

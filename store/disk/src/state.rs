@@ -17,7 +17,7 @@ pub(crate) struct State {
     pub(crate) alarms: Vec<Alarm>,
     pub(crate) cluster_id: u64,
     pub(crate) cleaning: Cleaning,
-    /// The sum of the living versions, see `digest`.
+    /// The digest of the live versions, see `digest`.
     pub(crate) digest: u64,
     pub(crate) held: Held,
     /// Users, roles and tokens. They have records of their own in `meta`, see `auth`.
@@ -25,12 +25,12 @@ pub(crate) struct State {
     pub(crate) auth: Arc<AuthState>,
 }
 
-/// How far removing compacted versions has come. Members differ here.
+/// Progress in removing compacted versions. Member-local.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cleaning {
-    /// The compaction that was carried out completely.
+    /// The last compaction whose versions are all removed.
     pub(crate) done: Revision,
-    /// The next entry of `by_revision` to look at.
+    /// The next entry of `by_revision` to scan.
     pub(crate) next_revision: Revision,
     pub(crate) next_sub: u32,
 }
@@ -54,7 +54,7 @@ impl State {
 
 /// Names in `meta`.
 pub(crate) const STATE_NAME: &[u8] = b"state";
-/// How far this member's own log was on disk, see `Keyspace::log_kept`. Members differ here.
+/// The local Raft log's flushed index, see `Keyspace::log_kept`. Member-local.
 pub(crate) const LOG_KEPT_NAME: &[u8] = b"log-kept";
 pub(crate) const MEMBERSHIP_NAME: &[u8] = b"membership";
 /// Cluster records follow under this prefix.

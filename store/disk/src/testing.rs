@@ -1,4 +1,4 @@
-//! What the crate's unit tests share.
+//! Shared helpers for the crate's unit tests.
 
 use xebec_store_core::{Command, LogPosition, apply_all};
 

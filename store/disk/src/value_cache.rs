@@ -9,50 +9,50 @@ use xebec_store_core::{Applied, KeyValue, Revision, Write};
 
 use crate::encoding;
 
-/// Bytes of living versions that are kept in memory because they were written lately, bookkeeping included.
+/// The size of the cache of recently written live versions, including overhead.
 ///
-/// Every put reads the version before it, on every member: with RocksDB alone that was a quarter of a member's
-/// processor time under load. What is written again, or read after it was written (a Lease, a Node's status, a Pod on
-/// its way), is nearly always here. This holds a hundred thousand small objects; with a third of it, puts to as many keys
-/// took a sixth more processor time from 64 clients, and a quarter more from 512.
+/// Every put reads the previous version on every member, which with RocksDB alone took a quarter of a member's CPU time
+/// under load. Keys that are rewritten or read after a write (a Lease, a Node's status, a starting Pod) nearly always
+/// hit this cache. It holds a hundred thousand small objects. At a third of this size, puts to that many keys took a
+/// sixth more CPU time with 64 clients and a quarter more with 512.
 pub const RECENT_BYTES_MAX: u64 = 40 * 1024 * 1024;
 
-/// What an entry weighs besides its record: the cache's own bookkeeping, which grows by doubling.
+/// The per-entry overhead of the cache, whose tables grow by doubling.
 const ENTRY_BYTES: u64 = 64;
 
-/// Entries the cache expects; it grows beyond.
+/// The initial capacity in entries.
 const ENTRIES_EXPECTED: usize = 16 * 1024;
 
-/// Bytes that a processor fetches from memory at once, and how many such lines of a record are prefetched: it finds the rest by itself.
+/// The CPU cache line size, and the number of lines prefetched per record; the hardware prefetcher does the rest.
 const LINE_BYTES: usize = 64;
 const PREFETCHED_LINES_MAX: usize = 8;
 
-/// The newest versions of keys that were written lately, of one database.
+/// A cache of the newest versions of recently written keys, for one database.
 ///
-/// Invariant: an entry is the newest committed version of its key. Only the writer puts entries in, before it publishes
-/// the view that shows them, so that a view at revision R may take an entry made at or before R for its own: had there
-/// been a later version that R shows, the entry would be that one.
+/// Invariant: an entry is the newest committed version of its key. Only the writer inserts entries, before it publishes
+/// the view that shows them. So a view at revision R may use an entry created at or before R: if R showed a later
+/// version, the entry would be that one.
 pub(crate) struct ValueCache {
-    /// By the hash of the key. Of two keys with one hash the later has the place. One lock for all, so that
-    /// [`ValueCache::prefetch`] needs none between two keys; the writer holds it for one record at a time.
+    /// Keyed by the key's hash; on a collision the later key wins. There is one lock, so that [`ValueCache::prefetch`]
+    /// need not lock per key; the writer holds it for one record at a time.
     records: RwLock<Cache<u64, Record, Weight>>,
-    /// Its seed is this process's own, so that nobody can choose keys that take each other's places.
+    /// Randomly seeded per process, so that clients cannot choose colliding keys.
     hasher: RandomState,
 }
 
-/// A version in one piece of memory, which a reader copies: with a handle for each part, bookkeeping took as much as a
-/// small object does. The key's length, the key, and its [`version_record`](encoding::version_record).
+/// A version in a single allocation, which readers copy. With a handle per part, the overhead was as large as a small
+/// object. Layout: key length, key, [`version_record`](encoding::version_record).
 #[derive(Clone)]
 struct Record(Box<[u8]>);
 
 impl Record {
     fn new(kv: &KeyValue) -> Record {
-        // Keys are far shorter: a request ends at some megabytes.
+        // Keys are far shorter, since requests are limited to a few megabytes.
         let key_bytes = u32::try_from(kv.key.len()).unwrap_or(u32::MAX).to_le_bytes();
         Record([&key_bytes, &*kv.key, &encoding::version_header(kv), &*kv.value].concat().into())
     }
 
-    /// The version, if it is one of `key`.
+    /// The version, if it belongs to `key`.
     fn into_version_of(self, key: &[u8]) -> Option<KeyValue> {
         let record = Bytes::from(self.0);
         let (key_bytes, rest) = record.split_first_chunk()?;
@@ -79,15 +79,15 @@ impl ValueCache {
         ValueCache { records: RwLock::new(records), hasher: RandomState::new() }
     }
 
-    /// The version of `key` at `at`, if it is here; `None` says nothing.
+    /// The version of `key` at `at`; `None` on a cache miss.
     pub(crate) fn get(&self, key: &[u8], at: Revision) -> Option<KeyValue> {
         let hash = self.hasher.hash_one(key);
         let record = self.records.read().get(&hash)?.clone();
         record.into_version_of(key).filter(|kv| kv.mod_revision <= at)
     }
 
-    /// Brings the records of these keys into the processor's cache. A lookup waits for memory several times in a row; in loops as short as
-    /// these the processor waits for several keys at once (group prefetching).
+    /// Prefetches these keys' records into the CPU cache. A lookup has several dependent memory loads; short loops let
+    /// the CPU overlap those of several keys (group prefetching).
     pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
         if keys.len() < 2 {
             return;
@@ -102,7 +102,7 @@ impl ValueCache {
         }
     }
 
-    /// Follows what the writer has committed, before it is published.
+    /// Applies the writer's commits before they are published.
     pub(crate) fn observe(&self, applied: &[Applied]) {
         for write in applied.iter().flat_map(|applied| &applied.writes) {
             match write {
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_the_version_of_its_own_key_only() {
+    fn record_matches_only_its_own_key() {
         let kv = KeyValue {
             key: Bytes::from_static(b"key"),
             value: Bytes::from_static(b"value"),

@@ -12,30 +12,30 @@ use crate::options::{BLOCK_CACHE_BYTES, Column, Options};
 use crate::sizes::{Held, change_bytes, version_bytes};
 use crate::{DiskError, View, digest};
 
-/// What a keyspace that was read through holds.
+/// A summary of a verified keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     /// The last log entry in it.
     pub position: Option<LogPosition>,
-    /// The last log entry that is in it after any crash.
+    /// The durable position.
     pub promised: Option<LogPosition>,
-    /// Up to here the member's own log was on disk, see [`Keyspace::log_kept`](crate::Keyspace::log_kept).
+    /// The local Raft log's flushed index, see [`Keyspace::log_kept`](crate::Keyspace::log_kept).
     pub log_kept: u64,
     /// Its revision.
     pub revision: Revision,
     /// Its compacted revision.
     pub compacted: Revision,
-    /// Living keys.
+    /// Live keys.
     pub keys: u64,
-    /// Versions and deletions that are kept.
+    /// Retained versions and tombstones.
     pub versions: u64,
 }
 
-/// Reads the keyspace in `dir` through and changes nothing: the marker, RocksDB's manifest, every byte of every table
-/// against its checksum, every record, and that the column families agree with each other.
+/// Verifies the keyspace in `dir` without modifying it: the marker, RocksDB's manifest, every table's checksum, every
+/// record, and the consistency of the column families.
 ///
 /// # Errors
-/// [`DiskError::Corrupt`] names the first bad file, with the offset where it is known.
+/// [`DiskError::Corrupt`] names the first bad file, with the offset if known.
 pub fn verify(dir: &Path) -> Result<Verified, DiskError> {
     let missing = || DiskError::corrupt(dir.join(MARKER_NAME), None, "the file is missing");
     let marker = Marker::read(dir)?.ok_or_else(missing)?;
@@ -61,7 +61,7 @@ pub fn verify(dir: &Path) -> Result<Verified, DiskError> {
     })
 }
 
-/// Entries of `lease_keys`: how many, and what they add up to.
+/// The count and hash of `lease_keys` entries.
 #[derive(Default, PartialEq, Eq)]
 struct Attachments {
     count: u64,
@@ -75,15 +75,15 @@ impl Attachments {
     }
 }
 
-/// What the column families say, each for itself.
+/// Totals from each column family.
 #[derive(Default)]
 struct Counted {
     current: u64,
     bytes: u64,
     digest: u64,
-    /// Which keys hang on which leases, as the keys say.
+    /// Lease attachments according to the keys.
     leased: Attachments,
-    /// The same, as the leases say.
+    /// Lease attachments according to `lease_keys`.
     lease_keys: Attachments,
     versions: u64,
     living_versions: u64,
@@ -139,7 +139,7 @@ fn count(view: &View) -> Result<Counted, DiskError> {
     Ok(counted)
 }
 
-/// Whether what was put at `revision` is what is true now.
+/// Whether the version put at `revision` is still live.
 fn lives(view: &View, revision: Revision, change: &Change<'_>) -> Result<bool, DiskError> {
     let Some(live) = view.read(Column::Current, change.key)? else { return Ok(false) };
     let malformed = |_| view.database().malformed(Column::Current);

@@ -7,40 +7,40 @@ use crate::encoding::{self, Malformed};
 use crate::options::Column;
 use crate::{DiskError, View};
 
-/// One version or deletion that is kept.
+/// A retained version or tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// When it was made.
+    /// Its revision.
     pub revision: Revision,
-    /// Its place among the changes of that revision.
+    /// Its sub-revision.
     pub sub: u32,
-    /// What it is.
+    /// The change.
     pub change: VersionChange,
 }
 
-/// What a [`Version`] is.
+/// The kind of a [`Version`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VersionChange {
     /// A version.
     Put(KeyValue),
-    /// The end of a key.
+    /// A tombstone.
     Delete(Bytes),
 }
 
 impl View {
-    /// Visits the history in order of revision, as etcd's `key` bucket has it once compaction is through: every change
-    /// from the compacted revision on (a deletion at that revision included), and before it the versions that were
-    /// true then. How far removing old versions has come makes no difference.
+    /// Visits the history in revision order, as in etcd's `key` bucket after a completed compaction: every change from
+    /// the compact revision on (including a deletion at that revision), and before it the versions that were live then.
+    /// The result does not depend on progress in removing old versions.
     ///
     /// # Errors
-    /// If the disk cannot be read, perhaps after some versions were visited.
+    /// On a read error, possibly after some versions were visited.
     pub fn versions(&self, visit: &mut dyn FnMut(Version) -> ControlFlow<()>) -> Result<(), DiskError> {
         let compacted = self.state().compacted;
         let is_clean = self.state().cleaning.done >= compacted;
         self.versions_where(visit, |key, revision| Ok(is_clean || self.was_live_at(key, revision, compacted)?))
     }
 
-    /// As [`View::versions`]; of what was put up to the compacted revision only what was still true at `at`, which is no earlier.
+    /// Like [`View::versions`], but up to the compact revision only versions still live at `at`, which is not earlier.
     pub(crate) fn versions_live_at(
         &self,
         at: Revision,
@@ -49,7 +49,7 @@ impl View {
         self.versions_where(visit, |key, revision| self.was_live_at(key, revision, at))
     }
 
-    /// Visits the versions up to the compacted revision for which `is_kept` says so, and everything since.
+    /// Visits the versions up to the compact revision that `is_kept` accepts, and all later ones.
     fn versions_where(
         &self,
         visit: &mut dyn FnMut(Version) -> ControlFlow<()>,

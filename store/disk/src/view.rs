@@ -16,7 +16,7 @@ use crate::options::Column;
 use crate::scan;
 use crate::state::{LOG_KEPT_NAME, MEMBERSHIP_NAME, RECORD_PREFIX, State};
 
-/// A snapshot together with the database it is of.
+/// A RocksDB snapshot together with its database.
 struct OwnedSnapshot {
     // Declared first, so dropped first.
     snapshot: SnapshotWithThreadMode<'static, DB>,
@@ -37,8 +37,8 @@ impl OwnedSnapshot {
     }
 }
 
-/// The keyspace at one commit. Holding one costs little and holds up nobody, but keeps superseded data on disk: do not
-/// keep it for longer than a request.
+/// The keyspace at one commit. A view is cheap and blocks nothing, but pins superseded data on disk: do not hold it
+/// longer than a request.
 pub struct View {
     snapshot: OwnedSnapshot,
     state: State,
@@ -88,8 +88,7 @@ impl View {
         self.snapshot.snapshot.get_pinned_cf(database.column(column), key).map_err(|error| database.error(error))
     }
 
-    /// Reads keys that are in order: those that lie together are read together. Whatever is found holds its whole block in memory, so ask for
-    /// few at a time.
+    /// Looks up sorted keys in a batch. Every result pins its whole block in memory, so request few at a time.
     pub(crate) fn read_sorted<'k, K: AsRef<[u8]> + 'k>(
         &self,
         column: Column,
@@ -110,7 +109,7 @@ impl View {
         self.snapshot.snapshot.raw_iterator_cf_opt(self.database().column(column), options)
     }
 
-    /// For reading a column through: past the cache, every block against its checksum.
+    /// An iterator for full scans: it bypasses the block cache and verifies every checksum.
     pub(crate) fn iterate_once(&self, column: Column) -> DBRawIteratorWithThreadMode<'_, DB> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -123,7 +122,7 @@ impl View {
         found.map(|found| self.live_version(Bytes::copy_from_slice(key), &found, Bytes::copy_from_slice)).transpose()
     }
 
-    /// The version that an entry of `current` tells of; the value is taken out by `copy`.
+    /// The version that a `current` entry refers to, extracting the value with `copy`.
     pub(crate) fn live_version(
         &self,
         key: Bytes,
@@ -159,7 +158,8 @@ impl View {
 
     fn keys_of_lease(&self, id: LeaseId) -> Result<Vec<Bytes>, DiskError> {
         let prefix = encoding::lease_key(id);
-        // Without a bound, a lease that has no keys would search for the next one that has: past all that have just expired.
+        // Without a bound, the iterator for a lease with no keys would scan over the tombstones of all recently expired
+        // leases.
         let next = u64::from_be_bytes(prefix).checked_add(1).map(|next| next.to_be_bytes().to_vec());
         let mut iterator = self.iterate(Column::LeaseKeys, next);
         iterator.seek(prefix);
@@ -222,7 +222,7 @@ impl ReadView for View {
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError> {
         if let KeyRange::Key(key) = range {
             if let Some(kv) = self.version_at(key, at)? {
-                // One key only: there is nothing to break off.
+                // A single key: there is no scan to stop.
                 let (ControlFlow::Continue(()) | ControlFlow::Break(())) = visit(kv);
             }
             return Ok(());

@@ -69,7 +69,7 @@ fn events_agree(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn the_disk_says_what_the_model_says(
+    fn disk_matches_the_model(
         actions in prop::collection::vec(action(), 1..25),
         probe in range(),
         bytes_max in prop_oneof![Just(1usize), Just(500)],

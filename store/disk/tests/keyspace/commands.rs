@@ -33,7 +33,7 @@ pub fn open(dir: &std::path::Path) -> Keyspace {
     Keyspace::open(dir, Options::default()).unwrap()
 }
 
-/// Applies and commits commands as the next log entry: at once, if that can be done.
+/// Applies and commits commands as the next log entry, without blocking if possible.
 pub fn commit(keyspace: &Keyspace, commands: &[Command]) -> Vec<Applied> {
     let view = keyspace.view();
     let applied = apply_all(view.as_ref(), commands).unwrap();
@@ -90,7 +90,7 @@ pub fn everything(view: &dyn ReadView) -> String {
     text
 }
 
-/// A change of users or roles. None turns authentication on, which would refuse nearly all that follows.
+/// A change to users or roles. None enables authentication, which would reject most later commands.
 fn auth_command() -> impl Strategy<Value = AuthCommand> {
     let permission = |(key, kind)| Permission { kind, key, range_end: Bytes::new() };
     let kind = prop::sample::select(vec![PermissionKind::Read, PermissionKind::ReadWrite]);
@@ -117,7 +117,7 @@ pub fn range() -> impl Strategy<Value = KeyRange> {
 }
 
 fn any_put() -> impl Strategy<Value = Put> {
-    // Large ones lie elsewhere.
+    // Large values are not stored inline.
     let value = prop_oneof![5 => "[xyz]{0,3}", 1 => "[xyz]{600}"];
     (key(), value, 0i64..4).prop_map(|(key, value, lease)| Put {
         key,

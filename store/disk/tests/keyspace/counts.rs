@@ -1,4 +1,4 @@
-//! Counts of large ranges are carried on, and stay exact.
+//! Cached counts of large ranges stay exact.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use xebec_store_core::{Command, DeleteRange, KeyRange, Op, Put, ReadView, Revisi
 
 use crate::commands::{commit, open};
 
-/// More keys than it takes for a count to be remembered.
+/// Enough keys for a count to be cached.
 const KEYS: u32 = 2_500;
 
 fn key(number: u32) -> Bytes {
@@ -40,7 +40,7 @@ fn change() -> impl Strategy<Value = Command> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
-    fn counts_that_are_carried_on_are_exact(
+    fn cached_counts_are_exact(
         rounds in prop::collection::vec((prop::collection::vec(change(), 0..20), 0..KEYS, 0i64..30), 1..12),
     ) {
         let dir = tempfile::tempdir().unwrap();

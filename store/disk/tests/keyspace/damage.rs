@@ -1,4 +1,4 @@
-//! A damaged directory is refused with the file named, and never becomes an empty one.
+//! A corrupt directory is rejected with the file named, and is never reset to empty.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -16,18 +16,18 @@ const ROUNDS: usize = 3;
 /// More than a block has: RocksDB ends one at 4 KiB.
 const BLOCK_BYTES_MAX: u64 = 8 * 1024;
 
-/// Bytes of a table that are read at a time after the start.
+/// Bytes of a table verified per step after startup.
 const READ_BYTES: usize = 1_000;
 
 /// The last bytes of a table, which say where the rest is.
 const FOOTER_BYTES: usize = 53;
 
-/// Nothing merges tables in the background while a test looks at them, or copies them.
+/// No background compactions while a test inspects or copies tables.
 fn still() -> Options {
     Options { compacts_inline: true, ..Options::default() }
 }
 
-/// As if there were more than is read through at the start.
+/// As if the directory were too large to verify at startup.
 fn large() -> Options {
     Options { verify_bytes_max: 0, ..still() }
 }
@@ -89,8 +89,8 @@ fn size(path: &Path) -> usize {
     usize::try_from(fs::metadata(path).unwrap().len()).unwrap()
 }
 
-/// Where the properties of a new table begin. Of all blocks before them, which are data, filters and indexes, RocksDB knows
-/// the place; the properties it takes apart before it compares their checksum, and may then not even name the table.
+/// The offset of a new table's properties. RocksDB reports the location of all earlier blocks (data, filters, indexes).
+/// It parses the properties before verifying their checksum, and may then not even name the table.
 fn properties_at(table: &[u8]) -> usize {
     // The first one's name, behind three lengths of a byte each.
     let name = b"rocksdb.";
@@ -102,7 +102,7 @@ fn is_located(named: Option<u64>, offset: usize) -> bool {
     named.is_some_and(|begin| (begin..begin + BLOCK_BYTES_MAX).contains(&(offset as u64)))
 }
 
-/// Fills a directory, damages it and says what the refusal named.
+/// Fills a directory, corrupts it and returns what the error named.
 fn after(damage: impl FnOnce(&Path)) -> (tempfile::TempDir, PathBuf, Option<u64>, String) {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
@@ -174,9 +174,9 @@ fn a_flipped_byte_in_a_tables_footer_is_named_with_its_offset() {
     assert_eq!((file, offset), (table, Some(footer as u64)), "{reason}");
 }
 
-/// Where there is more than `verify_bytes_max`, tables are not read through at the start.
+/// Above `verify_bytes_max`, tables are not verified at startup.
 #[test]
-fn a_flipped_byte_that_nobody_looked_for_is_named_by_every_read_that_meets_it() {
+fn unverified_corruption_is_reported_by_every_read_that_hits_it() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     let (damaged, last) = (KEYS / 2, ROUNDS - 1);
@@ -209,17 +209,17 @@ fn a_flipped_byte_that_nobody_looked_for_is_named_by_every_read_that_meets_it() 
     }
     // All keys of one block, whose checksum covers them together, and no others.
     assert!(unread.contains(&damaged) && unread.len() < KEYS / 2, "{unread:?}");
-    // A list fails, too, and does not leave them out or answer with the versions before.
+    // A list fails too, instead of omitting them or returning older versions.
     let listed = view.scan(&KeyRange::all(), view.current_revision(), &mut |_| ControlFlow::Continue(()));
     assert!(is_named(&listed.unwrap_err()));
-    // And the keyspace tells of it from then on, until it is closed.
+    // The keyspace reports the corruption until it is closed.
     assert!(keyspace.damage().is_some_and(|damage| damage.contains(table.to_str().unwrap())));
     drop((view, keyspace));
     assert_eq!(Keyspace::open(dir.path(), large()).unwrap().damage(), None);
 }
 
 #[test]
-fn a_flipped_byte_that_nobody_reads_is_named_when_tables_are_read_through_after_the_start() {
+fn unread_corruption_is_found_by_background_verification() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path());
     assert!(open(dir.path()).unverified().is_none(), "everything was read at the start");
@@ -264,7 +264,7 @@ fn a_flipped_byte_in_the_manifest_is_named_with_its_offset() {
 }
 
 #[test]
-fn a_truncated_manifest_is_refused_and_not_taken_for_an_older_state() {
+fn truncated_manifest_is_rejected_and_not_treated_as_older_state() {
     for part in [0, 1, 2, 3] {
         let (_dir, file, offset, _) = after(|dir| {
             let path = manifest(dir);
@@ -297,12 +297,12 @@ fn a_flipped_byte_in_current_or_the_marker_is_named() {
 }
 
 #[test]
-fn a_keyspace_behind_its_promise_is_refused() {
+fn keyspace_behind_its_durable_position_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1")]);
     drop(keyspace);
-    // The database of an earlier time under the marker of a later one.
+    // An older database under a newer marker.
     let old = dir.path().join("old");
     fs::create_dir(&old).unwrap();
     for path in files(dir.path(), |_| true) {
@@ -324,16 +324,16 @@ fn a_keyspace_behind_its_promise_is_refused() {
     assert!(reason.contains("durable") || reason.contains("truncated"), "{reason}");
 }
 
-/// A crash leaves living tables that the marker does not know: RocksDB made them in its own time. RocksDB alone would
-/// overlook a damaged filter, and take damaged properties for missing ones (seed 50 of the simulator).
+/// A crash leaves live tables from background work that are not in the marker. RocksDB alone would miss a corrupt
+/// filter and treat corrupt properties as missing (simulator seed 50).
 #[test]
-fn a_flipped_byte_in_a_table_that_nobody_vouched_for_is_named() {
+fn corruption_in_a_table_without_a_recorded_checksum_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let crashed = tempfile::tempdir().unwrap();
     let keyspace = Keyspace::open(dir.path(), still()).unwrap();
     let commands: Vec<_> = (0..200).map(|index| put(&format!("key{index}"), &"v".repeat(40))).collect();
     commit(&keyspace, &commands);
-    // Flushes, and vouches for nothing.
+    // Flushes without recording checksums.
     keyspace.checkpoint(&dir.path().join("checkpoint")).unwrap();
     let marker = fs::read(dir.path().join("KEYSPACE")).unwrap();
     let is_known = |name: &str| marker.windows(name.len()).any(|window| window == name.as_bytes());
@@ -350,7 +350,7 @@ fn a_flipped_byte_in_a_table_that_nobody_vouched_for_is_named() {
         for offset in (0..bytes.len()).step_by((bytes.len() / 60).max(1)) {
             flip(&table, offset);
             let (file, found, reason) = refused(crashed.path());
-            // Of damaged properties RocksDB says only that they are.
+            // For corrupt properties RocksDB names no location.
             let is_suspect = reason.contains(table.file_name().unwrap().to_str().unwrap());
             assert!(file == table || is_suspect, "offset {offset} of {}: {} {reason}", bytes.len(), file.display());
             assert!(offset >= properties_at || is_located(found, offset), "offset {offset}: {found:?} {reason}");

@@ -1,4 +1,4 @@
-//! The keyspace on disk: that it says what the model says, survives, and refuses damage.
+//! The on-disk keyspace: it matches the model, recovers from crashes, and rejects corruption.
 #![allow(clippy::unwrap_used, reason = "a test; clippy exempts only functions marked as such")]
 
 mod agreement;

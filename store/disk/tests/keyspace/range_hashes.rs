@@ -1,4 +1,4 @@
-//! What members have in common adds up to the same at all of them, and to something else where any of it was changed.
+//! Range hashes are equal on all members, and differ if any replicated record is changed.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ fn everything(keyspace: &Keyspace) -> RangeHashes {
     sums(keyspace, &HashRange::default())
 }
 
-/// The whole state in stretches of a few records.
+/// The whole state in ranges of a few records.
 fn in_pieces(keyspace: &Keyspace) -> Vec<HashRange> {
     let view = keyspace.view();
     let (mut stretches, mut from) = (Vec::new(), ScanCursor::default());
@@ -35,7 +35,7 @@ fn in_pieces(keyspace: &Keyspace) -> Vec<HashRange> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(20))]
     #[test]
-    fn neither_portions_nor_cleaning_nor_a_checkpoint_make_a_difference(
+    fn hashes_do_not_depend_on_batching_gc_or_checkpoints(
         commands in prop::collection::vec(command(), 1..60),
         portion in 1usize..7,
         steps in prop::collection::vec(any::<bool>(), 60),
@@ -97,7 +97,7 @@ fn fill(keyspace: &Keyspace) {
     }
 }
 
-/// Changes the first record of a column family that has `text` in it, behind the keyspace's back.
+/// Modifies the first record containing `text` in a column family, bypassing the keyspace.
 pub fn tamper(dir: &Path, column: &str, text: &str, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
     let (database, options) = (dir.join("db-1"), rocksdb::Options::default());
     let columns = rocksdb::DB::list_cf(&options, &database).unwrap();
@@ -122,9 +122,9 @@ fn replace(bytes: &mut [u8], from: &[u8], to: &[u8]) {
 type Change = fn(&mut Vec<u8>, &mut Vec<u8>);
 
 #[test]
-fn whatever_is_changed_is_named_and_lies_in_one_stretch() {
+fn any_change_is_named_and_lies_in_one_range() {
     let changes: [(&str, &str, Change, &str); 11] = [
-        // A living value, older than the compaction, that is in no other place.
+        // A live value older than the compaction that is stored nowhere else.
         ("by_revision", "large", |_, value| *value.last_mut().unwrap() ^= 1, "history"),
         // Others as old: one that lives, and two that have been replaced and deleted since.
         ("by_revision", "small", |_, value| *value.last_mut().unwrap() ^= 1, "history"),
@@ -158,7 +158,7 @@ fn whatever_is_changed_is_named_and_lies_in_one_stretch() {
 }
 
 #[test]
-fn a_command_that_reads_a_changed_value_comes_to_another_digest() {
+fn command_that_reads_a_corrupt_value_changes_the_digest() {
     let dirs = tempfile::tempdir().unwrap();
     let (sound, dir) = (open(&dirs.path().join("sound")), dirs.path().join("changed"));
     fill(&sound);
@@ -176,7 +176,7 @@ fn a_command_that_reads_a_changed_value_comes_to_another_digest() {
 }
 
 #[test]
-fn a_key_that_another_lease_knows_of_is_found_offline() {
+fn key_attached_to_the_wrong_lease_is_found_offline() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     fill(&keyspace);
@@ -187,7 +187,7 @@ fn a_key_that_another_lease_knows_of_is_found_offline() {
 }
 
 #[test]
-fn a_marked_commit_is_handed_out_once_and_stays_as_it_was() {
+fn marked_commit_is_taken_once_and_does_not_change() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1")]);
@@ -202,7 +202,7 @@ fn a_marked_commit_is_handed_out_once_and_stays_as_it_was() {
 }
 
 #[test]
-fn first_members_that_know_each_other_by_other_names_have_the_same() {
+fn hashes_ignore_differing_names_of_initial_members() {
     let dirs = tempfile::tempdir().unwrap();
     let sums = ["a, m1.example, m2.example", "m0.example, b, m2.example"].map(|membership| {
         let keyspace = open(&dirs.path().join(membership));
@@ -214,7 +214,7 @@ fn first_members_that_know_each_other_by_other_names_have_the_same() {
 }
 
 #[test]
-fn stretches_are_short_where_keys_are_long_unless_all_begin_alike() {
+fn ranges_are_short_for_long_keys_unless_they_share_a_prefix() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let long = "x".repeat(2_000);
@@ -227,7 +227,7 @@ fn stretches_are_short_where_keys_are_long_unless_all_begin_alike() {
 }
 
 #[test]
-fn versions_that_await_their_removal_are_in_no_stretch() {
+fn versions_awaiting_removal_are_not_hashed() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     // As many as have no waypoint.
@@ -240,7 +240,7 @@ fn versions_that_await_their_removal_are_in_no_stretch() {
 }
 
 #[test]
-fn stretches_are_short_where_old_versions_are_looked_up() {
+fn ranges_are_short_where_old_versions_are_looked_up() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &(0..100).map(|key| put(&key.to_string(), "value")).collect::<Vec<_>>());

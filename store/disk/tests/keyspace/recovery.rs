@@ -8,12 +8,12 @@ use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CatchUp, Checkpoint, Compacti
 
 use crate::commands::{at, bytes, commit, compact, delete, everything, open, put, read, value};
 
-/// Times a copy is begun again because RocksDB's background work took a file away meanwhile.
+/// Attempts to copy while RocksDB's background work deletes files.
 const COPY_TRIES_MAX: usize = 100;
 
 /// Copies a directory as a crash would leave it: what is in memory is lost.
 fn crash_copy(from: &Path, to: &Path) {
-    // A crash sees all files at one moment. A copy does not, so one that a file vanished under proves nothing.
+    // A crash sees all files at one instant. A copy does not, so it is invalid if a file vanished meanwhile.
     for _ in 0..COPY_TRIES_MAX {
         match copy(from, to) {
             Ok(()) => return,
@@ -90,7 +90,7 @@ fn users_and_tokens_survive_a_close_and_travel_with_checkpoints() {
 }
 
 #[test]
-fn after_a_crash_the_keyspace_is_whole_at_or_behind_its_last_commit_and_never_behind_its_promise() {
+fn crash_recovery_is_consistent_and_reaches_the_durable_position() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     assert_eq!(keyspace.durable_position(), None);
@@ -105,7 +105,7 @@ fn after_a_crash_the_keyspace_is_whole_at_or_behind_its_last_commit_and_never_be
     assert_eq!(recovered.durable_position(), Some(at(1)));
     assert_eq!(recovered.view().current_revision(), Revision(2));
     assert_eq!(value(&recovered, "a"), Some(bytes("1")));
-    // Raft applies the rest again and comes to the same.
+    // Raft replays the rest and reaches the same state.
     commit(&recovered, &[put("a", "2")]);
     assert_eq!(everything(recovered.view().as_ref()), everything(keyspace.view().as_ref()));
 }
@@ -134,7 +134,7 @@ fn commits_out_of_order_are_refused() {
 }
 
 #[test]
-fn a_view_stays_as_it_was_and_does_not_hold_up_writers() {
+fn view_is_immutable_and_does_not_block_writers() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1"), put("b", "1")]);
@@ -257,14 +257,14 @@ fn an_interrupted_install_leaves_the_old_keyspace() {
 }
 
 #[test]
-fn a_checkpoint_that_is_not_what_it_says_is_refused_with_the_file_named() {
+fn corrupt_checkpoint_is_rejected_with_the_file_named() {
     let dir = tempfile::tempdir().unwrap();
     let (_source, checkpoint) = checkpointed(dir.path());
     let from = dir.path().join("checkpoint");
     let target = open(&dir.path().join("target"));
     commit(&target, &[put("z", "kept")]);
     let table = checkpoint.files.iter().position(|file| file.name.ends_with(".sst")).unwrap();
-    // Tables were compared by whoever received them.
+    // The receiver has verified the tables.
     let manifest = checkpoint.files.iter().position(|file| file.name.starts_with("MANIFEST-")).unwrap();
     type Damage<'a> = Box<dyn Fn(&mut Checkpoint) + 'a>;
     let damages: Vec<Damage<'_>> = vec![
@@ -317,7 +317,7 @@ fn what_was_hashed_before_a_compaction_keeps_its_hash() {
     commit(&keyspace, &[compact(4)]);
     while keyspace.compact_step().unwrap() != CompactionStep::Done {}
     assert_eq!(keyspace.hash_kv(Revision(4)).unwrap(), before);
-    // What is hashed anew leaves out what is gone, and says since when.
+    // A new hash omits compacted versions and reports the compact revision.
     let after = keyspace.hash_kv(Revision(0)).unwrap();
     assert_eq!((after.hash_revision, after.compact_revision), (Revision(5), Revision(4)));
     drop(keyspace);

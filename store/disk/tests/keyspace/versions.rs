@@ -1,4 +1,4 @@
-//! The history: in order of revision, as snapshots and hashes read it, and key by key, as reads of the past do.
+//! The history: in revision order for snapshots and hashes, and per key for historical reads.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -38,7 +38,7 @@ fn fill(keyspace: &Keyspace) -> Vec<Write> {
     applied.into_iter().flat_map(|applied| applied.writes).collect()
 }
 
-/// What is to be visited of these writes.
+/// The versions expected from these writes.
 fn kept(writes: &[Write], compacted: Revision) -> Vec<Version> {
     let (mut versions, mut ends) = (Vec::new(), HashMap::new());
     // Backwards, so that it is known what ended a version.
@@ -84,7 +84,7 @@ fn assert_same(found: &[Version], expected: &[Version]) {
 }
 
 #[test]
-fn every_change_is_visited_in_order_with_its_own_version_until_the_visitor_breaks_off() {
+fn versions_are_visited_in_order_until_the_visitor_breaks() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let expected = kept(&fill(&keyspace), Revision(0));
@@ -96,7 +96,7 @@ fn every_change_is_visited_in_order_with_its_own_version_until_the_visitor_break
 }
 
 #[test]
-fn a_history_is_the_same_however_much_of_what_was_compacted_is_removed() {
+fn history_does_not_depend_on_gc_progress() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let writes = fill(&keyspace);
@@ -112,7 +112,7 @@ fn a_history_is_the_same_however_much_of_what_was_compacted_is_removed() {
 }
 
 #[test]
-fn commits_and_further_compactions_go_on_in_the_pauses_of_a_step() {
+fn commits_and_compactions_proceed_while_a_step_pauses() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let mut writes = fill(&keyspace);
@@ -137,7 +137,7 @@ fn commits_and_further_compactions_go_on_in_the_pauses_of_a_step() {
 }
 
 #[test]
-fn a_view_visits_its_own_history_whatever_happens_later() {
+fn view_history_is_unaffected_by_later_changes() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let expected = kept(&fill(&keyspace), Revision(0));
@@ -149,7 +149,7 @@ fn a_view_visits_its_own_history_whatever_happens_later() {
     assert_same(&visited(&view, usize::MAX), &expected);
 }
 
-/// One key that is written and deleted again and again, so that its lives have several waypoints or none.
+/// One key that is repeatedly written and deleted, so that its generations have several waypoints or none.
 fn live_often(keyspace: &Keyspace) {
     let mut commands = Vec::new();
     for puts in [100, 1, 33, 0, 64, 31, 40] {
@@ -161,7 +161,7 @@ fn live_often(keyspace: &Keyspace) {
 }
 
 #[test]
-fn every_moment_of_a_key_that_lived_often_can_be_read_until_it_is_compacted() {
+fn every_revision_of_a_recreated_key_is_readable_until_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     live_often(&keyspace);
@@ -201,7 +201,7 @@ fn every_moment_of_a_key_that_lived_often_can_be_read_until_it_is_compacted() {
 }
 
 #[test]
-fn a_key_that_one_transaction_ends_twice_was_there_before() {
+fn key_deleted_twice_in_one_transaction_is_readable_before_it() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     let delete = || Op::DeleteRange(DeleteRange { range: KeyRange::Key(bytes("k")), prev_kv: false });
@@ -216,7 +216,7 @@ fn a_key_that_one_transaction_ends_twice_was_there_before() {
 }
 
 #[test]
-fn a_missing_version_is_named_to_whoever_needs_it() {
+fn missing_version_is_reported_to_readers_that_need_it() {
     let dir = tempfile::tempdir().unwrap();
     let keyspace = open(dir.path());
     commit(&keyspace, &[put("a", "1"), put("a", "lost"), put("a", "3"), put("a", "4")]);
