@@ -1,8 +1,8 @@
-//! How far the log was known to be committed: a hint that costs no fsync.
+//! A hint of the commit index, written without fsync.
 //!
-//! `committed` is overwritten in place, behind every group of entries. After a crash of the process it is as old as the last group;
-//! after a power failure it may be older or unreadable, and is then passed over. It is never ahead of what was synced here, so a log
-//! that ends before it has been cut.
+//! `committed` is overwritten in place after every group of entries. After a process crash it is as recent as the last
+//! group. After a power failure it may be older, or unreadable and then ignored. It never exceeds the locally synced
+//! index, so a log that ends before it has been truncated.
 //!
 //! ```text
 //! index u64 | marker length u32 | marker | crc32c of all before u32
@@ -31,7 +31,7 @@ pub(crate) struct CommitHint {
 }
 
 impl CommitHint {
-    /// Opens the file and reads what it says, if it is whole.
+    /// Opens the file and reads the hint, if it is intact.
     pub fn open(files: &dyn Files, dir: &Path) -> Result<(Self, Option<Committed>), LogError> {
         let path = dir.join(NAME);
         let found = match files.read(&path) {

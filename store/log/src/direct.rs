@@ -1,8 +1,8 @@
-//! Writes past the page cache.
+//! Direct I/O for log appends.
 //!
-//! Through it, an entry's fsync has to look for what is dirty, and to mark it while it is written and again afterwards. Over zeros that lie
-//! ready the disk can take the entry as it is, in one call: 5 % less processor time for a put of a single client, and 8 % more puts
-//! (three members on two cores, ext4 on a virtual disk, 2026-12-21).
+//! With buffered I/O, an entry's fsync must find the dirty pages and mark them before and after writeback. Over
+//! pre-zeroed space, a direct write takes one system call: 5% less CPU time per put with a single client, and 8% more
+//! puts (three members on two cores, ext4 on a virtual disk).
 
 use std::{
     fs,
@@ -19,41 +19,41 @@ use nix::{
     sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs},
 };
 
-/// What is written past the page cache begins and ends at multiples of so many bytes, in the file and in memory. No common disk has larger
-/// blocks, and one that has refuses.
+/// The alignment of direct writes, in the file and in memory. No common disk has larger blocks, and one that does
+/// rejects the write.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// Zeros that begin at a multiple of [`BLOCK_BYTES`] in memory.
+/// Zeros aligned to [`BLOCK_BYTES`] in memory.
 #[repr(align(4096))]
 struct Zeros([u8; 16 * BLOCK_BYTES]);
 static ZEROS: Zeros = Zeros([0; _]);
 
-/// More than this at once goes through the page cache: the copy into blocks would cost more than the way saves.
+/// Larger writes are buffered, since copying into aligned blocks would cost more than direct I/O saves.
 const WRITE_BYTES_MAX: usize = 256 * 1024;
 
-/// Whether the disk wants other blocks, or has no way past the page cache at all.
+/// Whether the disk requires another alignment or does not support direct I/O.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
-/// The zeros that were written ahead in a file, and the way past the page cache to write over them.
+/// A file's pre-zeroed region, and a direct I/O handle for overwriting it.
 #[derive(Debug)]
 pub(crate) struct Direct {
     file: fs::File,
-    /// Nobody has written here since.
+    /// The region that is still zero.
     zeros: Range<u64>,
-    /// The bytes between the beginning of the block that the zeros begin in, and the zeros.
+    /// The bytes of the partial block before the zeros.
     begun: Vec<u8>,
-    /// The last write's blocks, with room to let them begin at a multiple of [`BLOCK_BYTES`]: kept so that no other memory is needed.
+    /// The reusable write buffer, with slack for alignment to [`BLOCK_BYTES`].
     blocks: Vec<u8>,
 }
 
 impl Direct {
-    /// For zeros that were just written to a file.
+    /// Opens a handle for a region that was just zeroed.
     ///
     /// # Errors
-    /// The operating system's, among them that the file system has no such way, or none that is known to end on the disk: over a network or
-    /// FUSE, who is at the other end may not care that the write was to be durable.
+    /// An I/O error, also if the file system does not support direct I/O or is not known to make it durable: a network
+    /// or FUSE server may ignore the sync flag.
     pub fn open(file: &fs::File, zeros: Range<u64>) -> io::Result<Self> {
         let kind = fstatfs(file)?.filesystem_type();
         if ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind) {
@@ -63,13 +63,13 @@ impl Direct {
         let mut begun = vec![0; begun_bytes as usize];
         file.read_exact_at(&mut begun, zeros.start - begun_bytes)?;
         let flags = OFlag::O_DIRECT | OFlag::O_DSYNC;
-        // By its descriptor: its name may be another file's by now.
+        // Reopen by descriptor, since the path may now name another file.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let file = fs::OpenOptions::new().write(true).custom_flags(flags.bits()).open(path)?;
         Ok(Self { file, zeros, begun, blocks: Vec::new() })
     }
 
-    /// Takes note of more zeros; false if they do not follow the others.
+    /// Extends the zeroed region; false if the new zeros are not adjacent.
     pub fn extend(&mut self, zeros: &Range<u64>) -> bool {
         let follow = zeros.start == self.zeros.end;
         if follow {
@@ -78,11 +78,11 @@ impl Direct {
         follow
     }
 
-    /// Writes zeros, if they are whole blocks, and says where they end: the rest is the caller's. In the page cache each would take a page,
-    /// which the entry that is written over it has to throw out again.
+    /// Writes whole blocks of zeros and returns where they end; the caller writes the rest. Buffered zeros would fill
+    /// page cache that each later direct write has to invalidate.
     ///
     /// # Errors
-    /// The operating system's.
+    /// On an I/O error.
     pub fn write_zeros(&mut self, zeros: Range<u64>) -> io::Result<u64> {
         if ![zeros.start, zeros.end].iter().all(|at| at.is_multiple_of(BLOCK_BYTES as u64)) {
             return Ok(zeros.start);
@@ -96,13 +96,13 @@ impl Direct {
         }
     }
 
-    /// Whether this can be written here: at the first of the zeros, and in blocks that have nothing else behind it.
+    /// Whether this write starts at the zeroed region and its padded blocks overwrite only zeros.
     pub fn takes(&self, bytes: &[u8], offset: u64) -> bool {
         let end = (offset + bytes.len() as u64).next_multiple_of(BLOCK_BYTES as u64);
         bytes.len() <= WRITE_BYTES_MAX && offset == self.zeros.start && end <= self.zeros.end
     }
 
-    /// Takes note of what was written in another way; false if it was not over the first of the zeros.
+    /// Accounts for a buffered write; false if it did not start at the zeroed region.
     pub fn pass(&mut self, bytes: &[u8], offset: u64) -> bool {
         let end = offset + bytes.len() as u64;
         if offset != self.zeros.start || end > self.zeros.end {
@@ -117,10 +117,10 @@ impl Direct {
         true
     }
 
-    /// Writes over the first of the zeros, durably. What was written otherwise and not synced is not made so.
+    /// Durably writes at the start of the zeroed region. Earlier buffered writes are not synced by it.
     ///
     /// # Errors
-    /// The operating system's; [`io::ErrorKind::InvalidInput`] if the disk wants other blocks.
+    /// On an I/O error; [`io::ErrorKind::InvalidInput`] if the disk requires another alignment.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let written = self.begun.len() + bytes.len();
         let length = written.next_multiple_of(BLOCK_BYTES);

@@ -1,11 +1,11 @@
-//! How long something takes, counted by anybody at any time.
+//! A thread-safe latency histogram.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-/// Counts of durations up to bounds that double, as etcd's histograms of disks and peers have them.
+/// A histogram with doubling bucket bounds, like etcd's disk and peer histograms.
 #[derive(Debug)]
 pub struct Durations {
     first_bound: Duration,
@@ -14,31 +14,31 @@ pub struct Durations {
     micros: AtomicU64,
 }
 
-/// What was counted up to some moment.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DurationCounts {
-    /// Upper bounds in seconds, and how many lie below each but above the one before.
+    /// Upper bounds in seconds, with non-cumulative counts.
     pub buckets: Vec<(f64, u64)>,
-    /// All, those above the last bound included.
+    /// The total count, including values above the last bound.
     pub count: u64,
     /// Their sum, in seconds.
     pub sum_seconds: f64,
 }
 
 impl Durations {
-    /// Of disks: from 1 ms to 8 s (etcd `server/storage/wal/metrics.go`).
+    /// For disk operations: 1 ms to 8 s (etcd `server/storage/wal/metrics.go`).
     #[must_use]
     pub fn of_disk() -> Self {
         Self::doubling(Duration::from_millis(1), 14)
     }
 
-    /// Of round trips between members: from 0.1 ms to 3.3 s (etcd `server/etcdserver/api/rafthttp/metrics.go`).
+    /// For peer round trips: 0.1 ms to 3.3 s (etcd `server/etcdserver/api/rafthttp/metrics.go`).
     #[must_use]
     pub fn of_round_trips() -> Self {
         Self::doubling(Duration::from_micros(100), 16)
     }
 
-    /// Of snapshots on their way between members: from 0.1 to 51 s (etcd `server/etcdserver/api/rafthttp/metrics.go`).
+    /// For snapshot transfers: 0.1 to 51 s (etcd `server/etcdserver/api/rafthttp/metrics.go`).
     #[must_use]
     pub fn of_snapshots() -> Self {
         Self::doubling(Duration::from_millis(100), 10)
@@ -49,7 +49,7 @@ impl Durations {
         Self { first_bound, buckets, count: AtomicU64::new(0), micros: AtomicU64::new(0) }
     }
 
-    /// Counts one.
+    /// Records a duration.
     pub fn observe(&self, took: Duration) {
         let bounds = std::iter::successors(Some(self.first_bound), |bound| Some(*bound * 2));
         if let Some((bucket, _)) = self.buckets.iter().zip(bounds).find(|(_, bound)| took <= *bound) {
@@ -59,7 +59,7 @@ impl Durations {
         self.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// What was counted.
+    /// The current counts.
     #[must_use]
     pub fn counts(&self) -> DurationCounts {
         let bounds = std::iter::successors(Some(self.first_bound), |bound| Some(*bound * 2));

@@ -19,6 +19,6 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
     /// A message saying what is wrong with the bytes.
     fn decode(bytes: Bytes) -> Result<Self, String>;
 
-    /// Bytes this entry occupies in memory, roughly; bounds the tail cache.
+    /// The approximate size of this entry in memory; bounds the tail cache.
     fn weight_bytes(&self) -> usize;
 }

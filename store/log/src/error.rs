@@ -1,4 +1,4 @@
-//! Why the log could not do something.
+//! Raft log errors.
 
 use std::{
     io,
@@ -6,8 +6,8 @@ use std::{
     sync::Arc,
 };
 
-/// Failures of the Raft log. After a failed write the log refuses all further writes: what the disk holds is then
-/// unknown (an fsync must not be retried).
+/// A Raft log error. After a failed write the log rejects all further writes, since the on-disk state is then unknown
+/// (an fsync must not be retried).
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
     /// An operating system call failed.
@@ -19,17 +19,17 @@ pub enum LogError {
         #[source]
         source: Arc<io::Error>,
     },
-    /// Synced data is damaged. Nothing was changed on disk.
+    /// Synced data is corrupt. Nothing was modified.
     #[error("{}: offset {offset}: {reason}", path.display())]
     Corrupt {
-        /// The damaged file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Byte offset of the damage.
+        /// The byte offset of the corruption.
         offset: u64,
         /// What is wrong.
         reason: String,
     },
-    /// A segment that must exist does not.
+    /// A required segment is missing.
     #[error("{}: segment with entry {index} is missing", dir.display())]
     MissingSegment {
         /// The log's directory.
@@ -37,7 +37,7 @@ pub enum LogError {
         /// First entry that cannot be found.
         index: u64,
     },
-    /// The log ends before entries that were committed, and no snapshot covers them: it was cut.
+    /// The log ends before committed entries that no snapshot covers: it was truncated.
     #[error("{}: the log ends at entry {last}, but entry {committed} was committed", dir.display())]
     Cut {
         /// The log's directory.
@@ -53,7 +53,7 @@ pub enum LogError {
         /// The log's directory.
         dir: PathBuf,
     },
-    /// The caller broke the contract: entries must follow each other.
+    /// The caller appended non-consecutive entries.
     #[error("entry {got} appended where {want} was expected")]
     NotConsecutive {
         /// Index expected.

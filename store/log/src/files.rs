@@ -1,4 +1,4 @@
-//! What the log needs of the machine: files, and a thread to write them. A simulated disk can stand in for both.
+//! The log's file system and writer thread abstractions, which the simulator replaces.
 
 use std::{
     fmt,
@@ -14,28 +14,28 @@ use parking_lot::Mutex;
 
 use crate::direct::{Direct, is_refusal};
 
-/// Modes of what a member keeps, which may be anybody's secrets: nobody else on the machine reads it (etcd `client/pkg/fileutil`,
-/// `PrivateDirMode` and `PrivateFileMode`).
+/// Owner-only modes, since the data may contain secrets (etcd `client/pkg/fileutil`, `PrivateDirMode` and
+/// `PrivateFileMode`).
 pub const PRIVATE_DIR_MODE: u32 = 0o700;
 const PRIVATE_FILE_MODE: u32 = 0o600;
 
-/// What keeps a lock file locked.
+/// A guard that holds a file lock.
 pub type Lock = Box<dyn Send + Sync>;
 
-/// A file system, and whoever works on it. Errors are the operating system's.
+/// A file system and the thread that writes to it. Errors are the operating system's.
 #[allow(clippy::missing_errors_doc, reason = "documented on the trait")]
 pub trait Files: fmt::Debug + Send + Sync + 'static {
-    /// Makes a directory and those above it.
+    /// Creates a directory and its parents.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
     /// The paths in a directory, in any order.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
-    /// A whole file.
+    /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// Makes an empty file, or empties the one that is there.
+    /// Creates or truncates a file.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
-    /// Opens a file as it is; `create` makes it if it is missing.
+    /// Opens a file without truncating it; `create` creates it if missing.
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn File>>;
-    /// Gives a file another name, in place of what has that name.
+    /// Renames a file, replacing the target.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -43,14 +43,14 @@ pub trait Files: fmt::Debug + Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Locks a file against other processes; `None` if another one holds it.
     fn lock(&self, path: &Path) -> io::Result<Option<Lock>>;
-    /// Lets the writer work, on a thread of its own if the file system is a real one.
+    /// Starts the writer, on its own thread if the file system is real.
     fn start(&self, writer: Box<dyn Work>) -> io::Result<Option<JoinHandle<()>>>;
-    /// Passes on the news that what was synced before is on disk. A simulated disk, whose `sync` returns ahead of the
-    /// simulated time, holds them back until then.
+    /// Delivers the completion of earlier syncs. A simulated disk, whose `sync` returns ahead of simulated time, delays
+    /// it until then.
     fn report(&self, news: Box<dyn FnOnce() + Send>) {
         news();
     }
-    /// The log's user stops: what waits for something to change, such as for room on a full disk, fails from now on.
+    /// Called at shutdown: blocked operations, such as writes waiting for disk space, fail from now on.
     fn stop_waiting(&self) {}
 }
 
@@ -61,14 +61,15 @@ pub trait File: fmt::Debug + Send + Sync {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Fills `bytes` from `offset`.
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Cuts or lengthens the file.
+    /// Truncates or extends the file.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
-    /// Writes zeros from `from` to `to`, where nothing is yet, and makes them durable with all that was written before. What is
-    /// written over them later needs no new blocks and no new length, so that its sync has half as much to do. For speed only:
-    /// it neither waits for room nor touches what is kept in reserve.
+    /// Preallocates `from..to` with zeros and syncs the file. Later writes there need no block allocation or size
+    /// update, which halves the work of their sync. An optimization only: it neither waits for space nor uses the
+    /// reserve.
     fn prepare(&self, from: u64, to: u64) -> io::Result<()>;
-    /// Writes `bytes` at `offset`, over prepared zeros, and makes just them durable, on a shorter way than [`File::write_all_at`] and
-    /// [`File::sync_data`]; false if there is none here, and then nothing was written. For speed only.
+    /// Durably writes `bytes` at `offset` over preallocated zeros, faster than [`File::write_all_at`] and
+    /// [`File::sync_data`]. Only these bytes are synced. Returns false, having written nothing, if unsupported. An
+    /// optimization only.
     fn write_prepared(&self, _bytes: &[u8], _offset: u64) -> io::Result<bool> {
         Ok(false)
     }
@@ -78,36 +79,36 @@ pub trait File: fmt::Debug + Send + Sync {
     fn sync_all(&self) -> io::Result<()>;
 }
 
-/// The log's writer, as whoever lets it work sees it.
+/// The log's writer, as seen by the thread or simulator that drives it.
 pub trait Work: Send {
-    /// Works until the log is closed, waiting for commands.
+    /// Processes commands until the log is closed.
     fn run(&mut self);
-    /// Does what is queued, without waiting; false once the log is closed.
+    /// Processes queued commands without waiting; false once the log is closed.
     fn run_queued(&mut self) -> bool;
 }
 
-/// Makes a directory and those above it, for this user only.
+/// Creates a directory and its parents with owner-only permissions.
 ///
 /// # Errors
-/// The operating system's.
+/// On an I/O error.
 pub fn create_private_dirs(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(PRIVATE_DIR_MODE).create(dir)
 }
 
-/// Makes an empty file that only this user can read, or empties the one that is there.
+/// Creates or truncates a file with owner-only permissions.
 ///
 /// # Errors
-/// The operating system's.
+/// On an I/O error.
 pub fn create_private(path: &Path) -> io::Result<fs::File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(PRIVATE_FILE_MODE).open(path)
 }
 
-/// Makes a directory and those above it, for this user only, and durably: a directory whose name was not synced where it lies is
-/// lost with all that was synced in it, however carefully. The name of `dir` itself is synced even if it is there, for whoever made
-/// it may have died.
+/// Durably creates a directory and its parents with owner-only permissions. A directory whose entry in its parent is
+/// not synced can be lost with all its synced contents. The entry of `dir` is synced even if it exists, since its
+/// creator may have crashed.
 ///
 /// # Errors
-/// A directory cannot be made or synced.
+/// If a directory cannot be created or synced.
 pub fn make_dirs(dir: &Path) -> io::Result<()> {
     let holder = |dir: &Path| match dir.parent() {
         Some(parent) if parent.as_os_str().is_empty() => PathBuf::from("."),
@@ -123,7 +124,7 @@ pub fn make_dirs(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The machine's own files.
+/// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LocalFiles;
 
@@ -179,11 +180,11 @@ impl Files for LocalFiles {
     }
 }
 
-/// A file of the machine's.
+/// A local file.
 #[derive(Debug)]
 struct LocalFile {
     file: fs::File,
-    /// The way past the page cache. `None` where no zeros lie ready, and where the file system has none.
+    /// The direct I/O handle. `None` without preallocated zeros or file system support.
     direct: Mutex<Option<Direct>>,
 }
 
@@ -226,7 +227,7 @@ impl File for LocalFile {
     }
 
     fn prepare(&self, from: u64, to: u64) -> io::Result<()> {
-        // Page by page: of larger pieces the kernel makes larger pages, and takes each for written as a whole with every entry.
+        // One page per write: larger writes make the kernel use large folios, and each entry would dirty a whole one.
         const ZEROS: &[u8] = &[0; 4096];
         let mut direct = self.direct.lock();
         let mut at = direct.as_mut().map_or(Ok(from), |ready| ready.write_zeros(from..to))?;
@@ -237,7 +238,7 @@ impl File for LocalFile {
         }
         self.file.sync_data()?;
         if !direct.as_mut().is_some_and(|ready| ready.extend(&(from..to))) {
-            // Without it everything goes through the page cache, which every file system has.
+            // Without it, all writes are buffered, which every file system supports.
             *direct = Direct::open(&self.file, from..to).ok();
         }
         Ok(())
@@ -260,7 +261,7 @@ mod tests {
 
     use super::*;
 
-    /// What the log does to a segment.
+    /// An operation on a segment.
     #[derive(Clone, Debug)]
     enum Step {
         Append(usize),
@@ -280,7 +281,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn a_file_has_what_was_written_whichever_way_it_went(steps in prop::collection::vec(step(), 1..40)) {
+        fn file_contents_are_the_same_with_direct_and_buffered_writes(steps in prop::collection::vec(step(), 1..40)) {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("file");
             let file = LocalFiles.create(&path).unwrap();
@@ -296,7 +297,7 @@ mod tests {
                     }
                     Step::Prepare(length) => {
                         let from = prepared.max(written.len() as u64);
-                        // Most end with a block, as the log's do.
+                        // Most end on a block boundary, as in the log.
                         prepared = (from + length).next_multiple_of(if length % 4 == 0 { 1 } else { 4096 });
                         file.prepare(from, prepared).unwrap();
                         prop_assert_eq!(fs::metadata(&path).unwrap().len(), prepared);
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_made_is_for_its_owner_only() {
+    fn created_files_and_directories_are_owner_only() {
         let dir = tempfile::tempdir().unwrap();
         let (above, below) = (dir.path().join("a"), dir.path().join("a/b"));
         make_dirs(&below).unwrap();

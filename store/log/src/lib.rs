@@ -1,10 +1,11 @@
-//! The Raft log on disk: sequential segment files of our own.
+//! The on-disk Raft log: sequential segment files.
 //!
-//! A log is a directory. `state` holds the vote and what was purged (replaced atomically); each `*.seg` file holds
-//! consecutive entries. One thread writes: whatever was appended while the last fsync ran goes into the next write and
-//! shares one fsync. [`Log::append`] returns as soon as the entries are readable and reports the flush later.
+//! A log is a directory. `state` holds the vote and the purge point, and is replaced atomically; each `*.seg` file
+//! holds consecutive entries. One thread writes, with group commit: entries appended during an fsync share the next
+//! write and fsync. [`Log::append`] returns as soon as the entries are readable and reports the flush later.
 //!
-//! A B-tree (RocksDB, bbolt) would write every entry twice and compact what is deleted in order anyway.
+//! A general-purpose engine (RocksDB, bbolt) would write every entry twice and compact data that is deleted in order
+//! anyway.
 //!
 //! Invariant: an entry whose callback reported success is found by every later [`Log::open`], or the open fails and
 //! names the file and the offset.

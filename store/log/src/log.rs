@@ -26,13 +26,13 @@ use crate::{
     writer::Writer,
 };
 
-/// Times a read is tried again because a truncation ran meanwhile.
+/// Attempts for a read that races with a truncation.
 const READ_ATTEMPTS_MAX: usize = 3;
 
-/// Where the log lives and how large its parts may grow.
+/// The log's directory and size limits.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// The log's directory; made if it does not exist.
+    /// The log's directory; created if missing.
     pub dir: PathBuf,
     /// A new segment begins above this size, in bytes.
     pub segment_bytes_max: u64,
@@ -48,9 +48,9 @@ impl LogOptions {
     }
 }
 
-/// The Raft log. Clones share it; the last one dropped stops the writer after what was queued.
+/// The Raft log. Clones share it; dropping the last one stops the writer once the queue is drained.
 ///
-/// Writes must come from one caller at a time (openraft's core serializes them); reads may come from anywhere.
+/// Writes must be serialized (openraft's core does that); reads may be concurrent.
 pub struct Log<E: LogEntry> {
     handle: Arc<Handle<E>>,
 }
@@ -78,7 +78,7 @@ struct Handle<E: LogEntry> {
 /// What the handle and the writer thread share.
 pub(crate) struct Shared<E> {
     pub queue: Queue<E>,
-    /// Since when the writer has been at its present command.
+    /// When the writer started its current command.
     pub busy_since: Mutex<Option<Instant>>,
     pub fsyncs: Durations,
     pub writes: Durations,
@@ -92,7 +92,7 @@ pub(crate) struct State<E> {
     cache: VecDeque<E>,
     cache_bytes: usize,
     cache_bytes_max: usize,
-    /// First entry that counts; earlier ones are purged.
+    /// The first unpurged index.
     first_index: u64,
     next_index: u64,
     vote: Option<Vec<u8>>,
@@ -119,7 +119,7 @@ impl<E: LogEntry> Log<E> {
         Self::open_in(Arc::new(LocalFiles), options)
     }
 
-    /// As [`Log::open`], in another file system than the machine's.
+    /// Like [`Log::open`], on the given file system.
     ///
     /// # Errors
     /// As [`Log::open`].
@@ -136,7 +136,7 @@ impl<E: LogEntry> Log<E> {
         let next_index = segments.back().map_or(first_index, |segment| segment.next_index().max(first_index));
         let synced_bytes = segments.back().map_or(0, |segment| segment.size_bytes);
         if let Some(segment) = segments.back() {
-            // What a crashed process had written but not synced counts from here on.
+            // Sync what a crashed process wrote but did not sync, since it is relied on from here.
             segment.file.sync_all().map_err(LogError::io(&segment.path))?;
         }
         let (commit_hint, committed) = CommitHint::open(&*files, &dir)?;
@@ -188,20 +188,20 @@ impl<E: LogEntry> Log<E> {
         Ok(Self { handle: Arc::new(Handle { dir, shared, writer, files, _lock: lock }) })
     }
 
-    /// Lets writes fail that wait for something to change ([`Files::stop_waiting`]), so that the log can be closed.
+    /// Fails blocked writes ([`Files::stop_waiting`]), so that the log can be closed.
     pub fn stop_waiting(&self) {
         self.handle.files.stop_waiting();
     }
 
-    /// Whether so few entries wait for the disk that more may be appended, or an append would fail. What waits is in memory: a caller
-    /// that finds no room should wait, as long as the disk is full or hangs.
+    /// Whether the write queue has capacity; otherwise an append fails. Queued entries are held in memory, so the
+    /// caller should wait while the disk is full or stalled.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.handle.shared.queue.has_room()
     }
 
-    /// Appends consecutive entries, without waiting ([`Log::has_room`]). They are readable when this returns; `done` is told, on the
-    /// writer's thread, when they are on disk.
+    /// Appends consecutive entries without blocking (see [`Log::has_room`]). They are readable on return; `done` is
+    /// called on the writer thread when they are durable.
     ///
     /// # Errors
     /// [`LogError::NotConsecutive`], or [`LogError::Closed`] after an earlier failure; `done` is not called then.
@@ -230,7 +230,7 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.queue.push(Command::Append { entries, done }, weight_bytes)
     }
 
-    /// Replaces the vote; `done` is told when it is on disk.
+    /// Replaces the vote; `done` is called when it is durable.
     ///
     /// # Errors
     /// [`LogError::Closed`] after an earlier failure.
@@ -244,7 +244,7 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.queue.push(Command::SaveVote { vote, done }, 0)
     }
 
-    /// Notes that entries up to `floor` may be absent, before a snapshot that covers them is installed.
+    /// Records that entries up to `floor` may be absent, before a snapshot that covers them is installed.
     ///
     /// # Errors
     /// [`LogError::Closed`] after an earlier failure.
@@ -258,8 +258,8 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.queue.push(Command::SetFloor { floor, done }, 0)
     }
 
-    /// Notes that everything up to `index` is committed; passed over while `index` is not on this disk yet. `marker` is the caller's
-    /// encoding of the log id. Never waits: it is written down behind the next entries, without an fsync.
+    /// Records that everything up to `index` is committed; ignored while `index` is not on the local disk. `marker` is
+    /// the caller's encoding of the log id. Never blocks: the hint is written after the next entries, without fsync.
     pub fn note_committed(&self, index: u64, marker: Vec<u8>) {
         let mut state = self.handle.shared.state.lock();
         if index < state.flushed_next {
@@ -267,13 +267,14 @@ impl<E: LogEntry> Log<E> {
         }
     }
 
-    /// What was last noted as committed.
+    /// The last recorded commit hint.
     #[must_use]
     pub fn committed(&self) -> Option<(u64, Vec<u8>)> {
         self.handle.shared.state.lock().committed.clone()
     }
 
-    /// Removes the entries from `index` on; `done` is told when that is durable. The caller appends nothing meanwhile.
+    /// Removes the entries from `index` on; `done` is called when that is durable. The caller must not append
+    /// meanwhile.
     ///
     /// # Errors
     /// [`LogError::Closed`] after an earlier failure.
@@ -286,7 +287,7 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.queue.push(Command::TruncateFrom { index, done }, 0)
     }
 
-    /// Forgets the entries up to `index`, which may lie beyond the end (a snapshot replaced them). Whole segments are
+    /// Purges the entries up to `index`, which may be beyond the end if a snapshot replaced them. Whole segments are
     /// removed in the background; `marker` is the caller's encoding of the purged log id.
     ///
     /// # Errors
@@ -352,8 +353,8 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.state.lock().next_index.checked_sub(1)
     }
 
-    /// Index of the last entry that is on disk, or of the last purged one whose purge is; 0 if there is none. What was
-    /// appended and not yet reported as flushed does not count. Every later open finds it, unless it is truncated.
+    /// The index of the last durable entry, or of the last durably purged one; 0 if there is none. Entries not yet
+    /// reported as flushed do not count. Every later open finds it, unless it is truncated.
     #[must_use]
     pub fn flushed_index(&self) -> u64 {
         self.handle.shared.state.lock().flushed_next.saturating_sub(1)
@@ -383,8 +384,8 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.state.lock().floor
     }
 
-    /// The last index that may be purged if about `keep_bytes` of the newest entries are to stay: always the end of a
-    /// segment, since only whole segments give space back.
+    /// The last index that can be purged while keeping about `keep_bytes` of the newest entries. Always a segment
+    /// boundary, since only whole segments free space.
     #[must_use]
     pub fn purgeable(&self, keep_bytes: u64) -> Option<u64> {
         let state = self.handle.shared.state.lock();
@@ -398,13 +399,13 @@ impl<E: LogEntry> Log<E> {
         None
     }
 
-    /// How long it took since the start to hand entries to the operating system.
+    /// The latency of entry writes since startup.
     #[must_use]
     pub fn writes(&self) -> DurationCounts {
         self.handle.shared.writes.counts()
     }
 
-    /// How long fsyncs of entries took since the start.
+    /// The latency of entry fsyncs since startup.
     #[must_use]
     pub fn fsyncs(&self) -> DurationCounts {
         self.handle.shared.fsyncs.counts()
@@ -416,8 +417,8 @@ impl<E: LogEntry> Log<E> {
         self.handle.shared.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// How long the writer has been at its present write or fsync; zero if it waits for work. A disk that hangs shows
-    /// here, before any callback could tell.
+    /// How long the writer's current write or fsync has been running; zero if idle. Reveals a stalled disk before any
+    /// callback could.
     #[must_use]
     pub fn busy_for(&self) -> Duration {
         self.handle.shared.busy_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
@@ -464,7 +465,7 @@ impl<E: LogEntry> State<E> {
         popped.is_some()
     }
 
-    /// Lets go of old entries that can be read from disk.
+    /// Evicts old entries that can be read from disk.
     pub fn evict(&mut self) {
         while self.cache_bytes > self.cache_bytes_max && self.cache_first() < self.written_next() && self.pop_cache() {}
     }
@@ -531,7 +532,7 @@ fn open_segments(files: &dyn Files, dir: &std::path::Path, first_index: u64) -> 
     {
         return Err(LogError::MissingSegment { dir: dir.to_path_buf(), index: first_index });
     }
-    // A crash may have come between noting a purge and removing what it covers.
+    // A crash may have occurred between recording a purge and removing its segments.
     while segments.front().is_some_and(|segment| segment.next_index() < first_index)
         || (segments.len() > 1 && segments[0].next_index() <= first_index)
     {

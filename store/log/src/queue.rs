@@ -1,4 +1,4 @@
-//! What callers hand to the writer thread.
+//! The writer thread's command queue.
 
 use std::collections::VecDeque;
 
@@ -6,11 +6,11 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::error::LogError;
 
-/// Told how a write ended, on the writer's thread.
+/// A completion callback, run on the writer thread.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
-/// Bytes of entries that may wait for the disk, but for the last that were queued. Whoever queues them asks before
-/// ([`Queue::has_room`]), and is not blocked here: it may have others to answer.
+/// The limit on queued bytes, not counting the last append. Producers check [`Queue::has_room`] first and are never
+/// blocked here, since they may have peers to answer.
 const PENDING_BYTES_MAX: usize = 128 << 20;
 
 pub(crate) enum Command<E> {
@@ -22,7 +22,7 @@ pub(crate) enum Command<E> {
     Stop,
 }
 
-/// A bounded queue to one consumer that takes everything at once.
+/// A bounded queue with one consumer that drains it at once.
 pub(crate) struct Queue<E> {
     inner: Mutex<Inner<E>>,
     filled: Condvar,
@@ -42,7 +42,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Whether more may be queued, or will be refused.
+    /// Whether the queue accepts more.
     pub fn has_room(&self) -> bool {
         let inner = self.inner.lock();
         inner.pending_bytes <= PENDING_BYTES_MAX || inner.closed.is_some()
@@ -69,7 +69,7 @@ impl<E> Queue<E> {
         self.take_all(&mut inner)
     }
 
-    /// Takes what there is.
+    /// Takes the queued commands without waiting.
     pub fn take_queued(&self) -> VecDeque<Command<E>> {
         self.take_all(&mut self.inner.lock())
     }
@@ -79,7 +79,7 @@ impl<E> Queue<E> {
         std::mem::take(&mut inner.commands)
     }
 
-    /// Refuses everything from now on and answers what still waits.
+    /// Closes the queue and fails the queued commands.
     pub fn close(&self, reason: &str) {
         let mut inner = self.inner.lock();
         inner.closed.get_or_insert_with(|| reason.to_owned());
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_held_up_while_much_waits_for_the_disk() {
+    fn push_does_not_block_when_the_queue_is_full() {
         let queue: Queue<()> = Queue::new();
         let push = |bytes| queue.push(Command::Purge { index: 1, marker: Vec::new() }, bytes);
         push(PENDING_BYTES_MAX).unwrap();

@@ -1,12 +1,12 @@
-//! One entry as bytes in a segment.
+//! The encoding of one entry in a segment.
 //!
 //! ```text
 //! length u32 | index u64 | synced u64 | payload crc32c u32 | header crc32c u32 | payload
 //! ```
 //!
-//! All little-endian. The header has a checksum of its own, so that a damaged length cannot send the scan astray.
-//! `synced` is how many bytes of this segment were known to be on disk when the record was written: a sound record whose
-//! `synced` lies behind a damaged one proves that the damage was once sound, and is therefore not a torn write.
+//! All little-endian. The header has its own checksum, so that a corrupt length cannot derail the scan. `synced` is the
+//! number of bytes of this segment known to be durable when the record was written. A valid record whose `synced` lies
+//! beyond a corrupt one proves that the corrupt one had been synced and is not a torn write.
 
 /// Bytes before a record's payload.
 pub(crate) const HEADER_BYTES: usize = 28;
@@ -23,14 +23,14 @@ pub(crate) struct Header {
     pub payload_crc: u32,
 }
 
-/// What stands at a place of a segment.
+/// The result of scanning at an offset in a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Scan {
-    /// A sound record.
+    /// A valid record.
     Record(Header),
-    /// Damage that looks like a write cut short: the file ends, or sectors are zero.
+    /// Looks like a torn write: the file ends, or sectors are zero.
     Torn(&'static str),
-    /// Damage that a write cut short cannot explain.
+    /// Corruption that a torn write cannot explain.
     Bad(&'static str),
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn seal(out: &mut [u8], start: usize, index: u64, synced: u64) {
     head[24..28].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Reads the header at the start of `bytes`, if it is sound.
+/// Reads the header at the start of `bytes`, if it is valid.
 pub(crate) fn header(bytes: &[u8]) -> Option<Header> {
     let head = bytes.get(..HEADER_BYTES)?;
     let u32_at = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
@@ -58,7 +58,7 @@ pub(crate) fn header(bytes: &[u8]) -> Option<Header> {
     Some(Header { length: u32_at(0), index: u64_at(4), synced: u64_at(12), payload_crc: u32_at(20) })
 }
 
-/// Judges the record at `offset` of a whole segment file.
+/// Classifies the record at `offset` of a whole segment file.
 pub(crate) fn scan(file: &[u8], offset: usize) -> Scan {
     let rest = &file[offset..];
     if rest.len() < HEADER_BYTES {
@@ -83,7 +83,7 @@ pub(crate) fn scan(file: &[u8], offset: usize) -> Scan {
     Scan::Record(header)
 }
 
-/// Whether the part of some sector that lies in `start..end` is all zeros (as etcd's WAL decoder judges torn writes).
+/// Whether any sector's part of `start..end` is all zeros, which is how etcd's WAL decoder detects torn writes.
 fn has_zero_sector(file: &[u8], start: usize, end: usize) -> bool {
     let mut at = start;
     while at < end {
@@ -96,7 +96,7 @@ fn has_zero_sector(file: &[u8], start: usize, end: usize) -> bool {
     false
 }
 
-/// Whether any sound record after `from` says that the byte at `from` had been synced.
+/// Whether a valid record after `from` proves that the byte at `from` had been synced.
 pub(crate) fn was_synced(file: &[u8], from: usize) -> bool {
     let last_start = file.len().saturating_sub(HEADER_BYTES);
     (from + 1..=last_start).any(|at| header(&file[at..]).is_some_and(|found| found.synced > from as u64))
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_is_detected() {
         let bytes = record(7, 24, b"some payload without zero bytes");
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_torn() {
+    fn every_truncation_is_torn() {
         let bytes = record(7, 24, b"payload");
         for length in 0..bytes.len() {
             assert!(matches!(scan(&bytes[..length], 0), Scan::Torn(_)), "{length}");

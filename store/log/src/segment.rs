@@ -4,7 +4,7 @@
 //! magic "XEBECLOG" | format u32 | first index u64 | header crc32c u32 | records
 //! ```
 //!
-//! While a segment is the last one, zeros follow its records: they are written ahead ([`File::prepare`]).
+//! In the last segment, preallocated zeros follow the records ([`File::prepare`]).
 
 use std::{
     path::{Path, PathBuf},
@@ -49,8 +49,8 @@ impl Segment {
         Ok(Self { path, file, first_index, offsets: Vec::new(), size_bytes: SEGMENT_HEADER_BYTES as u64 })
     }
 
-    /// Reads and verifies a segment. With `last`, a torn tail is cut off (and the cut made durable); a file whose very
-    /// header is torn is removed and `None` returned.
+    /// Reads and verifies a segment. With `last`, a torn tail is durably truncated; a file with a torn header is
+    /// removed and `None` is returned.
     pub fn open(files: &dyn Files, path: &Path, first_index: u64, last: bool) -> Result<Option<Self>, LogError> {
         let bytes = files.read(path).map_err(LogError::io(path))?;
         if bytes.get(..SEGMENT_HEADER_BYTES) != Some(&segment_header(first_index)) {
@@ -67,8 +67,8 @@ impl Segment {
             file.set_len(end as u64).and_then(|()| file.sync_all()).map_err(LogError::io(path))?;
         }
         if last {
-            // Where a sync has failed, the kernel takes what it did not write for written, and the next sync passes over it. So whatever the
-            // last record does not vouch for is written again, before somebody counts on it.
+            // After a failed sync the kernel marks unwritten pages clean, and the next sync skips them. So everything
+            // after the last record's `synced` offset is rewritten before it is relied on.
             let vouched = offsets.last().and_then(|at| record::header(&bytes[*at as usize..]));
             let from = vouched.map_or(0, |header| header.synced as usize).min(end);
             file.write_all_at(&bytes[from..end], from as u64).map_err(LogError::io(path))?;
@@ -76,12 +76,12 @@ impl Segment {
         Ok(Some(Self { path: path.to_path_buf(), file, first_index, offsets, size_bytes: end as u64 }))
     }
 
-    /// The offsets of all sound records and where they end.
+    /// The offsets of all valid records, and their end.
     fn scan(path: &Path, bytes: &[u8], first_index: u64, last: bool) -> Result<(Vec<u32>, usize), LogError> {
         let mut offsets = Vec::new();
         let mut at = SEGMENT_HEADER_BYTES;
         while at < bytes.len() {
-            // Written ahead and never used.
+            // Preallocated and never used.
             if last && bytes[at..].iter().all(|byte| *byte == 0) {
                 break;
             }

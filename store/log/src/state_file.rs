@@ -1,6 +1,6 @@
-//! The small facts beside the entries: the vote, what was purged, and the floor.
+//! The log's metadata: the vote, the purge point and the floor.
 //!
-//! `state` is replaced atomically: written beside, synced, renamed, directory synced.
+//! `state` is replaced atomically: write a temporary file, sync, rename, sync the directory.
 //!
 //! ```text
 //! magic "XEBECVOT" | format u32 | crc32c of the body u32 | body
@@ -18,7 +18,7 @@ const FORMAT: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const NAME: &str = "state";
 
-/// Durable facts beside the entries.
+/// The log's durable metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateFile {
     /// The vote, as the caller encoded it.

@@ -1,4 +1,4 @@
-//! The one thread that writes.
+//! The writer thread.
 
 use std::{
     collections::VecDeque,
@@ -23,15 +23,15 @@ use crate::{
     state_file::StateFile,
 };
 
-/// Bytes gathered before they are handed to the operating system, within one group commit.
+/// Bytes buffered before a write call, within one group commit.
 const WRITE_BYTES_MAX: usize = 4 << 20;
-/// Zeros are written ahead in steps of at most so many bytes, and of this part of a segment: some hundred small entries, and a few
-/// milliseconds of the disk.
+/// The preallocation step, limited both in bytes and as a fraction of a segment: a few hundred small entries, and a few
+/// milliseconds of disk time.
 const PREPARED_BYTES_MAX: u64 = 1 << 20;
 const PREPARED_SEGMENT_PART: u64 = 4;
-/// Once less than this part of a step is left, the next one follows.
+/// The next step is preallocated once less than this fraction of a step is left.
 const PREPARED_LEFT_PART: u64 = 4;
-/// The write buffer is given back above this size, in bytes, so that one burst does not stay in memory.
+/// The write buffer is freed above this size, so that a burst does not pin memory.
 const BUFFER_KEEP_BYTES: usize = 1 << 20;
 
 pub(crate) struct Writer<E> {
@@ -42,14 +42,14 @@ pub(crate) struct Writer<E> {
     pub facts: StateFile,
     /// Bytes of the active segment known to be on disk.
     pub synced_bytes: u64,
-    /// Where the zeros end that were written ahead in the active segment; no more than its size if there are none. They end where the
-    /// next segment has to begin, so that no other has any.
+    /// The end of the active segment's preallocated zeros; at most its size if there are none. They never extend past
+    /// the rotation point, so closed segments have none.
     pub prepared_bytes: u64,
     pub buffer: Vec<u8>,
     /// Offsets of the records in `buffer`.
     pub buffered: Vec<u32>,
     pub commit_hint: CommitHint,
-    /// The index that the hint has.
+    /// The index in the commit hint.
     pub hinted: u64,
 }
 
@@ -70,7 +70,7 @@ impl<E: LogEntry> Work for Writer<E> {
 }
 
 impl<E: LogEntry> Writer<E> {
-    /// Does the commands in order; false when stopped or when a write has failed.
+    /// Executes the commands in order; false when stopped or after a failed write.
     fn execute_all(&mut self, mut commands: VecDeque<Command<E>>) -> bool {
         while let Some(command) = commands.pop_front() {
             if matches!(command, Command::Stop) {
@@ -92,7 +92,7 @@ impl<E: LogEntry> Writer<E> {
         true
     }
 
-    /// Does one command; appends that wait right behind an append share its fsync.
+    /// Executes one command. Consecutive queued appends share one fsync.
     fn execute(&mut self, command: Command<E>, rest: &mut VecDeque<Command<E>>) -> Result<(), LogError> {
         match command {
             Command::Append { entries, done } => {
@@ -126,8 +126,8 @@ impl<E: LogEntry> Writer<E> {
         }
     }
 
-    /// Writes down how far the log is committed, as it was told last. Here and not by whoever tells it: a write may wait for the file
-    /// system, which waits for the disk, and Raft must not.
+    /// Writes the latest commit hint. This runs here and not in the caller, because a write may block on the file
+    /// system and Raft must not block.
     fn hint(&mut self) -> Result<(), LogError> {
         let committed = self.shared.state.lock().committed.clone();
         if let Some((index, marker)) = committed.filter(|(index, _)| *index != self.hinted) {
@@ -144,7 +144,7 @@ impl<E: LogEntry> Writer<E> {
         result
     }
 
-    /// Tells those who wait for an append how it ended.
+    /// Runs the completion callbacks of appends.
     fn report(&self, dones: Vec<Done>, result: Result<(), LogError>) {
         let shared = self.shared.clone();
         let flushed = shared.state.lock().written_next();
@@ -190,7 +190,7 @@ impl<E: LogEntry> Writer<E> {
         state.segments.back().map_or((0, false), |segment| (segment.size_bytes, true))
     }
 
-    /// Brings the buffer to disk, with all that was flushed before.
+    /// Writes and syncs the buffer, together with all earlier writes.
     fn flush_durably(&mut self) -> Result<(), LogError> {
         if let Some((file, path, at)) = self.active()
             && at == self.synced_bytes
@@ -199,7 +199,7 @@ impl<E: LogEntry> Writer<E> {
         {
             let begun = Instant::now();
             if file.write_prepared(&self.buffer, at).map_err(LogError::io(&path))? {
-                // Both in one.
+                // The direct write is both the write and the sync.
                 self.shared.writes.observe(begun.elapsed());
                 self.shared.fsyncs.observe(begun.elapsed());
                 self.note_flushed();
@@ -211,7 +211,7 @@ impl<E: LogEntry> Writer<E> {
         self.sync()
     }
 
-    /// Hands the buffer to the operating system.
+    /// Writes the buffer without syncing.
     fn flush(&mut self) -> Result<(), LogError> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -224,7 +224,7 @@ impl<E: LogEntry> Writer<E> {
         Ok(())
     }
 
-    /// The buffer is in the last segment: readers find its records there from now on.
+    /// Makes the buffer's records visible to readers in the last segment.
     fn note_flushed(&mut self) {
         self.shared.written_bytes.fetch_add(self.buffer.len() as u64, Ordering::Relaxed);
         let mut state = self.shared.state.lock();
@@ -253,13 +253,13 @@ impl<E: LogEntry> Writer<E> {
         Ok(())
     }
 
-    /// Writes zeros ahead of the entries, once few are left. Whoever waits for the last entries has been told, and the next ones come
-    /// in a moment. An fsync of 5 kB behind the end of a file took 140 microseconds of processor time and 0.8 ms, one over zeros 75 and
-    /// 0.4 (ext4 without a journal on a virtual disk, 2026-12-20).
+    /// Preallocates zeros when few are left. This runs after the last entries were acknowledged and before the next
+    /// arrive. An fsync of 5 kB appended to a file took 140 microseconds of CPU time and 0.8 ms; over zeros it took 75
+    /// and 0.4 (ext4 without a journal on a virtual disk).
     fn prepare(&mut self) -> Result<(), LogError> {
         let step = PREPARED_BYTES_MAX.min(self.segment_bytes_max / PREPARED_SEGMENT_PART);
         let Some((file, path, size)) = self.active() else { return Ok(()) };
-        // Whole blocks can go past the page cache.
+        // Whole blocks allow direct I/O.
         let end = (size + step).next_multiple_of(step.clamp(1, BLOCK_BYTES as u64));
         let (from, to) = (self.prepared_bytes.max(size), end.min(self.segment_bytes_max));
         // The planted bug's entries would be synced with the zeros.
@@ -267,7 +267,7 @@ impl<E: LogEntry> Writer<E> {
             return Ok(());
         }
         let prepared = file.prepare(from, to);
-        // Where there is no room, entries try for themselves.
+        // If the disk is full, appends fall back to extending the file.
         self.prepared_bytes = to;
         match prepared {
             Err(error) if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
@@ -277,7 +277,7 @@ impl<E: LogEntry> Writer<E> {
         }
     }
 
-    /// Cuts off what was written ahead and not used, before the log is closed.
+    /// Truncates unused preallocated space before the log is closed.
     fn trim(&mut self) -> Result<(), LogError> {
         if let Some((file, path, size)) = self.active()
             && self.prepared_bytes > size
@@ -299,7 +299,7 @@ impl<E: LogEntry> Writer<E> {
 
     /// Removes entries from the end backward, so that a crash in between leaves no hole.
     fn truncate_from(&mut self, index: u64) -> Result<(), LogError> {
-        // First, so that nobody looks for entries in segments that have just gone.
+        // First, so that readers do not look for entries in removed segments.
         self.shared.state.lock().truncate_cache(index);
         loop {
             let removed = {

@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
-//! The log through its public face: reopening, damage, and a model.
+//! The log's public API: reopening, corruption, and a model.
 
 use std::{
     fs,
@@ -41,7 +41,7 @@ fn open(dir: &Path) -> Log<Item> {
     Log::open(options(dir)).unwrap()
 }
 
-/// With segments that are large enough for whole blocks of zeros to be written ahead, or not.
+/// With or without segments large enough for whole preallocated blocks.
 fn open_with(dir: &Path, segment_bytes_max: u64) -> Log<Item> {
     Log::open(LogOptions { segment_bytes_max, ..options(dir) }).unwrap()
 }
@@ -184,7 +184,7 @@ fn a_damaged_vote_is_refused() {
 }
 
 #[test]
-fn every_cut_of_the_last_record_is_cut_off_and_writing_goes_on() {
+fn torn_last_record_is_truncated_and_appends_continue() {
     let dir = TempDir::new().unwrap();
     let items = filled(dir.path(), 20);
     let path = segments(dir.path()).pop().unwrap();
@@ -202,7 +202,7 @@ fn every_cut_of_the_last_record_is_cut_off_and_writing_goes_on() {
 }
 
 #[test]
-fn every_flipped_bit_in_any_segment_is_refused_with_its_place() {
+fn every_flipped_bit_is_rejected_with_its_offset() {
     let dir = TempDir::new().unwrap();
     filled(dir.path(), 20);
     for path in segments(dir.path()) {
@@ -224,7 +224,7 @@ fn every_flipped_bit_in_any_segment_is_refused_with_its_place() {
 }
 
 #[test]
-fn zeros_in_the_last_batch_are_a_torn_write_and_before_it_damage() {
+fn zeros_are_a_torn_write_in_the_last_batch_and_corruption_before_it() {
     let dir = TempDir::new().unwrap();
     let log: Log<Item> = Log::open(LogOptions::new(dir.path())).unwrap();
     let long = |index| Item(index, Bytes::from(vec![7; 2000]));
@@ -252,11 +252,11 @@ fn zeros_in_the_last_batch_are_a_torn_write_and_before_it_damage() {
 }
 
 #[test]
-fn what_was_written_ahead_of_a_killed_process_is_no_entry_and_hides_no_damage() {
+fn preallocated_zeros_after_a_kill_are_no_entry_and_hide_no_corruption() {
     let (dir, left) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let log = open(dir.path());
     let items: Vec<Item> = (0..6).map(|index| item(index, 9)).collect();
-    // An append is answered before zeros are written ahead of the next one, which waits for them.
+    // An append completes before preallocation for the next one, which waits for it.
     items.iter().for_each(|item| append(&log, std::slice::from_ref(item)));
     for entry in fs::read_dir(dir.path()).unwrap() {
         let entry = entry.unwrap();
@@ -291,7 +291,7 @@ fn a_missing_segment_is_refused() {
 }
 
 #[test]
-fn a_cut_in_an_earlier_segment_is_refused() {
+fn truncated_earlier_segment_is_rejected() {
     let dir = TempDir::new().unwrap();
     filled(dir.path(), 50);
     let path = &segments(dir.path())[0];
@@ -301,7 +301,7 @@ fn a_cut_in_an_earlier_segment_is_refused() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_lets_the_log_go_on_behind_it() {
+fn log_continues_after_a_purge_beyond_its_end() {
     let dir = TempDir::new().unwrap();
     filled(dir.path(), 10);
     let log = open(dir.path());
@@ -315,7 +315,7 @@ fn a_purge_beyond_the_end_lets_the_log_go_on_behind_it() {
 }
 
 #[test]
-fn a_log_cut_before_what_was_committed_is_refused() {
+fn log_truncated_before_the_commit_index_is_rejected() {
     let dir = TempDir::new().unwrap();
     filled(dir.path(), 20);
     let log = open(dir.path());
@@ -351,7 +351,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn it_behaves_as_a_vector(
+    fn log_matches_a_vector_model(
         steps in prop::collection::vec(step(), 1..40),
         segment_bytes_max in prop::sample::select(vec![600, 64 * 1024]),
     ) {
