@@ -1,15 +1,15 @@
-//! How much a command may answer with, so that room for the answer is found before the command is proposed.
+//! Response size estimates, used to reserve memory before a command is proposed.
 //!
-//! Afterwards it is too late: every member applies what is committed alike, whatever it has to spare, and nobody may be told
-//! that a write was refused which was made.
+//! After the proposal it is too late: every member must apply a committed command regardless of its free memory, and a
+//! write that took effect must not be reported as rejected.
 
 use crate::auth::{Caller, permit_command};
 use crate::txn::Charge;
 use crate::{Command, KeyRange, Op, Put, Range, ReadView, Txn, ViewError, evaluate_range_within};
 
 impl Command {
-    /// How many key-values the answer may have, whichever branches of a transaction run; [`usize::MAX`] where nothing
-    /// bounds them.
+    /// An upper bound on the key-values in the response, over all branches of a transaction; [`usize::MAX`] if
+    /// unbounded.
     pub fn answered_keys(&self) -> usize {
         match self {
             Command::DeleteRange(delete) if delete.prev_kv => keys_in(&delete.range),
@@ -41,12 +41,12 @@ fn keys_in(range: &KeyRange) -> usize {
     if matches!(range, KeyRange::Key(_)) { 1 } else { usize::MAX }
 }
 
-/// Charges what `command` would answer with if it were applied to this view, all branches of a transaction together.
-/// `None`: `charge` broke off. What `caller` may not do is not looked at: it is refused where it is applied, and has a
-/// short answer.
+/// Charges the response that `command` would produce on this view, over all branches of a transaction. Returns `None`
+/// if `charge` stopped it. Operations that `caller` is not authorized for are skipped: they are rejected at apply, with
+/// a short response.
 ///
 /// # Errors
-/// The view's.
+/// If the view cannot be read.
 pub fn measure_answer(
     view: &dyn ReadView,
     caller: &Caller,
@@ -79,7 +79,7 @@ fn measure_txn(view: &dyn ReadView, txn: &Txn, charge: &mut Charge<'_>) -> Resul
     Ok(Some(()))
 }
 
-/// A range that cannot be read at its revision is refused where it is applied.
+/// A range whose revision is unreadable is rejected at apply.
 fn measure(view: &dyn ReadView, range: &Range, charge: &mut Charge<'_>) -> Result<Option<()>, ViewError> {
     Ok(evaluate_range_within(view, range, charge)?.map(|_| ()))
 }
@@ -117,7 +117,7 @@ mod tests {
         store
     }
 
-    /// The keys that are charged, and whether all could be.
+    /// The charged keys, and whether the measurement completed.
     fn measured(command: &Command, keys_max: usize) -> (usize, bool) {
         let mut keys = 0;
         let mut charge = |_: &KeyValue| {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_what_either_branch_reads() {
+    fn response_size_counts_both_branches() {
         let prefix = || KeyRange::prefix(b"a/");
         let txn = |success: Vec<Op>, failure: Vec<Op>| Txn { success, failure, ..Txn::default() };
         let some = |limit| Op::Range(Range { limit, ..Range::new(prefix()) });
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_reads_breaks_off_where_it_is_told_to() {
+    fn read_only_txn_stops_when_charge_breaks() {
         let txn = Txn { success: vec![read(key("b")), read(KeyRange::prefix(b"a/"))], ..Txn::default() };
         let evaluate = |keys_max: usize| {
             let mut keys = 0;

@@ -6,26 +6,27 @@ use crate::{
     Response, Revision, ViewError, Write, validate,
 };
 
-/// Commands whose keys are [prefetched](ReadView::prefetch) together: what is fetched has to stay in the processor's cache until it is read.
+/// Commands whose keys are [prefetched](ReadView::prefetch) together. The data must stay in the CPU cache until it is
+/// read.
 const PREFETCHED_COMMANDS_MAX: usize = 32;
 
-/// What a committed command comes to.
+/// The result of applying a committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The store's revision afterwards.
     pub revision: Revision,
-    /// What to answer. A refusal has no writes and no events.
+    /// The response. A rejected command has no writes and no events.
     pub result: Result<Response, RequestError>,
-    /// What to commit, in order.
+    /// The writes to commit, in order.
     pub writes: Vec<Write>,
-    /// What watchers see: all at `revision`, in order of sub-revision; empty if no key changed.
+    /// The watch events, all at `revision`, in sub-revision order; empty if no key changed.
     pub events: Vec<Event>,
 }
 
-/// Evaluates a committed command over the state before it. Pure: every member comes to the same.
+/// Evaluates a committed command against the preceding state. Deterministic: every member gets the same result.
 ///
 /// # Errors
-/// Only the view's own: a member that cannot read its state must stop, not answer.
+/// Only if the view cannot be read. The member must then stop instead of responding.
 pub fn apply(view: &dyn ReadView, command: &Command) -> Result<Applied, ViewError> {
     let mut evaluation = Evaluation::new(view);
     let result = evaluate(&mut evaluation, command)?;
@@ -36,7 +37,7 @@ pub fn apply(view: &dyn ReadView, command: &Command) -> Result<Applied, ViewErro
     Ok(Applied { revision, result, writes: evaluation.writes, events: evaluation.events })
 }
 
-/// Evaluates commands that will be committed together: each sees what those before it wrote.
+/// Evaluates commands that will be committed together. Each sees the writes of the earlier ones.
 ///
 /// # Errors
 /// As [`apply`].
@@ -60,7 +61,7 @@ pub fn apply_all<'c>(
     Ok(all)
 }
 
-/// The key that a put or a transaction reads first; for most it is the only one.
+/// The first key that a put or a transaction reads, usually its only one.
 fn first_key(command: &Command) -> Option<&[u8]> {
     match command {
         Command::Put(put) => Some(&put.key),
@@ -105,13 +106,13 @@ fn evaluate(evaluation: &mut Evaluation<'_>, command: &Command) -> Evaluated<Res
             Ok(()) => Response::Auth { revision: evaluation.before().current_revision() },
             Err(refusal) => return Ok(Err(refusal.into())),
         },
-        // The wrapper was taken off above, and there is only ever one.
+        // The wrapper was removed above and is never nested.
         Command::Authorized(_) => return Ok(Err(AuthError::PermissionDenied.into())),
     }))
 }
 
 fn auth_command(evaluation: &mut Evaluation<'_>, command: &AuthCommand) -> Result<(), AuthError> {
-    // Without a time, or with one of a clock that lags: see `lease_grant`.
+    // The timestamp may be missing or from a lagging clock: see `lease_grant`.
     let replicated = evaluation.now().cluster_time();
     let mut restamped = None;
     let command = match command.now() {
@@ -130,8 +131,8 @@ fn auth_command(evaluation: &mut Evaluation<'_>, command: &AuthCommand) -> Resul
     Ok(())
 }
 
-/// NOSPACE refuses what makes the store grow, CORRUPT every change; alarms themselves always pass
-/// (etcd `server/etcdserver/apply/`, the capped and corrupt appliers).
+/// NOSPACE rejects commands that grow the store, and CORRUPT rejects every change; alarm commands always pass (etcd
+/// `server/etcdserver/apply/`, the capped and corrupt appliers).
 fn refused_by_alarm(view: &dyn ReadView, command: &Command) -> Option<RequestError> {
     let grows = match command {
         Command::AlarmActivate(_) | Command::AlarmDeactivate(_) | Command::SetClusterRecord { .. } => return None,
@@ -171,7 +172,8 @@ fn lease_grant(evaluation: &mut Evaluation<'_>, grant: &LeaseGrant) -> Evaluated
     if evaluation.now().lease(grant.id)?.is_some() {
         return Ok(Err(RequestError::LeaseExists));
     }
-    // A leader that has not opened its lease table yet proposes without a time: the cluster's own is then the latest.
+    // A leader whose lease table is not loaded yet proposes without a timestamp; the replicated cluster time applies
+    // then.
     let now = grant.now.max(evaluation.now().cluster_time());
     advance_time(evaluation, now);
     let ttl_millis = u64::try_from(grant.ttl_seconds).unwrap_or(0).saturating_mul(1000);
@@ -219,7 +221,7 @@ fn set_alarm(evaluation: &mut Evaluation<'_>, alarm: Alarm, raised: bool) -> Ala
     let revision = evaluation.before().current_revision();
     let is_raised = evaluation.before().alarms().contains(&alarm);
     if is_raised == raised {
-        // etcd answers a repeated activation with the alarm, a repeated clearing with nothing.
+        // etcd returns the alarm for a repeated activation, and nothing for a repeated deactivation.
         return AlarmResponse { revision, alarms: if raised { vec![alarm] } else { Vec::new() } };
     }
     evaluation.record(if raised { Write::AlarmSet(alarm) } else { Write::AlarmRemove(alarm) });

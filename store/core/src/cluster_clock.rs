@@ -1,12 +1,12 @@
 use crate::ClusterTime;
 
-/// The longest step the clock takes between two readings. A leader that was stopped for longer (a paused process, a
-/// stalled disk, a suspended machine) could not have received keep-alives, so that time does not count against leases
-/// (etcd issue 15247). Read the clock more often than this, or leases live longer than they were granted.
+/// The maximum advance between two clock readings. A leader that was paused for longer (a stopped process, a stalled
+/// disk, a suspended machine) could not have received keep-alives, so that time does not count against leases (etcd
+/// issue 15247). Read the clock more often than this, or leases outlive their TTL.
 pub const CLOCK_STEP_MILLIS_MAX: u64 = 1_000;
 
-/// The leader's hand on [`ClusterTime`]: continues from the last replicated stamp, by monotonic readings that the
-/// caller takes.
+/// The leader's source of [`ClusterTime`]. It continues from the last replicated timestamp, using monotonic readings
+/// supplied by the caller.
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     time: ClusterTime,
@@ -20,7 +20,7 @@ impl ClusterClock {
         ClusterClock { time: stamp, last_reading_millis: reading_millis }
     }
 
-    /// Advances to the monotonic reading `reading_millis` and says the time.
+    /// Advances to the monotonic reading `reading_millis` and returns the time.
     pub fn advance(&mut self, reading_millis: u64) -> ClusterTime {
         let step = reading_millis.saturating_sub(self.last_reading_millis).min(CLOCK_STEP_MILLIS_MAX);
         self.last_reading_millis = self.last_reading_millis.max(reading_millis);

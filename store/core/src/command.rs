@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 use crate::auth::{AuthCommand, Authorized};
 use crate::{Alarm, ClusterTime, KeyRange, LeaseId, Revision, byte_string, nesting};
 
-/// A change to the replicated state, as it stands in the Raft log. A log entry may carry several, in order.
+/// A change to the replicated state, as stored in the Raft log. A log entry may carry several, in order.
 ///
-/// The variant order is part of the log's format (bincode writes indexes): append, never reorder.
+/// The variant order is part of the log format (bincode writes indexes): append, never reorder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Writes one key.
@@ -20,9 +20,9 @@ pub enum Command {
         /// The lowest revision that stays readable.
         revision: Revision,
     },
-    /// Makes a lease.
+    /// Grants a lease.
     LeaseGrant(LeaseGrant),
-    /// Ends leases and deletes their keys, all at one revision.
+    /// Revokes leases and deletes their keys, all at one revision.
     LeaseRevoke(LeaseRevoke),
     /// Replicates lease deadlines.
     LeaseCheckpoint(LeaseCheckpoint),
@@ -30,8 +30,8 @@ pub enum Command {
     AlarmActivate(Alarm),
     /// Clears an alarm.
     AlarmDeactivate(Alarm),
-    /// Sets or, without a value, removes a small replicated fact about the cluster (its version, a member's client
-    /// addresses). Records are outside the keyspace: they have no revision.
+    /// Sets or, without a value, removes a small piece of replicated cluster metadata, such as the cluster version or a
+    /// member's client URLs. Records are outside the keyspace and have no revision.
     SetClusterRecord {
         /// The name, `/`-separated by convention.
         name: String,
@@ -41,12 +41,12 @@ pub enum Command {
     },
     /// Changes users, roles or tokens.
     Auth(AuthCommand),
-    /// Another command, with who asked for it.
+    /// Another command with its caller.
     Authorized(Authorized),
 }
 
 impl Command {
-    /// Fills in the leader's time, if this command carries one. Leaders do it when they propose.
+    /// Sets the timestamp, if this command carries one. The leader calls this when it proposes.
     pub fn stamp(&mut self, time: ClusterTime) {
         match self {
             Command::LeaseGrant(grant) => grant.now = time,
@@ -76,9 +76,9 @@ pub struct Put {
     /// The value.
     #[serde(with = "byte_string")]
     pub value: Bytes,
-    /// The lease to hang the key on; none detaches it.
+    /// The lease to attach the key to; none detaches it.
     pub lease: LeaseId,
-    /// Answer with the version before.
+    /// Return the previous version.
     pub prev_kv: bool,
     /// Keep the value the key has.
     pub ignore_value: bool,
@@ -91,14 +91,14 @@ pub struct Put {
 pub struct DeleteRange {
     /// Which keys.
     pub range: KeyRange,
-    /// Answer with the versions that were deleted.
+    /// Return the deleted versions.
     pub prev_kv: bool,
 }
 
 /// etcd `RangeRequest.SortOrder`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortOrder {
-    /// As the store has them; with a target other than the key, ascending after the limit was applied.
+    /// Key order; with a target other than the key, ascending after the limit was applied.
     #[default]
     None,
     /// Lowest first.
@@ -123,22 +123,22 @@ pub enum SortTarget {
     Value,
 }
 
-/// etcd `RangeRequest`, without what only the server decides (serializable).
+/// etcd `RangeRequest`, without `serializable`, which the server handles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// Which keys.
     pub range: KeyRange,
-    /// The most key-values to answer with; 0 is no limit.
+    /// The maximum number of key-values returned; 0 is no limit.
     pub limit: i64,
-    /// The revision to read at; 0 or less is the present.
+    /// The revision to read at; 0 or less is the current one.
     pub revision: Revision,
     /// The order.
     pub sort_order: SortOrder,
-    /// What the order is by.
+    /// The sort field.
     pub sort_target: SortTarget,
-    /// Leave out values.
+    /// Omit values.
     pub keys_only: bool,
-    /// Answer with the count only.
+    /// Return only the count.
     pub count_only: bool,
     /// Leave out versions modified before this revision; 0 is no bound.
     pub min_mod_revision: Revision,
@@ -151,7 +151,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// Reads `range` at the present, everything else at its default.
+    /// Reads `range` at the current revision with default options.
     pub fn new(range: KeyRange) -> Range {
         Range {
             range,
@@ -214,7 +214,7 @@ pub enum Op {
     Txn(#[serde(with = "nesting")] Txn),
 }
 
-/// How a compare relates the key's side (left) to the request's (right).
+/// The relation between the key's field (left) and the request's operand (right).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareOperator {
     /// Left equals right.
@@ -227,7 +227,7 @@ pub enum CompareOperator {
     NotEqual,
 }
 
-/// What a compare looks at, and the request's side.
+/// The field that a compare reads, with the request's operand.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareTarget {
     /// The version; 0 for a missing key.
@@ -236,7 +236,7 @@ pub enum CompareTarget {
     Create(Revision),
     /// The modification revision; 0 for a missing key.
     Mod(Revision),
-    /// The value; of a missing key every comparison is false.
+    /// The value; for a missing key every comparison is false.
     Value(#[serde(with = "byte_string")] Bytes),
     /// The lease; none for a missing key.
     Lease(LeaseId),
@@ -253,38 +253,38 @@ pub struct Compare {
     pub target: CompareTarget,
 }
 
-/// Makes a lease. The server has chosen the id and raised the TTL to its minimum before proposing.
+/// Grants a lease. The server has chosen the ID and raised the TTL to its minimum before proposing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGrant {
-    /// The name, not none.
+    /// The lease ID, not zero.
     pub id: LeaseId,
-    /// How long it lives without a keep-alive.
+    /// The TTL.
     pub ttl_seconds: i64,
     /// The leader's time at the proposal.
     pub now: ClusterTime,
 }
 
-/// Ends leases; all keys of all of them are deleted at one revision.
+/// Revokes leases. All their keys are deleted at one revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRevoke {
     /// Which leases. A client's request names one; expiries come in batches.
     pub ids: Vec<LeaseId>,
 }
 
-/// A lease and when it ends.
+/// A lease and its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseDeadline {
     /// Which lease.
     pub id: LeaseId,
-    /// When it ends.
+    /// When it expires.
     pub deadline: ClusterTime,
 }
 
-/// Replicates what keep-alives have moved in the leader's memory, and the leader's time.
+/// Replicates the deadlines that keep-alives extended in the leader's memory, and the leader's time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseCheckpoint {
     /// The leader's time at the proposal.
     pub now: ClusterTime,
-    /// New deadlines; leases that are gone meanwhile are passed over.
+    /// New deadlines; leases that no longer exist are skipped.
     pub deadlines: Vec<LeaseDeadline>,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use crate::auth::AuthError;
 use serde::{Deserialize, Serialize};
 
-/// Why a request was refused: one variant per etcd error that the state machine can give, with etcd's words, which
+/// Why a request was rejected: one variant per etcd error that the state machine can return, with etcd's text, which
 /// clients match (etcd `api/v3rpc/rpctypes/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RequestError {
@@ -56,8 +56,8 @@ pub enum RequestError {
     Auth(#[from] AuthError),
 }
 
-/// A view could not be read. This is this member's own trouble (a disk), never part of the replicated outcome: a
-/// member that meets it while applying must stop.
+/// A view could not be read. This is a local failure, such as a disk error, and never part of the replicated result: a
+/// member that hits it during apply must stop.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("reading the keyspace failed")]
 pub struct ViewError(#[source] pub Arc<dyn Error + Send + Sync>);

@@ -6,20 +6,20 @@ use crate::{Applied, Event, EventKind, KeyRange, Revision};
 /// The events of one revision, in order of sub-revision. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionEvents {
-    /// When they happened.
+    /// Their revision.
     pub revision: Revision,
-    /// What happened.
+    /// The events.
     pub events: Arc<[Event]>,
 }
 
 impl RevisionEvents {
-    /// Bytes that these events weigh in a buffer.
+    /// The approximate size of these events in memory.
     pub fn weight_bytes(&self) -> usize {
         self.events.iter().map(Event::weight_bytes).sum()
     }
 }
 
-/// How much an [`EventLog`] keeps.
+/// The size limits of an [`EventLog`].
 #[derive(Clone, Copy, Debug)]
 pub struct EventLogOptions {
     /// Bytes of events; the newest revision is kept even if it alone is larger.
@@ -34,11 +34,11 @@ impl Default for EventLogOptions {
     }
 }
 
-/// The most recent events, shared by all watchers; what is older they read from disk.
+/// The most recent events, shared by all watchers. Older events are read from disk.
 ///
 /// Invariant: the log holds every revision from [`first_revision`](EventLog::first_revision) to
-/// [`current_revision`](EventLog::current_revision) without a gap. Nothing is ever dropped from the middle, so a
-/// cursor that finds its next revision here has missed nothing.
+/// [`current_revision`](EventLog::current_revision) without a gap, so a cursor that finds its next revision here has
+/// missed nothing.
 #[derive(Debug)]
 pub struct EventLog {
     options: EventLogOptions,
@@ -48,7 +48,7 @@ pub struct EventLog {
     totals: EventTotals,
 }
 
-/// Events since the start, for those who count (etcd's `mvcc` metrics).
+/// Event counts since startup, for etcd's `mvcc` metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventTotals {
     /// Keys put.
@@ -65,14 +65,14 @@ impl EventLog {
         EventLog { options, current, revisions: VecDeque::new(), bytes: 0, totals: EventTotals::default() }
     }
 
-    /// Takes the events out of what a command has changed. Call it after the commit, in order.
+    /// Moves an applied command's events into the log. Call it after the commit, in order.
     pub fn append(&mut self, applied: &mut Applied) {
         if !applied.events.is_empty() {
             self.append_events(applied.revision, std::mem::take(&mut applied.events));
         }
     }
 
-    /// Takes in the events of one revision.
+    /// Appends the events of one revision.
     pub fn append_events(&mut self, revision: Revision, events: impl Into<Arc<[Event]>>) {
         let entry = RevisionEvents { revision, events: events.into() };
         if revision <= self.current {
@@ -80,7 +80,7 @@ impl EventLog {
             return;
         }
         if revision != self.current.next() {
-            // A gap: what is here cannot be joined to what comes. Cursors catch up from disk.
+            // A gap: the buffered events are not contiguous with the new ones. Cursors catch up from disk.
             self.reset(revision.previous());
         }
         self.current = revision;
@@ -97,7 +97,7 @@ impl EventLog {
         }
     }
 
-    /// Forgets everything and continues at `current`: a snapshot was installed.
+    /// Clears the log and continues at `current`, after a snapshot was installed.
     pub fn reset(&mut self, current: Revision) {
         self.revisions.clear();
         self.bytes = 0;

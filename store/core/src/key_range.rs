@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::byte_string;
 
-/// Which keys a request means.
+/// The keys that a request selects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyRange {
     /// One key.
@@ -57,7 +57,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` lies at or behind the end of this range.
+    /// Whether `key` is at or after the end of this range.
     pub fn is_behind(&self, key: &[u8]) -> bool {
         match self {
             KeyRange::Key(only) => key > only.as_ref(),
@@ -71,7 +71,7 @@ impl KeyRange {
         key >= self.start().as_ref() && !self.is_behind(key)
     }
 
-    /// The smallest key behind the range, `None` if the range has no end.
+    /// The exclusive end; `None` if the range is unbounded.
     pub fn end(&self) -> Option<Bytes> {
         match self {
             KeyRange::Key(key) => {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_of_highest_bytes_has_no_end() {
+    fn prefix_of_0xff_bytes_is_unbounded() {
         assert_eq!(KeyRange::prefix(b"\xff"), KeyRange::From(Bytes::from_static(b"\xff")));
         assert!(KeyRange::prefix(b"a\xff").contains(b"a\xff\xff"));
         assert!(!KeyRange::prefix(b"a\xff").contains(b"b"));

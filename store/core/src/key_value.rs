@@ -12,18 +12,18 @@ pub struct KeyValue {
     /// The value.
     #[serde(with = "byte_string")]
     pub value: Bytes,
-    /// The revision at which the key last came into being.
+    /// The revision at which the key was last created.
     pub create_revision: Revision,
     /// The revision of this version.
     pub mod_revision: Revision,
     /// 1 for a new key, one more for each put since.
     pub version: i64,
-    /// The lease the key hangs on.
+    /// The lease that the key is attached to.
     pub lease: LeaseId,
 }
 
 impl KeyValue {
-    /// Bytes that this version weighs in a buffer: key, value and the fixed fields.
+    /// The approximate size in memory: key, value and fixed fields.
     pub fn weight_bytes(&self) -> usize {
         const FIXED_FIELDS_BYTES: usize = 64;
         self.key.len() + self.value.len() + FIXED_FIELDS_BYTES
@@ -44,14 +44,14 @@ pub enum EventKind {
 pub struct Event {
     /// What happened.
     pub kind: EventKind,
-    /// The new version; of a deletion only `key` and `mod_revision` are set.
+    /// The new version; for a deletion only `key` and `mod_revision` are set.
     pub kv: KeyValue,
-    /// The version before; `None` for a creation, and where compaction took it.
+    /// The previous version; `None` for a creation or if it was compacted.
     pub prev_kv: Option<KeyValue>,
 }
 
 impl Event {
-    /// Bytes that this event weighs in a buffer.
+    /// The approximate size of this event in memory.
     pub fn weight_bytes(&self) -> usize {
         self.kv.weight_bytes() + self.prev_kv.as_ref().map_or(0, KeyValue::weight_bytes)
     }

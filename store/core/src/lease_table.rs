@@ -2,41 +2,40 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Applied, ClusterTime, Lease, LeaseDeadline, LeaseId, Write};
 
-/// How far a deadline in the leader's memory may run ahead of the replicated one, and so how much longer than granted
-/// a lease may live when the leader changes. A keep-alive that would exceed it waits for a checkpoint.
+/// How far the leader's in-memory deadline may be ahead of the replicated one, and so how much a leader change can
+/// extend a lease. A keep-alive that would exceed it waits for a checkpoint.
 pub const PROMOTION_EXTENSION_MILLIS_MAX: u64 = 10_000;
 
-/// How far a deadline runs ahead before a checkpoint is suggested, so that keep-alives seldom wait.
+/// The lag at which a checkpoint is suggested, so that keep-alives rarely wait.
 const CHECKPOINT_LAG_MILLIS: u64 = PROMOTION_EXTENSION_MILLIS_MAX / 2;
 
-/// How old the replicated time may become while there are leases. A new leader's clock goes on from it, so that leases live so much
-/// longer, too.
+/// The maximum age of the replicated time while leases exist. A new leader's clock resumes from it, which extends
+/// leases by the same amount.
 const STAMP_AGE_MILLIS_MAX: u64 = 5_000;
 
-/// Leases that one revocation of expired leases names at most. Writes wait while it is applied: with 1,000 they waited for
-/// a tenth of a second.
+/// The maximum number of expired leases per revocation. Writes wait while it is applied: with 1,000 they waited 100 ms.
 pub const EXPIRY_BATCH_LEASES_MAX: usize = 100;
 
 /// Deadlines that one checkpoint carries at most (etcd `maxLeaseCheckpointBatchSize`).
 pub const CHECKPOINT_BATCH_LEASES_MAX: usize = 1_000;
 
-/// The answer to a keep-alive.
+/// The result of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeepAlive {
-    /// Renewed in memory; answer with the TTL.
+    /// Renewed in memory; respond with the TTL.
     Renewed {
         /// The TTL.
         ttl_seconds: i64,
     },
-    /// Renewed in memory, but a new leader would not honour it yet: propose this deadline in a
-    /// [`LeaseCheckpoint`](crate::LeaseCheckpoint) (many share one) and answer when it has been applied.
+    /// Renewed in memory, but a new leader would not honor it yet. Propose this deadline in a
+    /// [`LeaseCheckpoint`](crate::LeaseCheckpoint), which can be shared, and respond once it is applied.
     RenewedAfterCheckpoint {
         /// The TTL.
         ttl_seconds: i64,
         /// What to replicate first.
         checkpoint: LeaseDeadline,
     },
-    /// No such lease, or it has expired and its revocation is under way: answer TTL 0.
+    /// No such lease, or it has expired and is being revoked: respond with TTL 0.
     NotFound,
 }
 
@@ -44,12 +43,13 @@ pub enum KeepAlive {
 struct Entry {
     ttl_seconds: i64,
     deadline: ClusterTime,
-    /// The deadline that the log has.
+    /// The replicated deadline.
     replicated: ClusterTime,
-    /// Its revocation was handed out and has not been applied.
+    /// Its revocation was issued and is not applied yet.
     expiring: bool,
-    /// It was renewed here. Until then its deadline follows from the replicated one, as it would for the next leader: after a change
-    /// of leader, replicating those of a hundred thousand leases held up other writes once a second, for nothing.
+    /// It was renewed on this leader. Until then its deadline derives from the replicated one, as it would on the next
+    /// leader. Replicating such deadlines for 100,000 leases after a leader change delayed other writes once a second,
+    /// for no benefit.
     renewed: bool,
 }
 
@@ -58,12 +58,12 @@ impl Entry {
         u64::try_from(self.ttl_seconds).unwrap_or(0).saturating_mul(1_000)
     }
 
-    /// The latest deadline that a new leader is sure to honour.
+    /// The latest deadline that a new leader is guaranteed to honor.
     fn honoured(&self) -> ClusterTime {
         self.replicated.plus_millis(PROMOTION_EXTENSION_MILLIS_MAX)
     }
 
-    /// `None` if a checkpoint would say nothing new of it.
+    /// `None` if a checkpoint would not change its deadline.
     fn lag(&self) -> Option<Lag> {
         match self.deadline.millis_since(self.replicated) {
             _ if self.expiring || !self.renewed => None,
@@ -74,31 +74,31 @@ impl Entry {
     }
 }
 
-/// How far a replicated deadline is behind the one in memory, in the order in which checkpoints take them. Time alone
-/// changes neither deadline, and most keep-alives leave a lease in its class.
+/// How far a replicated deadline lags the in-memory one, in checkpoint priority order. Neither deadline changes with
+/// time alone, and most keep-alives leave a lease in its class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lag {
-    /// By [`CHECKPOINT_LAG_MILLIS`] or more: a reason for a checkpoint.
+    /// By [`CHECKPOINT_LAG_MILLIS`] or more, which triggers a checkpoint.
     Due,
-    /// By less: it goes along with others.
+    /// By less; included when another lease triggers one.
     Small,
 }
 
-/// The leader's leases: deadlines in memory, moved by keep-alives without a log entry each.
+/// The leader's lease table: in-memory deadlines that keep-alives extend without a log entry each.
 ///
-/// Invariant: a keep-alive is answered only if the deadline it promises is at most
-/// [`PROMOTION_EXTENSION_MILLIS_MAX`] behind the replicated one. A new leader adds that much to every replicated deadline
-/// (never more than a full TTL from its promotion), so it cannot expire a lease whose keep-alives it did not see.
+/// Invariant: a keep-alive is acknowledged only if its deadline is at most [`PROMOTION_EXTENSION_MILLIS_MAX`] later
+/// than the replicated one. A new leader adds that much to every replicated deadline (capped at a full TTL from its
+/// promotion), so it cannot expire a lease whose keep-alives it did not see.
 ///
-/// A keep-alive must be answered by the leader of the moment only: the caller confirms leadership, as for a read.
+/// Only the current leader may acknowledge a keep-alive: the caller confirms leadership, as for a linearizable read.
 ///
-/// Applying entries waits for whoever uses the table, so nothing here but [`LeaseTable::promoted`] looks at all leases.
+/// Apply blocks while the table is in use, so only [`LeaseTable::promoted`] iterates over all leases.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseTable {
     leases: BTreeMap<LeaseId, Entry>,
-    /// Those that are not expiring yet.
+    /// The leases that are not expiring yet.
     by_deadline: BTreeSet<(ClusterTime, LeaseId)>,
-    /// Those that have a [`Lag`].
+    /// The leases that have a [`Lag`].
     by_lag: BTreeSet<(Lag, LeaseId)>,
     /// The latest replicated time.
     stamp: ClusterTime,
@@ -114,18 +114,18 @@ impl LeaseTable {
         table
     }
 
-    /// Follows a command that was applied while this member leads, at `now`.
+    /// Updates the table for a command applied at `now` while this member is leader.
     pub fn observe(&mut self, applied: &Applied, now: ClusterTime) {
         applied.writes.iter().for_each(|write| self.follow(write, now));
     }
 
-    /// Whether [`LeaseTable::follow`] makes anything of this write.
+    /// Whether this write is relevant to [`LeaseTable::follow`].
     pub fn is_followed(write: &Write) -> bool {
         matches!(write, Write::LeaseSet(_) | Write::LeaseRemove(_) | Write::ClusterTime(_))
     }
 
-    /// Follows one write of a command, for who could not observe the command. What the table knows already changes
-    /// nothing, as long as everything after it is followed, too.
+    /// Updates the table for one write, for callers that could not observe the command. Replaying a known write is
+    /// harmless as long as all later ones are replayed too.
     pub fn follow(&mut self, write: &Write, now: ClusterTime) {
         match write {
             Write::LeaseSet(lease) => {
@@ -149,7 +149,7 @@ impl LeaseTable {
             entry.deadline = entry.deadline.max(now.plus_millis(entry.ttl_millis()));
             entry.renewed = true;
             let ttl_seconds = entry.ttl_seconds;
-            // A new leader gives at least a full TTL to nobody, but never less than what is honoured.
+            // A new leader does not guarantee a full TTL, only the honored deadline.
             if entry.deadline <= entry.honoured() {
                 KeepAlive::Renewed { ttl_seconds }
             } else {
@@ -160,16 +160,16 @@ impl LeaseTable {
         self.change(id, renew).unwrap_or(KeepAlive::NotFound)
     }
 
-    /// The granted TTL and the whole seconds left, if there is such a lease. No second is left of one that has expired and is being
-    /// revoked, with its keys still there (etcd `LeaseTimeToLive`).
+    /// The granted TTL and the whole seconds remaining, if the lease exists. A lease that has expired and is being
+    /// revoked, with its keys still present, has none remaining (etcd `LeaseTimeToLive`).
     pub fn time_to_live(&self, id: LeaseId, now: ClusterTime) -> Option<(i64, i64)> {
         let entry = self.leases.get(&id)?;
         let left_seconds = entry.deadline.millis_since(now) / 1_000;
         Some((entry.ttl_seconds, i64::try_from(left_seconds).unwrap_or(i64::MAX)))
     }
 
-    /// Leases that have expired and are to be revoked by one command, at most [`EXPIRY_BATCH_LEASES_MAX`]. Each is
-    /// handed out once; if the revocation fails, give it back with [`LeaseTable::expiry_failed`].
+    /// Expired leases to revoke in one command, at most [`EXPIRY_BATCH_LEASES_MAX`]. Each is returned once; if the
+    /// revocation fails, call [`LeaseTable::expiry_failed`].
     pub fn expired(&mut self, now: ClusterTime) -> Vec<LeaseId> {
         let due = self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now);
         let ids: Vec<LeaseId> = due.map(|(_, id)| *id).take(EXPIRY_BATCH_LEASES_MAX).collect();
@@ -179,18 +179,18 @@ impl LeaseTable {
         ids
     }
 
-    /// A revocation was refused or not committed: the leases are handed out again.
+    /// Requeues leases whose revocation was rejected or not committed.
     pub fn expiry_failed(&mut self, ids: &[LeaseId]) {
         for id in ids {
             self.change(*id, |entry| entry.expiring = false);
         }
     }
 
-    /// Deadlines worth replicating now, at most [`CHECKPOINT_BATCH_LEASES_MAX`]; `None` if there is no reason for a
-    /// checkpoint. An empty list is a reason: the replicated time alone has grown too old. Ask about once a second.
+    /// The deadlines to replicate now, at most [`CHECKPOINT_BATCH_LEASES_MAX`]; `None` if no checkpoint is needed. An
+    /// empty list means that only the replicated time needs a refresh. Call it about once a second.
     pub fn checkpoint(&self, now: ClusterTime) -> Option<Vec<LeaseDeadline>> {
         let is_due = self.by_lag.first().is_some_and(|(lag, _)| *lag == Lag::Due);
-        // The others that moved go along: leases that are renewed at the same pace then share one log entry every few
+        // Other renewed leases are included, so that leases renewed at the same rate share one log entry every few
         // seconds, whenever they were granted.
         let carried = if is_due { CHECKPOINT_BATCH_LEASES_MAX } else { 0 };
         let lagging = self.by_lag.iter().take(carried);
@@ -223,7 +223,7 @@ impl LeaseTable {
             expiring: false,
             renewed: false,
         };
-        // Also for a new grant: the time it spent in the log is given back, as etcd counts from the apply.
+        // Also for a new grant: its time in the log is credited back, since etcd counts from the apply.
         entry.deadline = entry.honoured().min(now.plus_millis(entry.ttl_millis()));
         let before = self.leases.insert(lease.id, entry);
         self.reindex(lease.id, before, Some(entry));
@@ -234,7 +234,7 @@ impl LeaseTable {
         self.reindex(id, before, None);
     }
 
-    /// Changes a lease, if it is there, and its places in the indexes with it.
+    /// Modifies a lease, if it exists, and updates the indexes.
     fn change<T>(&mut self, id: LeaseId, act: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         let entry = self.leases.get_mut(&id)?;
         let before = *entry;
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_lease_lives_a_full_ttl_after_promotion_and_a_long_one_ends_when_replicated_plus_the_bound() {
+    fn promotion_gives_short_leases_a_full_ttl_and_long_leases_a_bounded_extension() {
         let now = ClusterTime(100_000);
         let mut table = LeaseTable::promoted(now, [lease(1, 2, 95_000), lease(2, 3_600, 101_000)]);
         assert_eq!(table.time_to_live(LeaseId(1), now), Some((2, 2)));
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn expiries_come_in_bounded_batches() {
+    fn expirations_are_batched_with_a_limit() {
         let leases = (0..EXPIRY_BATCH_LEASES_MAX + 50).map(|id| lease(id as i64 + 1, 1, 0));
         let mut table = LeaseTable::promoted(ClusterTime(0), leases);
         let later = ClusterTime(1_000);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_takes_those_that_are_due_before_others_and_is_bounded() {
+    fn checkpoint_is_bounded_and_takes_due_leases_first() {
         // Renewed for a full TTL, the last hundred run ahead by 6 s, the others by 1 s.
         let leases = (1..=1_500).map(|id| lease(id, 60, if id > 1_400 { 54_000 } else { 59_000 }));
         let mut table = LeaseTable::promoted(ClusterTime(0), leases);
@@ -393,7 +393,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_indexes_agree_with_the_leases_whatever_happens(
+        fn indexes_stay_consistent_with_leases(
             steps in prop::collection::vec((0..9, 1..8_i64, 0..3_000_u64), 1..200),
         ) {
             let mut table = LeaseTable::promoted(ClusterTime(0), [lease(1, 5, 4_000), lease(2, 60, 20_000)]);

@@ -1,15 +1,15 @@
-//! The store's decisions, without the store: etcd v3's multi-version semantics as pure functions.
+//! The store's state machine: etcd v3's MVCC semantics as pure functions.
 //!
-//! Nothing here knows a clock, a disk, a network or a thread. A [`Command`] that Raft has committed is evaluated by
-//! [`apply`] over a [`ReadView`]; the [`Applied`] that comes out says what to answer, what to write and which events
-//! watchers get. Time enters only inside a command, as [`ClusterTime`].
+//! This crate has no clock, I/O or threads. [`apply`] evaluates a committed [`Command`] against a [`ReadView`] and
+//! returns an [`Applied`] with the response, the writes and the watch events. Time enters only inside a command, as
+//! [`ClusterTime`].
 //!
-//! - Requests and answers: [`Command`], [`Response`], [`RequestError`] (one variant per etcd error), [`validate`].
+//! - Requests and responses: [`Command`], [`Response`], [`RequestError`] (one variant per etcd error), [`validate`].
 //! - Evaluation: [`apply`], [`apply_all`], [`evaluate_range`], [`Overlay`].
 //! - Watch: [`EventLog`] (shared, bounded, in memory) and [`WatchCursor`] (one per watcher).
 //! - Authentication and authorization: [`auth`].
 //! - Leases on the leader: [`LeaseTable`], [`ClusterClock`].
-//! - [`MemoryStore`] is a whole keyspace in memory, for tests and tools.
+//! - [`MemoryStore`] is an in-memory keyspace for tests and tools.
 
 #![forbid(unsafe_code)]
 

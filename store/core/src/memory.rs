@@ -9,8 +9,8 @@ use crate::{
     Visit, Write,
 };
 
-/// A keyspace in memory that keeps everything: the simplest thing that can commit what was applied. For tests of
-/// whatever needs a [`ReadView`], and as the model that other keyspaces are compared with.
+/// A minimal in-memory keyspace that retains all history. For tests that need a [`ReadView`], and as the reference
+/// model for other keyspaces.
 #[derive(Clone, Debug)]
 pub struct MemoryStore {
     revision: Revision,
@@ -53,8 +53,8 @@ impl MemoryStore {
         self.revision = applied.revision;
     }
 
-    /// The events of `range` from `from` to `to`, both included, by revision. A version before that lies below the
-    /// compacted revision is left out.
+    /// The events of `range` from `from` to `to`, inclusive, by revision. A previous version below the compact revision
+    /// is omitted.
     pub fn events(&self, from: Revision, to: Revision, range: &KeyRange) -> Vec<(Revision, Vec<Event>)> {
         let mut found = Vec::new();
         for (revision, events) in self.events.range(from..=to) {
@@ -63,7 +63,7 @@ impl MemoryStore {
                 kept.iter_mut().for_each(|event| event.prev_kv = None);
             }
             if *revision == self.compacted {
-                // A put that the same command undid is gone with what compaction took.
+                // A put that the same command undid is removed by compaction.
                 let all = kept.clone();
                 let mut index = 0;
                 kept.retain(|event| {

@@ -1,22 +1,22 @@
-//! How deep commands and their responses may stand in each other when they are decoded.
+//! The nesting limit for decoding commands and responses.
 //!
-//! Commands come from other members and from the log. Without a bound, a few bytes for each level would be enough to
-//! overflow the stack of whoever decodes them.
+//! Commands come from peers and from the log. Without a limit, a few bytes per level could overflow the decoder's
+//! stack.
 
 use std::cell::Cell;
 
 use serde::{Deserialize, Deserializer, de::Error};
 
-/// Levels of transactions in transactions, and of a caller around a command. What a client can send is bounded by its
-/// own encoding: protobuf's messages stand at most 100 deep in each other, and a nested transaction takes two of them.
+/// The maximum depth of nested transactions and caller wrappers. Client requests stay below it: protobuf messages nest
+/// at most 100 deep, and a nested transaction takes two levels.
 const LEVELS_MAX: usize = 64;
 
 thread_local! {
-    /// Levels that are being decoded on this thread; serde hands nothing down by itself.
+    /// The current decoding depth on this thread, since serde passes no context.
     static LEVEL: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Takes the level back when decoding ends, however it ends.
+/// A guard that decrements the depth when decoding ends.
 struct Entered;
 
 impl Drop for Entered {
@@ -25,7 +25,7 @@ impl Drop for Entered {
     }
 }
 
-/// Decodes one level more.
+/// Decodes one nested level.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     if LEVEL.get() >= LEVELS_MAX {
         return Err(D::Error::custom(format!("more than {LEVELS_MAX} levels of nesting")));

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use crate::auth::AuthState;
 use crate::{Alarm, ClusterTime, KeyRange, KeyValue, Lease, LeaseId, ReadView, Revision, ViewError, Visit, Write};
 
-/// Writes that are not committed yet, laid over a view, so that what comes later sees what came before: operations of
-/// one transaction, and commands that are committed together.
+/// Uncommitted writes on top of a view, so that later operations see earlier ones within a transaction or a commit
+/// batch.
 pub struct Overlay<'v> {
     base: &'v dyn ReadView,
     revision: Revision,
@@ -16,7 +16,7 @@ pub struct Overlay<'v> {
     /// The versions written per key, oldest first; `None` is a deletion.
     keys: BTreeMap<Bytes, Vec<(Revision, Option<KeyValue>)>>,
     leases: BTreeMap<LeaseId, Option<Lease>>,
-    /// Per lease, keys that joined (`true`) or left it.
+    /// Per lease, keys that were attached (`true`) or detached.
     attachments: BTreeMap<LeaseId, BTreeMap<Bytes, bool>>,
     alarms: Option<BTreeSet<Alarm>>,
     records: BTreeMap<String, Option<Bytes>>,
@@ -24,7 +24,7 @@ pub struct Overlay<'v> {
 }
 
 impl<'v> Overlay<'v> {
-    /// Nothing written yet.
+    /// An empty overlay.
     pub fn new(base: &'v dyn ReadView) -> Overlay<'v> {
         Overlay {
             base,
@@ -40,7 +40,7 @@ impl<'v> Overlay<'v> {
         }
     }
 
-    /// Takes one write in.
+    /// Applies one write.
     pub fn absorb(&mut self, write: &Write) {
         match write {
             Write::Put { kv, prev, .. } => {
@@ -104,7 +104,7 @@ impl<'v> Overlay<'v> {
     }
 }
 
-/// What the versions of one key say about `at`: nothing, or that version (a deletion is `Some(None)`).
+/// The version of a key at `at`: `None` if the overlay has none, `Some(None)` for a deletion.
 fn version_at(versions: &[(Revision, Option<KeyValue>)], at: Revision) -> Option<Option<&KeyValue>> {
     versions.iter().rev().find(|(revision, _)| *revision <= at).map(|(_, kv)| kv.as_ref())
 }
@@ -131,7 +131,7 @@ impl ReadView for Overlay<'_> {
         }
         if let KeyRange::Key(key) = range {
             if let Some(kv) = self.get(key, at)? {
-                // One key only: there is nothing to break off.
+                // A single key: there is no scan to stop.
                 let (ControlFlow::Continue(()) | ControlFlow::Break(())) = visit(kv);
             }
             return Ok(());

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 pub struct Revision(pub i64);
 
 impl Revision {
-    /// What an empty store reports (etcd's `mvcc` starts at 1, so that 0 can mean "the present" in requests).
+    /// The revision of an empty store (etcd's `mvcc` starts at 1, so that 0 can mean "current" in requests).
     pub const EMPTY: Revision = Revision(1);
 
-    /// The compacted revision of a store that was never compacted: below 0, so that a compaction at 0 is still news, as
+    /// The compact revision of a store that was never compacted. It is below 0, so that a compaction at 0 succeeds, as
     /// in etcd (`mvcc.NewStore`).
     pub const NEVER_COMPACTED: Revision = Revision(-1);
 
@@ -31,7 +31,7 @@ impl fmt::Display for Revision {
     }
 }
 
-/// The name of a lease; 0 stands for "no lease".
+/// A lease ID; 0 means no lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId(pub i64);
 
@@ -52,7 +52,7 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// A place in the Raft log: what openraft calls a log id, without openraft.
+/// A position in the Raft log: openraft's log id, without the dependency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The term of the leader that proposed the entry.
@@ -69,11 +69,11 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// Milliseconds for which the cluster has had a working leader since it was made.
+/// Milliseconds during which the cluster has had a working leader since it was created.
 ///
-/// Lease deadlines are points on this line. It is not wall-clock time: it advances only as leaders advance it (see
-/// [`crate::ClusterClock`]), every stamp is replicated inside a command, and a new leader continues from the last
-/// stamp. Clocks that disagree or jump therefore cannot expire a lease.
+/// Lease deadlines use this clock. It is not wall-clock time: only leaders advance it (see [`crate::ClusterClock`]),
+/// every timestamp is replicated inside a command, and a new leader continues from the last one. Clock skew or jumps
+/// therefore cannot expire a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 

@@ -13,12 +13,12 @@ use crate::{
 /// Evaluates a Range over a view. The outer error is the view's, the inner one is the request's.
 pub fn evaluate_range(view: &dyn ReadView, range: &Range) -> Result<Result<RangeResponse, RequestError>, ViewError> {
     let unlimited = evaluate_range_within(view, range, &mut |_| ControlFlow::Continue(()))?;
-    // Nothing broke off, so there is an answer.
+    // Nothing stops the scan, so there is a response.
     Ok(unlimited.unwrap_or(Ok(RangeResponse::default())))
 }
 
-/// Evaluates a Range, asking `charge` before each key-value is kept. `None`: `charge` broke off, and what had been read
-/// is gone.
+/// Evaluates a Range, calling `charge` before each key-value is kept. Returns `None` and discards the partial result if
+/// `charge` stops it.
 ///
 /// # Errors
 /// As [`evaluate_range`].
@@ -45,7 +45,7 @@ pub fn evaluate_range_within(
         seen += 1;
         if passes_filters(range, &kv) {
             if range.keys_only && range.sort_target != SortTarget::Value {
-                // Not kept until the end, when all of them would be here.
+                // Dropped now, so that the values do not accumulate in memory.
                 kv.value = Bytes::new();
             }
             if charge(&kv).is_break() {
@@ -70,7 +70,7 @@ pub fn evaluate_range_within(
     Ok(Some(Ok(response)))
 }
 
-/// The revision that a request means, if it can be read: 0 and below is the present.
+/// The revision that a request refers to, if readable; 0 and below mean the current one.
 pub(crate) fn readable_revision(view: &dyn ReadView, revision: Revision) -> Result<Revision, RequestError> {
     if revision.0 <= 0 {
         Ok(view.current_revision())
@@ -108,13 +108,13 @@ fn passes_filters(range: &Range, kv: &KeyValue) -> bool {
 }
 
 impl Range {
-    /// Gives key-values that were read in the order of their keys the order and the parts that are asked for.
+    /// Sorts key-values that were read in key order, and strips the fields that were not requested.
     pub fn arrange(&self, kvs: &mut [KeyValue]) {
         self.sort(kvs);
         if !self.keys_only {
             return;
         }
-        // etcd 3.7 answers from its index, which knows no leases, unless it needs the values for sorting.
+        // etcd 3.7 serves this from its index, which has no leases, unless it needs the values for sorting.
         let from_index = self.sort_target != SortTarget::Value;
         for kv in kvs {
             kv.value = Bytes::new();

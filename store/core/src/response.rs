@@ -2,7 +2,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Alarm, KeyValue, LeaseId, Revision, nesting};
 
-/// The answer to a command that succeeded. `revision` fields are what etcd puts into the response's header.
+/// The response to a successful command. `revision` fields are what etcd puts in the response header.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// To a put.
@@ -33,13 +33,13 @@ pub enum Response {
 /// etcd `RangeResponse`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeResponse {
-    /// The store's revision when it was read, also for a read in the past.
+    /// The store's current revision, also for a historical read.
     pub revision: Revision,
-    /// What was found.
+    /// The matching key-values.
     pub kvs: Vec<KeyValue>,
-    /// Whether the limit left something out.
+    /// Whether the limit truncated the result.
     pub more: bool,
-    /// Keys in the range at that revision, whatever limit and filters say.
+    /// The number of keys in the range at that revision, ignoring limit and filters.
     pub count: i64,
 }
 
@@ -48,7 +48,7 @@ pub struct RangeResponse {
 pub struct PutResponse {
     /// The revision of the put.
     pub revision: Revision,
-    /// The version before, if it was asked for.
+    /// The previous version, if requested.
     pub prev_kv: Option<KeyValue>,
 }
 
@@ -59,7 +59,7 @@ pub struct DeleteRangeResponse {
     pub revision: Revision,
     /// How many keys were deleted.
     pub deleted: i64,
-    /// What was deleted, if it was asked for.
+    /// The deleted versions, if requested.
     pub prev_kvs: Vec<KeyValue>,
 }
 
@@ -70,11 +70,11 @@ pub struct TxnResponse {
     pub revision: Revision,
     /// Whether all compares held.
     pub succeeded: bool,
-    /// One answer per operation of the branch that ran.
+    /// One response per operation of the branch that ran.
     pub responses: Vec<OpResponse>,
 }
 
-/// The answer to one operation of a transaction.
+/// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpResponse {
     /// To a read.
@@ -110,7 +110,7 @@ pub struct LeaseGrantResponse {
 pub struct LeaseRevokeResponse {
     /// The store's revision afterwards.
     pub revision: Revision,
-    /// Which of the leases existed and are gone now.
+    /// The leases that existed and were revoked.
     pub revoked: Vec<LeaseId>,
 }
 

@@ -53,7 +53,7 @@ impl Spans {
         {
             start = before.clone();
         }
-        // Whatever begins within the new span becomes part of it.
+        // Merge the spans that start inside the new one.
         while let Some((next, next_end)) = self
             .spans
             .range::<[u8], _>((Bound::Included(start.as_ref()), Bound::Unbounded))

@@ -11,13 +11,13 @@ use crate::{
     ViewError, Write, evaluate_range, evaluate_range_within,
 };
 
-/// Asked before a key-value that was read is kept, so that whoever reads may break off.
+/// Called before a key-value is kept, so that the reader can stop the evaluation.
 pub type Charge<'c> = dyn FnMut(&KeyValue) -> ControlFlow<()> + 'c;
 
-/// Outcome of an operation: the outer error is the view's, the inner one refuses the whole command.
+/// The result of an operation. The outer error is the view's; the inner one rejects the whole command.
 pub(crate) type Evaluated<T> = Result<Result<T, RequestError>, ViewError>;
 
-/// Unwraps the inner result of an [`Evaluated`], handing a refusal to the caller.
+/// Unwraps the inner result of an [`Evaluated`], returning early on a rejection.
 macro_rules! accepted {
     ($evaluated:expr) => {
         match $evaluated? {
@@ -28,13 +28,13 @@ macro_rules! accepted {
 }
 pub(crate) use accepted;
 
-/// How a [`Charge`] that broke off gets out of an evaluation: no trouble of the view's, but on the same way.
+/// Signals that a [`Charge`] stopped the evaluation. It travels as a view error but is not a failure.
 #[derive(Debug, thiserror::Error)]
 #[error("the read was aborted")]
 struct BrokenOff;
 
-/// Evaluates a transaction that only reads ([`Txn::is_read_only`]), which needs no log entry. `None`: `charge` broke off,
-/// and what had been read is gone. The outer error is the view's, the inner one the request's.
+/// Evaluates a read-only transaction ([`Txn::is_read_only`]), which needs no log entry. Returns `None` and discards the
+/// partial result if `charge` stops it. The outer error is the view's, the inner one the request's.
 pub fn evaluate_read_only_txn(
     view: &dyn ReadView,
     txn: &Txn,
@@ -51,13 +51,13 @@ pub fn evaluate_read_only_txn(
 pub(crate) struct Evaluation<'v> {
     before: &'v dyn ReadView,
     overlay: Overlay<'v>,
-    /// How many of `writes` are in the overlay: the others are laid over once something is read.
+    /// The number of `writes` already in the overlay. The rest are added lazily, on the next read.
     overlaid: usize,
     revision: Revision,
     next_sub: u32,
-    /// The key that was compared last, and its version before the command. Most transactions go on to write it.
+    /// The last compared key and its version before the command. Most transactions then write that key.
     compared: Option<(Bytes, Option<KeyValue>)>,
-    /// Only where nothing is written: what is committed is applied by every member alike, whatever it has to spare.
+    /// Only for read-only evaluation: every member must apply a committed command regardless of its free memory.
     charge: Option<&'v mut Charge<'v>>,
     pub(crate) writes: Vec<Write>,
     pub(crate) events: Vec<Event>,
@@ -78,7 +78,7 @@ impl<'v> Evaluation<'v> {
         }
     }
 
-    /// One that asks `charge` before it keeps what it reads for the answer.
+    /// An evaluation that calls `charge` before keeping a key-value for the response.
     fn charged(before: &'v dyn ReadView, charge: &'v mut Charge<'v>) -> Evaluation<'v> {
         Evaluation { charge: Some(charge), ..Evaluation::new(before) }
     }
@@ -88,7 +88,7 @@ impl<'v> Evaluation<'v> {
         self.before
     }
 
-    /// The state as the command has made it so far.
+    /// The state including the command's writes so far.
     pub(crate) fn now(&mut self) -> &Overlay<'v> {
         for write in &self.writes[self.overlaid..] {
             self.overlay.absorb(write);
@@ -97,7 +97,7 @@ impl<'v> Evaluation<'v> {
         &self.overlay
     }
 
-    /// The revision as the command has made it so far.
+    /// The revision including the command's writes so far.
     pub(crate) fn current_revision(&self) -> Revision {
         if self.events.is_empty() { self.before.current_revision() } else { self.revision }
     }
@@ -112,8 +112,8 @@ impl<'v> Evaluation<'v> {
         self.writes.push(write);
     }
 
-    /// A deletion whose event tells of the version before the command, as etcd reads it, even if the command itself
-    /// has put the key meanwhile.
+    /// Records a deletion. As in etcd, its event carries the version before the command, even if the command itself put
+    /// the key.
     fn record_delete(&mut self, prev: KeyValue) -> Result<(), ViewError> {
         let was_put_here = prev.mod_revision == self.revision;
         let key = prev.key.clone();
@@ -144,7 +144,8 @@ impl<'v> Evaluation<'v> {
         sub
     }
 
-    /// Looks for the lease first, and then for the key (etcd 3.7 `txn.checkPut`; before, transactions did it the other way round).
+    /// Checks the lease first and then the key (etcd 3.7 `txn.checkPut`; earlier versions used the opposite order in
+    /// transactions).
     pub(crate) fn put(&mut self, put: &Put) -> Evaluated<PutResponse> {
         if !put.lease.is_none() && self.now().lease(put.lease)?.is_none() {
             return Ok(Err(RequestError::LeaseNotFound));
@@ -153,8 +154,8 @@ impl<'v> Evaluation<'v> {
         if (put.ignore_value || put.ignore_lease) && prev.is_none() {
             return Ok(Err(RequestError::KeyNotFound));
         }
-        // Validation refuses such transactions before they are proposed; should one come through, every member
-        // refuses it here alike, since a key has at most one version per revision. (It may be deleted before or after.)
+        // Validation rejects such transactions before the proposal. If one gets through, every member rejects it here,
+        // since a key has at most one version per revision. (It may be deleted before or after.)
         let revision = self.revision;
         if self.now().is_put_at(&put.key, revision) {
             return Ok(Err(RequestError::DuplicateKey));
@@ -189,7 +190,7 @@ impl<'v> Evaluation<'v> {
         Ok(Ok(DeleteRangeResponse { revision: self.current_revision(), deleted, prev_kvs }))
     }
 
-    /// Deletes what hangs on a lease, in key order, so that all members number the changes alike.
+    /// Deletes a lease's keys in key order, so that all members assign the same sub-revisions.
     pub(crate) fn delete_keys_of(&mut self, lease: LeaseId) -> Result<(), ViewError> {
         for key in self.now().lease_keys(lease)? {
             if let Some(prev) = self.current(&key)? {
@@ -238,7 +239,7 @@ impl<'v> Evaluation<'v> {
     }
 
     fn read(&mut self, range: &Range) -> Evaluated<RangeResponse> {
-        // Lays over what the command has written; below, `charge` is borrowed beside it.
+        // Bring the overlay up to date first; `charge` is borrowed alongside it below.
         self.now();
         match self.charge.as_deref_mut() {
             Some(charge) => {
@@ -251,8 +252,8 @@ impl<'v> Evaluation<'v> {
     fn op(&mut self, op: &Op) -> Evaluated<OpResponse> {
         Ok(Ok(match op {
             Op::Range(range) => {
-                // A revision is judged by the state before the transaction, and here a negative one is not the present
-                // (etcd `txn.checkRange`).
+                // The revision is checked against the state before the transaction, and here a negative one does not
+                // mean current (etcd `txn.checkRange`).
                 if range.revision > self.before.current_revision() {
                     return Ok(Err(RequestError::FutureRevision));
                 }
@@ -268,7 +269,7 @@ impl<'v> Evaluation<'v> {
     }
 }
 
-/// Where a compare finds no key, a missing one stands in, except for a VALUE compare, which is then false.
+/// A compare that finds no key uses zero values, except that a VALUE compare is false.
 fn holds_without_keys(compare: &Compare) -> bool {
     !matches!(compare.target, CompareTarget::Value(_)) && relates(compare, &KeyValue::default())
 }

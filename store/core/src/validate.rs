@@ -45,8 +45,8 @@ pub fn delete_range(delete: &DeleteRange) -> Result<(), RequestError> {
     if delete.range.start().is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks a Txn, nested ones included. `ops_max` bounds the compares and each branch; what the outer level takes is
-/// not left for the inner ones, as in etcd.
+/// Checks a Txn, including nested ones. `ops_max` limits the compares and each branch; as in etcd, the outer level's
+/// operations reduce the limit for inner ones.
 ///
 /// # Errors
 /// [`RequestError::TooManyOps`], [`RequestError::DuplicateKey`] and those of the operations.
@@ -55,7 +55,7 @@ pub fn txn(txn: &Txn, ops_max: usize) -> Result<(), RequestError> {
     txn_overlaps(txn)
 }
 
-/// Checks that no branch of a Txn puts a key twice, or puts and deletes it, in a way that etcd refuses.
+/// Checks that no branch of a Txn puts a key twice, or puts and deletes it, in a way that etcd rejects.
 ///
 /// # Errors
 /// [`RequestError::DuplicateKey`].
@@ -96,12 +96,13 @@ struct WrittenKeys {
     deletes: Spans,
 }
 
-/// Collects what a list of operations may write, refusing keys put twice or both put and deleted. Deletions may
-/// overlap, and so may the two branches of a nested transaction, of which only one runs.
+/// Collects the keys that a list of operations may write, rejecting keys put twice or both put and deleted. Deletions
+/// may overlap, and so may the two branches of a nested transaction, since only one runs.
 ///
-/// Two overlaps pass, because etcd lets them pass (`v3rpc/key.go`, `checkIntervals`), and a key then changes twice at
-/// one revision: a nested deletion after a put in an earlier nested transaction, since only deletions known by then are
-/// looked at; and a deletion "from key", whose interval ends before it begins there and so meets nothing.
+/// Two overlaps are accepted because etcd accepts them (`v3rpc/key.go`, `checkIntervals`), and a key then changes twice
+/// at one revision. One is a nested deletion after a put in an earlier nested transaction, since only deletions seen so
+/// far are checked. The other is a "from key" deletion, whose interval in etcd ends before it starts and so overlaps
+/// nothing.
 fn written_keys(ops: &[Op]) -> Result<WrittenKeys, RequestError> {
     let mut written = WrittenKeys::default();
     for op in ops {

@@ -9,23 +9,23 @@ use crate::{ClusterTime, KeyRange, KeyValue, LeaseId, Revision, ViewError};
 /// What [`ReadView::scan`] calls for each key-value, in key order.
 pub type Visit<'a> = dyn FnMut(KeyValue) -> ControlFlow<()> + 'a;
 
-/// A lease as it is replicated.
+/// A lease's replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Its name.
+    /// Its ID.
     pub id: LeaseId,
-    /// How long it lives without a keep-alive.
+    /// The granted TTL.
     pub ttl_seconds: i64,
-    /// The replicated deadline; keep-alives may have moved it further in the leader's memory.
+    /// The replicated deadline; keep-alives may have extended it in the leader's memory.
     pub deadline: ClusterTime,
 }
 
-/// Why the cluster refuses some requests (etcd `AlarmType`).
+/// The kind of an alarm (etcd `AlarmType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AlarmKind {
-    /// A member is out of space: puts and grants are refused.
+    /// A member is out of space: puts and lease grants are rejected.
     NoSpace,
-    /// A member's data contradicts the others': every change is refused.
+    /// A member's data differs from the others': every change is rejected.
     Corrupt,
 }
 
@@ -38,24 +38,24 @@ pub struct Alarm {
     pub kind: AlarmKind,
 }
 
-/// The replicated state at one moment. A view never changes while it is held.
+/// An immutable snapshot of the replicated state.
 ///
-/// `at` is always a revision between [`compacted_revision`](ReadView::compacted_revision) and
-/// [`current_revision`](ReadView::current_revision), both included; callers check, implementations need not.
+/// `at` is always between [`compacted_revision`](ReadView::compacted_revision) and
+/// [`current_revision`](ReadView::current_revision), inclusive. Callers check this; implementations need not.
 pub trait ReadView {
-    /// The revision of the present.
+    /// The current revision.
     fn current_revision(&self) -> Revision;
 
     /// The lowest readable revision; [`Revision::NEVER_COMPACTED`] if nothing was ever compacted.
     fn compacted_revision(&self) -> Revision;
 
-    /// The version of `key` that was true at `at`.
+    /// The version of `key` at revision `at`.
     fn get(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, ViewError>;
 
-    /// These keys are about to be read. A hint: a view may fetch them together, where that is quicker than one by one.
+    /// A hint that these keys are about to be read, so that a view can fetch them in a batch.
     fn prefetch(&self, _keys: &[&[u8]]) {}
 
-    /// Visits the key-values of `range` that were true at `at`, in key order, until the visitor breaks.
+    /// Visits the key-values of `range` at revision `at` in key order, until the visitor breaks.
     fn scan(&self, range: &KeyRange, at: Revision, visit: &mut Visit<'_>) -> Result<(), ViewError>;
 
     /// How many keys of `range` existed at `at`.
@@ -68,10 +68,10 @@ pub trait ReadView {
         Ok(count)
     }
 
-    /// The lease of that name.
+    /// The lease with that ID.
     fn lease(&self, id: LeaseId) -> Result<Option<Lease>, ViewError>;
 
-    /// The keys that hang on a lease, in key order.
+    /// The keys attached to a lease, in key order.
     fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ViewError>;
 
     /// Every lease, the earliest deadline first.
@@ -80,7 +80,7 @@ pub trait ReadView {
     /// The latest time a leader has replicated.
     fn cluster_time(&self) -> ClusterTime;
 
-    /// The alarms that are raised, in order.
+    /// The active alarms, in order.
     fn alarms(&self) -> Vec<Alarm>;
 
     /// Users, roles and tokens.

@@ -1,6 +1,6 @@
 use crate::{Event, EventKind, EventLog, KeyRange, Revision, RevisionEvents};
 
-/// What a watcher asked for (etcd `WatchCreateRequest`).
+/// A watcher's parameters (etcd `WatchCreateRequest`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchSpec {
     /// Which keys.
@@ -11,14 +11,14 @@ pub struct WatchSpec {
     pub no_put: bool,
     /// Leave out deletions.
     pub no_delete: bool,
-    /// Deliver the version before each change.
+    /// Include the previous version in each event.
     pub prev_kv: bool,
 }
 
 /// One response's worth of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Everything up to this revision is delivered with this: the response header's revision.
+    /// The response header's revision. All events up to it have been delivered with this response.
     pub revision: Revision,
     /// The events, in order; never empty.
     pub events: Vec<Event>,
@@ -29,31 +29,31 @@ pub struct Delivery {
 pub enum WatchStep {
     /// Send this, then poll again.
     Deliver(Delivery),
-    /// Memory does not reach back far enough: read the events from `from` to `to` (both included) from disk, as far
-    /// as a batch allows, and hand them to [`WatchCursor::catch_up`].
+    /// The watcher is unsynced: read the events from `from` to `to` (inclusive) from disk, up to the batch limit, and
+    /// pass them to [`WatchCursor::catch_up`].
     CatchUp {
         /// The first revision needed.
         from: Revision,
-        /// The last revision that memory does not have.
+        /// The last revision that is not in memory.
         to: Revision,
     },
-    /// Cancel the watch with this `compact_revision`: history that it needs is gone.
+    /// Cancel the watch with this `compact_revision`: the history it needs was compacted.
     Compacted {
         /// The lowest readable revision.
         compact_revision: Revision,
     },
-    /// Everything up to `revision` was delivered; a progress notification may say so. Wait for the log to grow.
+    /// Everything up to `revision` was delivered, which a progress notification may report. Wait for new events.
     Synced {
-        /// How far.
+        /// The synced revision.
         revision: Revision,
     },
-    /// The watch starts in the future: nothing may be sent, progress neither. Wait for the log to grow.
+    /// The watch starts at a future revision: send nothing, not even progress. Wait for new events.
     Future,
 }
 
-/// One watcher's place in the stream of events.
+/// One watcher's position in the event stream.
 ///
-/// Invariant: every revision from the start on is looked at exactly once, in order, be it in memory or from disk.
+/// Invariant: every revision from the start on is processed exactly once, in order, whether from memory or from disk.
 #[derive(Clone, Debug)]
 pub struct WatchCursor {
     spec: WatchSpec,
@@ -72,7 +72,7 @@ impl WatchCursor {
         WatchCursor { spec, start, next, is_new: true }
     }
 
-    /// What was asked for.
+    /// The watcher's parameters.
     pub fn spec(&self) -> &WatchSpec {
         &self.spec
     }
@@ -82,29 +82,30 @@ impl WatchCursor {
         self.next
     }
 
-    /// Whether this watcher is to look at `from` next, and picks the same events as one with that specification.
+    /// Whether this watcher's next revision is `from` and it selects the same events as `spec`.
     pub fn is_next(&self, spec: &WatchSpec, from: Revision) -> bool {
         let filters = |spec: &WatchSpec| (spec.no_put, spec.no_delete, spec.prev_kv);
-        // A new one may be refused, which only `poll` decides.
+        // A new watcher may be rejected, which only `poll` decides.
         !self.is_new && self.next == from && filters(&self.spec) == filters(spec) && self.spec.range == spec.range
     }
 
-    /// Goes on behind `through`: what lay before it was taken from another watcher's delivery, which [`WatchCursor::is_next`].
+    /// Advances past `through` after reusing another watcher's delivery; see [`WatchCursor::is_next`].
     pub fn pass(&mut self, through: Revision) {
         debug_assert!(through >= self.next, "a delivery advances the cursor");
         self.next = through.next();
     }
 
-    /// Says what to do next. `compacted` is the store's lowest readable revision; a response holds about
-    /// `response_bytes_max` bytes, more only if one revision does.
+    /// Returns the next step. `compacted` is the store's lowest readable revision. A response holds about
+    /// `response_bytes_max` bytes, more only if one revision is larger.
     ///
-    /// A watch that starts below `compacted` is refused, as in etcd; once it has begun, what is still in memory is
-    /// delivered even if it was compacted meanwhile: nothing is missing then.
+    /// A watch that starts below `compacted` is rejected, as in etcd. Once started, it receives events that are still
+    /// in memory even if they were compacted since, as nothing is missing then.
     pub fn poll(&mut self, log: &EventLog, compacted: Revision, response_bytes_max: usize) -> WatchStep {
         self.poll_through(log.current_revision(), log, compacted, response_bytes_max)
     }
 
-    /// As [`WatchCursor::poll`], as if nothing had happened after `through`: for watchers that are to arrive at the same revision.
+    /// Like [`WatchCursor::poll`], but ignores revisions after `through`, so that several watchers reach the same
+    /// revision.
     pub fn poll_through(
         &mut self,
         through: Revision,
@@ -122,7 +123,8 @@ impl WatchCursor {
         }
         let mut first_in_memory = log.first_revision();
         if is_new && self.next == compacted {
-            // What compaction has left of its own revision, the disk knows: the versions before are gone, even if memory has them.
+            // Events at the compact revision come from disk: their previous versions are compacted, even if memory
+            // still has them.
             first_in_memory = first_in_memory.max(compacted.next());
         }
         if self.next < first_in_memory {
@@ -138,7 +140,7 @@ impl WatchCursor {
         }
     }
 
-    /// Takes in what was read from disk after [`WatchStep::CatchUp`]: all events of the watched range from the next
+    /// Consumes the events read from disk after [`WatchStep::CatchUp`]: all events of the watched range from the next
     /// revision through `through`, in order. Returns the first response; poll for the rest.
     pub fn catch_up<'e>(
         &mut self,
@@ -181,7 +183,7 @@ impl WatchCursor {
         self.deliver(kept)
     }
 
-    /// The event as this watcher gets it, if it does.
+    /// The event after this watcher's filters, if it passes them.
     fn kept(&self, event: &Event) -> Option<Event> {
         let filtered = match event.kind {
             EventKind::Put => self.spec.no_put,

@@ -5,35 +5,35 @@ use crate::{Alarm, ClusterTime, Event, EventKind, KeyValue, Lease, LeaseId, Revi
 
 /// One change that a keyspace makes when it commits an applied command.
 ///
-/// Which keys hang on which lease follows from `Put` and `Delete`: the key leaves the lease of `prev` and joins the
+/// Lease attachments follow from `Put` and `Delete`: the key is detached from the lease of `prev` and attached to the
 /// lease of `kv`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     /// A new version of a key, at `kv.mod_revision`.
     Put {
-        /// Its place among the changes of the same revision.
+        /// The sub-revision.
         sub: u32,
         /// The new version.
         kv: KeyValue,
         /// The version it replaces.
         prev: Option<KeyValue>,
     },
-    /// The end of a key.
+    /// A deletion.
     Delete {
-        /// When.
+        /// Its revision.
         revision: Revision,
-        /// Its place among the changes of the same revision.
+        /// The sub-revision.
         sub: u32,
-        /// The version it ends.
+        /// The deleted version.
         prev: KeyValue,
     },
     /// A lease is new or has a new deadline.
     LeaseSet(Lease),
-    /// A lease is gone. Its keys were deleted before, in the same command.
+    /// A lease was revoked. Its keys were deleted earlier in the same command.
     LeaseRemove(LeaseId),
     /// Revisions below this one are not readable any more.
     Compact(Revision),
-    /// The cluster's time has reached this.
+    /// The cluster time advances to this value.
     ClusterTime(ClusterTime),
     /// An alarm is raised.
     AlarmSet(Alarm),

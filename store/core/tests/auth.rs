@@ -1,4 +1,4 @@
-//! Users, roles, tokens and permissions: etcd's rules, a table or a scene each (etcd `server/auth/store_test.go`,
+//! Users, roles, tokens and permissions: one table or scenario per etcd rule (etcd `server/auth/store_test.go`,
 //! `server/auth/range_perm_cache_test.go`, `server/etcdserver/apply/auth_test.go`).
 #![allow(clippy::unwrap_used, reason = "a test; clippy exempts only functions marked as such")]
 
@@ -54,7 +54,7 @@ fn run(store: &mut MemoryStore, command: Command) -> Result<(), RequestError> {
     applied.result.map(|_| ())
 }
 
-/// As somebody with the role root, or as nobody while authentication is off.
+/// Runs as root, or anonymously while authentication is disabled.
 fn change(store: &mut MemoryStore, command: AuthCommand) -> Result<(), AuthError> {
     let caller = Caller { user: "root".into(), auth_revision: store.auth().revision() };
     run(store, Command::Auth(command).by(caller)).map_err(|refusal| match refusal {
@@ -118,7 +118,7 @@ fn enabling_needs_a_root_user_with_the_root_role() {
 }
 
 #[test]
-fn refusals_are_etcds() {
+fn errors_match_etcd() {
     let missing = |role: &str| AuthCommand::RoleGrantPermission { role: role.into(), permission: None };
     let take = |key: &str, end: &str| AuthCommand::RoleRevokePermission {
         role: "app".into(),
@@ -199,7 +199,7 @@ fn permissions_cover_what_their_ranges_cover_together() {
     ];
     all(&mut store, [user_add("root"), grant("root", "root"), user_add("ann"), role_add("r1"), role_add("r2")]);
     for (at, (key, end, kind)) in granted.into_iter().enumerate() {
-        // Of two roles, as if of one.
+        // The ranges of two roles are merged.
         change(&mut store, allow(["r1", "r2"][at % 2], kind, key, end)).unwrap();
     }
     all(&mut store, [grant("ann", "r1"), grant("ann", "r2"), AuthCommand::Enable]);
@@ -230,7 +230,7 @@ fn permissions_cover_what_their_ranges_cover_together() {
 }
 
 #[test]
-fn callers_are_judged_by_name_revision_and_right_in_this_order() {
+fn authorization_checks_name_then_revision_then_permission() {
     let mut store = store();
     let key = KeyRange::Key(bytes("a/1"));
     let write = |store: &MemoryStore, caller: &Caller| store.auth().permit_keys(caller, &key, Access::Write);
@@ -240,7 +240,7 @@ fn callers_are_judged_by_name_revision_and_right_in_this_order() {
     assert_eq!(write(&store, &ann), Ok(()));
     change(&mut store, role_add("unrelated")).unwrap();
     assert_eq!(write(&store, &ann), Err(AuthError::OldRevision));
-    // Administrators are asked for their role only, which is looked up as it is now.
+    // For admins only the current role is checked.
     let admin = |store: &MemoryStore, caller: &Caller| store.auth().permit_admin(caller);
     assert_eq!(admin(&store, &Caller { user: "root".into(), auth_revision: 1 }), Ok(()));
     assert_eq!(admin(&store, &ann), Err(AuthError::PermissionDenied));
@@ -251,7 +251,7 @@ fn callers_are_judged_by_name_revision_and_right_in_this_order() {
 }
 
 #[test]
-fn a_txn_needs_every_right_of_both_branches() {
+fn txn_needs_permission_for_both_branches() {
     let read = |key: &str| Op::Range(Range::new(KeyRange::Key(bytes(key))));
     let delete = |key: &str, prev_kv| Op::DeleteRange(DeleteRange { range: KeyRange::Key(bytes(key)), prev_kv });
     let compare = |key: &str| Compare {
@@ -283,7 +283,7 @@ fn a_txn_needs_every_right_of_both_branches() {
 }
 
 #[test]
-fn a_put_needs_the_rights_of_its_lease() {
+fn put_needs_permission_for_its_lease() {
     let mut store = store();
     let id = LeaseId(7);
     let lease = LeaseGrant { id, ttl_seconds: 60, now: ClusterTime(0) };
@@ -297,14 +297,14 @@ fn a_put_needs_the_rights_of_its_lease() {
     as_user(&mut store, "root", Command::DeleteRange(DeleteRange { range: range("secret", ""), prev_kv: false }))
         .unwrap();
     as_user(&mut store, "ann", revocation()).unwrap();
-    // Nobody in particular may not even revoke a lease without keys.
+    // An anonymous caller may not even revoke a lease without keys.
     run(&mut store, Command::LeaseGrant(LeaseGrant { id, ttl_seconds: 60, now: ClusterTime(0) })).unwrap();
     let anonymous = run(&mut store, revocation().by(Caller::anonymous()));
     assert_eq!(anonymous, Err(RequestError::Auth(AuthError::UserEmpty)));
 }
 
 #[test]
-fn what_reached_the_log_without_a_caller_is_anonymous_unless_only_the_server_asks_for_it() {
+fn command_without_a_caller_is_anonymous_unless_internal() {
     let mut store = store();
     let grant = LeaseGrant { id: LeaseId(7), ttl_seconds: 60, now: ClusterTime(0) };
     let own = [
@@ -329,7 +329,7 @@ fn what_reached_the_log_without_a_caller_is_anonymous_unless_only_the_server_ask
         let refused = run(&mut store, command.clone());
         assert_eq!(refused, Err(RequestError::Auth(AuthError::UserEmpty)), "{command:?}");
     }
-    // A wrapper in a wrapper is nothing that any server sends.
+    // No server sends a nested wrapper.
     let inner =
         Command::Authorized(Authorized { caller: caller(&store, "root"), command: Box::new(Command::Put(put("x"))) });
     let outer = Command::Authorized(Authorized { caller: caller(&store, "root"), command: Box::new(inner) });
@@ -348,7 +348,7 @@ fn compaction_and_changes_of_users_are_for_admins() {
 }
 
 #[test]
-fn a_revocation_wins_over_whatever_is_behind_it_in_the_log() {
+fn revocation_applies_to_all_later_log_entries() {
     let store = store();
     let (root, ann) = (caller(&store, "root"), caller(&store, "ann"));
     let write = Command::Put(put("a/1")).by(ann);
@@ -361,12 +361,12 @@ fn a_revocation_wins_over_whatever_is_behind_it_in_the_log() {
 }
 
 #[test]
-fn a_deleted_role_is_taken_from_all_users_and_its_rights_with_it() {
+fn deleted_role_is_revoked_from_all_users() {
     let mut store = store();
     all(&mut store, [user_add("bob"), grant("bob", "app"), AuthCommand::RoleDelete { name: "app".into() }]);
     assert!(["ann", "bob"].iter().all(|name| store.auth().user(name).unwrap().roles.is_empty()));
     assert!(denied(as_user(&mut store, "ann", Command::Put(put("a/1")))));
-    // A role of the same name is another one.
+    // A recreated role is a different role.
     all(&mut store, [role_add("app"), allow("app", PermissionKind::Write, "a/", "a0")]);
     assert!(denied(as_user(&mut store, "ann", Command::Put(put("a/1")))));
 }
@@ -374,7 +374,7 @@ fn a_deleted_role_is_taken_from_all_users_and_its_rights_with_it() {
 #[test]
 fn granting_the_same_range_again_changes_its_kind() {
     let mut store = store();
-    // Two ranges that begin alike, so that the first is not the one that is meant.
+    // Two ranges with the same start, so that the first is not the target.
     all(
         &mut store,
         [
@@ -426,7 +426,7 @@ fn tokens_live_while_they_are_renewed() {
     let renew = |now| AuthCommand::RenewToken { token: TokenHash([2; 32]), ttl_millis: 1_000, now: ClusterTime(now) };
     let expire = |now| AuthCommand::ExpireTokens { now: ClusterTime(now) };
     run(&mut store, Command::Auth(renew(5_400))).unwrap();
-    // Renewed by a leader of before, committed late: a deadline does not move back.
+    // A late renewal from an earlier leader does not move the deadline back.
     run(&mut store, Command::Auth(renew(5_100))).unwrap();
     assert_eq!(tokens(&store), [(1, 6_000), (2, 6_400)]);
     assert_eq!(
@@ -436,13 +436,13 @@ fn tokens_live_while_they_are_renewed() {
     run(&mut store, Command::Auth(expire(6_000))).unwrap();
     assert_eq!((tokens(&store), store.cluster_time()), (vec![(2, 6_400)], ClusterTime(6_000)));
     run(&mut store, Command::Auth(expire(6_400))).unwrap();
-    // What has ended does not come back.
+    // An expired token stays expired.
     run(&mut store, Command::Auth(renew(6_401))).unwrap();
     assert_eq!(tokens(&store), []);
 }
 
 #[test]
-fn tokens_end_with_their_user_their_password_and_with_authentication() {
+fn tokens_are_invalidated_by_user_deletion_password_change_and_auth_disable() {
     let enders = [
         (AuthCommand::UserDelete { name: "ann".into() }, vec![1]),
         (AuthCommand::UserChangePassword { name: "ann".into(), password: PasswordHash(bytes("h")) }, vec![1]),
@@ -461,7 +461,7 @@ fn tokens_end_with_their_user_their_password_and_with_authentication() {
 }
 
 #[test]
-fn a_password_that_was_checked_before_a_change_has_to_be_checked_again() {
+fn password_check_is_repeated_after_a_change() {
     let mut store = store();
     let late = authenticate(&store, "ann", 1, 0);
     change(&mut store, AuthCommand::UserChangePassword { name: "ann".into(), password: PasswordHash(bytes("h")) })
@@ -478,7 +478,7 @@ fn a_password_that_was_checked_before_a_change_has_to_be_checked_again() {
 }
 
 #[test]
-fn a_password_is_never_shown_and_a_user_without_one_gets_none() {
+fn password_is_never_printed_and_a_passwordless_user_stays_so() {
     let mut store = store();
     let shown = format!("{:?} {:?}", user_add("x"), store.auth().user("ann"));
     assert!(!shown.contains("hash"), "{shown}");
@@ -489,13 +489,13 @@ fn a_password_is_never_shown_and_a_user_without_one_gets_none() {
 }
 
 #[test]
-fn the_leader_stamps_what_carries_a_time() {
+fn leader_stamps_commands_that_carry_a_time() {
     let mut command = authenticate(&store(), "ann", 1, 0).by(Caller { user: "root".into(), auth_revision: 1 });
     assert!(command.needs_stamp());
     command.stamp(ClusterTime(9));
     let Command::Authorized(authorized) = command else { panic!("not wrapped") };
     assert!(matches!(*authorized.command, Command::Auth(AuthCommand::Authenticate { now: ClusterTime(9), .. })));
     assert!(!Command::Auth(AuthCommand::Enable).needs_stamp());
-    // While nobody says who they are, changes of keys are committed as they are.
+    // Anonymous key changes are committed unwrapped.
     assert!(matches!(Command::Put(put("k")).by(Caller::anonymous()), Command::Put(_)));
 }

@@ -1,4 +1,4 @@
-//! `apply` against a model that is as simple as can be: the whole state copied for every revision.
+//! `apply` against a trivial model that copies the whole state for every revision.
 #![allow(clippy::unwrap_used, reason = "a test; clippy exempts only functions marked as such")]
 
 use std::cell::Cell;
@@ -18,7 +18,7 @@ type State = BTreeMap<Bytes, KeyValue>;
 struct Model {
     states: Vec<State>,
     leases: Vec<LeaseId>,
-    /// Whether the command that runs has changed a key, be it back again.
+    /// Whether the running command changed a key, even if it changed it back.
     changed: Cell<bool>,
 }
 
@@ -254,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_applied_together_come_to_the_same_as_one_by_one(
+    fn batched_apply_equals_sequential_apply(
         commands in prop::collection::vec(command(), 1..20),
         split in 0usize..20,
     ) {

@@ -1,4 +1,4 @@
-//! etcd's rules, one table or scene each.
+//! One table or scenario per etcd rule.
 #![allow(clippy::unwrap_used, reason = "a test; clippy exempts only functions marked as such")]
 
 use std::ops::ControlFlow;
@@ -81,7 +81,7 @@ fn revisions_start_at_one_and_a_delete_that_matches_nothing_takes_none() {
 }
 
 #[test]
-fn versions_count_from_creation_and_start_anew_after_a_deletion() {
+fn versions_restart_after_a_deletion() {
     let mut store = filled(&[("a", "1"), ("a", "2")]);
     let kv = store.get(b"a", Revision(3)).unwrap().unwrap();
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (Revision(2), Revision(3), 2));
@@ -94,7 +94,7 @@ fn versions_count_from_creation_and_start_anew_after_a_deletion() {
 }
 
 #[test]
-fn put_flags_keep_value_or_lease_and_answer_with_the_version_before() {
+fn put_flags_keep_value_or_lease_and_return_prev_kv() {
     let mut store = filled(&[("a", "1")]);
     run(&mut store, Command::LeaseGrant(LeaseGrant { id: LeaseId(7), ttl_seconds: 60, now: ClusterTime(0) }));
     let with_lease = Put { lease: LeaseId(7), ignore_value: true, prev_kv: true, ..put("a", "") };
@@ -189,7 +189,7 @@ fn a_transaction_takes_one_revision_and_later_operations_see_earlier_writes() {
 }
 
 #[test]
-fn a_refused_operation_undoes_the_whole_transaction() {
+fn failed_operation_rolls_back_the_transaction() {
     let mut store = filled(&[("a", "1")]);
     run(&mut store, Command::Compact { revision: Revision(2) });
     let at = |revision| Op::Range(Range { revision: Revision(revision), ..Range::new(key("a")) });
@@ -254,7 +254,7 @@ fn ranges_limit_sort_count_and_filter_as_etcd() {
 }
 
 #[test]
-fn names_alone_come_without_leases_unless_they_are_sorted_by_value() {
+fn keys_only_omits_leases_unless_sorted_by_value() {
     let mut store = MemoryStore::default();
     run(&mut store, Command::LeaseGrant(LeaseGrant { id: LeaseId(7), ttl_seconds: 60, now: ClusterTime(0) }));
     run(&mut store, Command::Put(Put { lease: LeaseId(7), ..put("a", "1") }));
@@ -268,7 +268,7 @@ fn names_alone_come_without_leases_unless_they_are_sorted_by_value() {
 }
 
 #[test]
-fn compaction_refuses_the_past_and_the_future_and_keeps_its_own_revision_readable() {
+fn compaction_rejects_past_and_future_and_keeps_its_revision_readable() {
     let mut store = filled(&[("a", "1"), ("a", "2"), ("a", "3")]);
     let compact = |revision| Command::Compact { revision: Revision(revision) };
     assert_eq!(run(&mut store, compact(5)).result, Err(RequestError::FutureRevision));
@@ -318,7 +318,7 @@ fn a_checkpoint_moves_deadlines_forward_only() {
 }
 
 #[test]
-fn alarms_refuse_growth_or_everything() {
+fn alarms_reject_growth_or_all_changes() {
     let mut store = filled(&[("a", "1")]);
     run(&mut store, Command::AlarmActivate(Alarm { member: 1, kind: AlarmKind::NoSpace }));
     let with_put = Txn { failure: vec![Op::Put(put("a", ""))], ..Txn::default() };
@@ -362,7 +362,7 @@ fn commands_committed_together_see_each_other() {
 }
 
 #[test]
-fn validation_refuses_what_etcd_refuses() {
+fn validation_matches_etcd() {
     let puts = |names: &[&str]| names.iter().map(|name| Op::Put(put(name, ""))).collect::<Vec<_>>();
     let then = |success: Vec<Op>| Txn { success, ..Txn::default() };
     let otherwise = |failure: Vec<Op>| Txn { failure, ..Txn::default() };
@@ -419,7 +419,7 @@ fn a_grant_without_a_time_counts_from_the_replicated_one() {
     let mut store = MemoryStore::default();
     let grant = |id, now| LeaseGrant { id: LeaseId(id), ttl_seconds: 3, now: ClusterTime(now) };
     run(&mut store, Command::LeaseGrant(grant(1, 18_000)));
-    // A leader whose lease table is not open yet stamps nothing; one that was deposed may be behind.
+    // A leader whose lease table is not loaded sets no timestamp; a deposed one may lag.
     run(&mut store, Command::LeaseGrant(grant(2, 0)));
     run(&mut store, Command::LeaseGrant(grant(3, 17_000)));
     for id in 1..=3 {

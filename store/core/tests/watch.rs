@@ -38,7 +38,7 @@ fn log(revisions: usize, current: i64) -> EventLog {
 const LARGE: usize = 1 << 20;
 
 #[test]
-fn a_watch_from_now_is_synced_at_once_and_one_from_the_future_says_nothing_before_it() {
+fn watch_from_now_is_synced_and_a_future_watch_is_silent() {
     let mut log = log(10, 5);
     let mut now = WatchCursor::new(spec(0), Revision(5));
     let mut future = WatchCursor::new(spec(7), Revision(5));
@@ -101,7 +101,7 @@ fn a_revision_is_never_split_however_small_responses_are_to_be() {
 }
 
 #[test]
-fn history_that_is_compacted_cancels_unless_memory_still_has_it() {
+fn compaction_cancels_a_watch_unless_its_events_are_in_memory() {
     let mut log = log(2, 1);
     for revision in 2..=6 {
         log.append_events(Revision(revision), puts(revision, &["a"]));

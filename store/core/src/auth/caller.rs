@@ -2,42 +2,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Command, nesting};
 
-/// Who a request comes from, and the auth revision under which that was found out (etcd `auth.AuthInfo`).
+/// A request's user and the auth revision at which it was authenticated (etcd `auth.AuthInfo`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// The user's name.
     pub user: String,
-    /// The revision of users and roles then; 0 if the caller did not say who they are.
+    /// The auth revision; 0 for an anonymous caller.
     pub auth_revision: u64,
 }
 
 impl Caller {
-    /// A caller who did not say who they are.
+    /// An unauthenticated caller.
     pub fn anonymous() -> Caller {
         Caller::default()
     }
 
-    /// Whether the caller did not say who they are.
+    /// Whether the caller is unauthenticated.
     pub fn is_anonymous(&self) -> bool {
         self.auth_revision == 0
     }
 }
 
-/// A command together with who asked for it.
+/// A command with its caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorized {
-    /// Who asked.
+    /// The caller.
     pub caller: Caller,
-    /// What for. Never [`Command::Authorized`] again.
+    /// The command. Never another [`Command::Authorized`].
     #[serde(with = "nesting")]
     pub command: Box<Command>,
 }
 
 impl Command {
-    /// This command as `caller` asks for it.
+    /// This command on behalf of `caller`.
     ///
-    /// Changes of keys by nobody in particular stay as they are: plain ones are judged as anonymous anyway, and so
-    /// they cost nothing while authentication is off.
+    /// Anonymous key changes are not wrapped. Unwrapped ones are authorized as anonymous anyway, so there is no
+    /// overhead while authentication is disabled.
     pub fn by(self, caller: Caller) -> Command {
         let is_plain_anonymous = matches!(self, Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_));
         if (caller.is_anonymous() && is_plain_anonymous) || matches!(self, Command::Authorized(_)) {

@@ -6,14 +6,14 @@ use super::{
 };
 use crate::{ClusterTime, byte_string};
 
-/// A change of users, roles or tokens, as it stands in the log.
+/// A change to users, roles or tokens, as stored in the Raft log.
 ///
-/// The variant order is part of the log's format: append, never reorder.
+/// The variant order is part of the log format: append, never reorder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthCommand {
-    /// Turns authentication on.
+    /// Enables authentication.
     Enable,
-    /// Turns it off; all tokens end.
+    /// Disables authentication and invalidates all tokens.
     Disable,
     /// Adds a user.
     UserAdd {
@@ -22,26 +22,26 @@ pub enum AuthCommand {
         /// Its password; none for a user who needs a certificate.
         password: Option<PasswordHash>,
     },
-    /// Deletes a user; their tokens end.
+    /// Deletes a user and invalidates their tokens.
     UserDelete {
         /// Its name.
         name: String,
     },
-    /// Changes a user's password; their tokens end. A user without password stays so.
+    /// Changes a user's password and invalidates their tokens. A passwordless user stays passwordless.
     UserChangePassword {
         /// Its name.
         name: String,
         /// The new password.
         password: PasswordHash,
     },
-    /// Gives a user a role.
+    /// Grants a role to a user.
     UserGrantRole {
         /// The user.
         user: String,
         /// The role.
         role: String,
     },
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     UserRevokeRole {
         /// The user.
         user: String,
@@ -53,7 +53,7 @@ pub enum AuthCommand {
         /// Its name.
         name: String,
     },
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role and revokes it from all users.
     RoleDelete {
         /// Its name.
         name: String,
@@ -65,7 +65,7 @@ pub enum AuthCommand {
         /// The permission; a request may lack it.
         permission: Option<Permission>,
     },
-    /// Takes a permission from a role.
+    /// Revokes a permission from a role.
     RoleRevokePermission {
         /// The role.
         role: String,
@@ -76,29 +76,29 @@ pub enum AuthCommand {
         #[serde(with = "byte_string")]
         range_end: Bytes,
     },
-    /// Issues a token to a user whose password was right.
+    /// Issues a token to a user whose password was verified.
     Authenticate {
         /// The user.
         user: String,
-        /// The auth revision at which the password was right.
+        /// The auth revision at which the password was verified.
         checked_revision: u64,
         /// The token.
         token: TokenHash,
-        /// How long it lives without use.
+        /// The idle timeout.
         ttl_millis: u64,
         /// The leader's time at the proposal.
         now: ClusterTime,
     },
-    /// Extends the life of a token that was used.
+    /// Renews a token that was used.
     RenewToken {
         /// The token.
         token: TokenHash,
-        /// How long it lives from now on.
+        /// The new TTL.
         ttl_millis: u64,
         /// The leader's time at the proposal.
         now: ClusterTime,
     },
-    /// Ends the tokens whose time is over.
+    /// Removes expired tokens.
     ExpireTokens {
         /// The leader's time at the proposal.
         now: ClusterTime,
@@ -106,7 +106,7 @@ pub enum AuthCommand {
 }
 
 impl AuthCommand {
-    /// Sets the time in it.
+    /// Sets the command's timestamp.
     pub(crate) fn stamp(&mut self, time: ClusterTime) {
         match self {
             AuthCommand::Authenticate { now, .. }
@@ -116,7 +116,7 @@ impl AuthCommand {
         }
     }
 
-    /// The time in it, if it has one.
+    /// The command's timestamp, if it has one.
     pub(crate) fn now(&self) -> Option<ClusterTime> {
         match self {
             AuthCommand::Authenticate { now, .. }
@@ -127,13 +127,13 @@ impl AuthCommand {
     }
 }
 
-/// What a command changes. Whoever asked for it was permitted to (etcd `server/auth/store.go`).
+/// The changes that an already authorized command makes (etcd `server/auth/store.go`).
 pub(crate) fn evaluate(state: &AuthState, command: &AuthCommand) -> Result<Vec<AuthChange>, AuthError> {
     let mut changes = match command {
         AuthCommand::Enable if state.is_enabled() => return Ok(Vec::new()),
         AuthCommand::Enable => {
             state.has_root()?;
-            // Not a change of users and roles: the revision stays.
+            // Users and roles do not change, so the auth revision stays.
             return Ok(vec![AuthChange::Status { enabled: true, revision: state.revision() }]);
         }
         AuthCommand::Disable if !state.is_enabled() => return Ok(Vec::new()),
@@ -276,7 +276,7 @@ fn authenticate(
         return Err(AuthError::AuthNotEnabled);
     }
     if checked_revision != state.revision() {
-        // The password may be another one by now: whoever checked it has to check again.
+        // The password may have changed since, so it must be verified again.
         return Err(AuthError::OldRevision);
     }
     if state.user(user).is_none_or(|user| user.password.is_none()) {
@@ -292,7 +292,7 @@ fn authenticate(
     Ok(changes)
 }
 
-/// A token that has ended meanwhile stays so, and a deadline never moves back.
+/// An expired token stays expired, and a deadline never moves back.
 fn renew(state: &AuthState, hash: &TokenHash, deadline: ClusterTime) -> Vec<AuthChange> {
     match state.token(hash) {
         Some(token) if token.deadline < deadline => {

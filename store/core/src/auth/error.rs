@@ -1,7 +1,7 @@
 use serde::{Deserialize, Serialize};
 
-/// Why authentication or authorization refused, with etcd's words, which clients match
-/// (etcd `api/v3rpc/rpctypes/error.go`).
+/// An authentication or authorization error, with etcd's text, which clients match (etcd
+/// `api/v3rpc/rpctypes/error.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AuthError {
     /// `ErrGRPCRootUserNotExist`, FailedPrecondition.
@@ -13,7 +13,7 @@ pub enum AuthError {
     /// `ErrGRPCUserAlreadyExist`, FailedPrecondition.
     #[error("etcdserver: user name already exists")]
     UserAlreadyExists,
-    /// `ErrGRPCUserEmpty`, InvalidArgument: a user without a name, or a caller who did not say who they are.
+    /// `ErrGRPCUserEmpty`, InvalidArgument: an empty user name, or an anonymous caller.
     #[error("etcdserver: user name is empty")]
     UserEmpty,
     /// `ErrGRPCUserNotFound`, FailedPrecondition.

@@ -1,12 +1,13 @@
-//! etcd's authentication and authorization as pure functions: users, roles, tokens, and who may do what.
+//! etcd's authentication and authorization as pure functions: users, roles, tokens and permissions.
 //!
-//! - [`AuthState`] is the replicated state. It changes only by [`AuthChange`]s, which keyspaces persist one by one.
-//! - [`AuthCommand`] is what changes it, through the log like everything else.
-//! - [`Caller`] is who a request comes from. A command that a client asked for is committed as
-//!   [`Authorized`] and judged where it is applied, so that whatever was revoked before it in the log is refused on
-//!   every member alike. While authentication is off nothing is wrapped and nothing is looked up.
+//! - [`AuthState`] is the replicated state. It changes only through [`AuthChange`]s, which keyspaces persist
+//!   individually.
+//! - [`AuthCommand`] changes it, through the Raft log.
+//! - [`Caller`] identifies a request's user. A client's command is committed as [`Authorized`] and authorized at apply,
+//!   so that a permission revoked earlier in the log is denied on every member. While authentication is disabled
+//!   nothing is wrapped or looked up.
 //!
-//! Invariant: permissions are decided over the same state that the command reads or changes.
+//! Invariant: permissions are checked against the same state that the command reads or changes.
 //!
 //! Rules and errors are etcd's (`server/auth/store.go`, `server/auth/range_perm_cache.go`,
 //! `server/etcdserver/apply/auth.go`).

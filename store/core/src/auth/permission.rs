@@ -8,24 +8,24 @@ use crate::{KeyRange, byte_string};
 /// What a permission allows (etcd `authpb.Permission.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PermissionKind {
-    /// To see values.
+    /// Read access.
     Read,
-    /// To change them.
+    /// Write access.
     Write,
     /// Both.
     ReadWrite,
 }
 
-/// What a request wants to do to keys.
+/// The access that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// See values.
+    /// Read values.
     Read,
     /// Put or delete.
     Write,
 }
 
-/// A permission over a range, kept as it was given so that it can be named again (etcd `authpb.Permission`).
+/// A permission on a range, stored as granted so that it can be revoked by the same range (etcd `authpb.Permission`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permission {
     /// What it allows.
@@ -33,7 +33,7 @@ pub struct Permission {
     /// The first key.
     #[serde(with = "byte_string")]
     pub key: Bytes,
-    /// As in a Range request: nothing for one key, `\0` for no end.
+    /// As in a Range request: empty for one key, `\0` for no end.
     #[serde(with = "byte_string")]
     pub range_end: Bytes,
 }
@@ -44,7 +44,7 @@ impl Permission {
         KeyRange::from_wire(self.key.clone(), self.range_end.clone())
     }
 
-    /// Whether the range can mean any key (etcd `isValidPermissionRange`).
+    /// Whether the range can contain a key (etcd `isValidPermissionRange`).
     pub(super) fn is_valid(&self) -> bool {
         !self.key.is_empty() && !self.range().is_empty()
     }
@@ -69,16 +69,16 @@ impl Role {
         Role { name: name.to_owned(), permissions: Vec::new() }
     }
 
-    /// Adds a permission, or changes the kind of the one for the same range. (etcd may add it a second time if several
-    /// of the role's ranges begin with the same key, and the wider kind then wins. A role that was taken over from such
-    /// an etcd is put right here.)
+    /// Adds a permission, or changes the kind of the one with the same range. (etcd may add a duplicate if several of
+    /// the role's ranges start at the same key, and the wider kind then wins. This repairs a role imported from such an
+    /// etcd.)
     pub(super) fn grant(&mut self, permission: Permission) {
         self.permissions.retain(|known| known.place() != permission.place());
         let at = self.permissions.partition_point(|known| known.place() < permission.place());
         self.permissions.insert(at, permission);
     }
 
-    /// Takes the permission for exactly this range away.
+    /// Revokes the permission for exactly this range.
     pub(super) fn revoke(&mut self, key: &Bytes, range_end: &Bytes) -> Result<(), AuthError> {
         let before = self.permissions.len();
         self.permissions.retain(|known| known.place() != (key, range_end));
@@ -86,7 +86,7 @@ impl Role {
     }
 }
 
-/// All that a user's roles allow together: ranges that touch are one.
+/// The union of a user's permissions, with adjacent ranges merged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Merged {
     read: Spans,

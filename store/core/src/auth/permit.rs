@@ -1,14 +1,14 @@
-//! Whether a whole command may run: every key that it reads or changes (etcd `server/etcdserver/apply/auth.go`).
+//! Authorization of a whole command: every key that it reads or changes (etcd `server/etcdserver/apply/auth.go`).
 
 use bytes::Bytes;
 
 use super::{Access, AuthCommand, AuthError, Caller};
 use crate::{Command, DeleteRange, KeyRange, LeaseId, Op, Put, ReadView, Txn, ViewError};
 
-/// Whether it may: the outer error is the view's.
+/// An authorization result. The outer error is the view's.
 type Permitted = Result<Result<(), AuthError>, ViewError>;
 
-/// Hands a refusal to the caller of an expression of type [`Permitted`].
+/// Returns early if an expression of type [`Permitted`] is a denial.
 macro_rules! permitted {
     ($permitted:expr) => {
         if let Err(refusal) = $permitted? {
@@ -17,8 +17,8 @@ macro_rules! permitted {
     };
 }
 
-/// Whether a committed command may run. Without a `caller` it comes from the server itself, or from a client who did
-/// not say who they are; which of the two, the kind of command tells.
+/// Authorizes a committed command. Without a `caller` it is internal or from an anonymous client, depending on the kind
+/// of command.
 pub(crate) fn permit_command(view: &dyn ReadView, caller: Option<&Caller>, command: &Command) -> Permitted {
     if !view.auth().is_enabled() || (caller.is_none() && is_own(command)) {
         return Ok(Ok(()));
@@ -36,15 +36,15 @@ pub(crate) fn permit_command(view: &dyn ReadView, caller: Option<&Caller>, comma
             }
             Ok(view.auth().permit_known(caller))
         }
-        // One wrapper is all there ever is.
+        // The wrapper is never nested.
         Command::Authorized(_) => Ok(Err(AuthError::PermissionDenied)),
         // Everything else is for administrators.
         _ => Ok(view.auth().permit_admin(caller)),
     }
 }
 
-/// Whether a command without a caller is the server's own. What only clients ask for is not: they reach the log without
-/// a caller if their member did not know yet that authentication is on.
+/// Whether a command without a caller is internal. Client-only commands are not: they reach the log without a caller if
+/// their member did not yet know that authentication was enabled.
 fn is_own(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::Compact { .. } => false,
@@ -62,7 +62,7 @@ fn permit_put(view: &dyn ReadView, caller: &Caller, put: &Put) -> Permitted {
     if let Err(refusal) = view.auth().permit_keys(caller, &key, Access::Write) {
         return Ok(Err(refusal));
     }
-    // Who hangs a key on a lease shares the fate of the other keys there, and could not even revoke it.
+    // Attaching a key to a lease ties it to the lease's other keys, and revoking the lease needs access to them.
     permitted!(permit_lease_renewal(view, caller, put.lease));
     Ok(if put.prev_kv { view.auth().permit_keys(caller, &key, Access::Read) } else { Ok(()) })
 }
@@ -72,10 +72,10 @@ fn permit_delete(view: &dyn ReadView, caller: &Caller, delete: &DeleteRange) -> 
     if delete.prev_kv { view.auth().permit_keys(caller, &delete.range, Access::Read) } else { Ok(()) }
 }
 
-/// Whether the caller may run a transaction: both branches and all compares, nested ones included.
+/// Authorizes a transaction: both branches and all compares, including nested ones.
 ///
 /// # Errors
-/// The view's.
+/// If the view cannot be read.
 pub fn permit_txn(view: &dyn ReadView, caller: &Caller, txn: &Txn) -> Result<Result<(), AuthError>, ViewError> {
     for compare in &txn.compares {
         if let Err(refusal) = view.auth().permit_keys(caller, &compare.range, Access::Read) {
@@ -94,11 +94,11 @@ pub fn permit_txn(view: &dyn ReadView, caller: &Caller, txn: &Txn) -> Result<Res
     Ok(Ok(()))
 }
 
-/// Whether the caller may renew, revoke or join a lease: admins any, others those whose keys they may write
+/// Whether the caller may renew, revoke or attach to a lease. Admins always may; others need write access to its keys
 /// (etcd `checkLeasePuts`, `checkLeaseRenew`).
 ///
 /// # Errors
-/// The view's.
+/// If the view cannot be read.
 pub fn permit_lease_renewal(
     view: &dyn ReadView,
     caller: &Caller,
@@ -107,11 +107,11 @@ pub fn permit_lease_renewal(
     permit_lease(view, caller, id, Access::Write)
 }
 
-/// Whether the caller may be told of a lease and its keys: admins of any, others of those whose keys they may read
-/// (etcd `checkLeaseTimeToLive`, `checkLeaseLeases`).
+/// Whether the caller may read a lease and its keys. Admins always may; others need read access to its keys (etcd
+/// `checkLeaseTimeToLive`, `checkLeaseLeases`).
 ///
 /// # Errors
-/// The view's.
+/// If the view cannot be read.
 pub fn permit_lease_sight(
     view: &dyn ReadView,
     caller: &Caller,

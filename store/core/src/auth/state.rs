@@ -7,37 +7,37 @@ use super::permission::Merged;
 use super::{Access, AuthError, Caller, ROOT, Role, Token, TokenHash, User};
 use crate::{ClusterTime, KeyRange};
 
-/// The auth revision of a store that was never told anything (etcd counts from 1, so that 0 can mean "nobody").
+/// The initial auth revision (etcd starts at 1, so that 0 can mean anonymous).
 pub const FIRST_AUTH_REVISION: u64 = 1;
 
-/// Simple tokens that may be alive at a time. A further one ends the one that would have ended first.
+/// The maximum number of simple tokens. A further one evicts the token that expires first.
 pub const TOKENS_MAX: usize = 100_000;
 
-/// One change of the [`AuthState`]: what a keyspace persists.
+/// One change to the [`AuthState`]; the unit that a keyspace persists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthChange {
-    /// Whether authentication is on, and how often users and roles have changed.
+    /// The enabled flag and the auth revision.
     Status {
-        /// Whether it is on.
+        /// Whether authentication is enabled.
         enabled: bool,
         /// The new revision.
         revision: u64,
     },
-    /// A user is new or different.
+    /// A user was added or changed.
     UserSet(User),
-    /// A user is gone.
+    /// A user was deleted.
     UserRemoved(String),
-    /// A role is new or different.
+    /// A role was added or changed.
     RoleSet(Role),
-    /// A role is gone.
+    /// A role was deleted.
     RoleRemoved(String),
     /// A token is new or renewed.
     TokenSet(TokenHash, Token),
-    /// A token has ended.
+    /// A token expired or was invalidated.
     TokenRemoved(TokenHash),
 }
 
-/// A user with what their roles allow together.
+/// A user with the merged permissions of their roles.
 #[derive(Clone, Debug)]
 struct Known {
     user: User,
@@ -67,12 +67,12 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    /// Whether callers have to say who they are.
+    /// Whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// How often users and roles have changed, from [`FIRST_AUTH_REVISION`].
+    /// The auth revision, which counts changes to users and roles from [`FIRST_AUTH_REVISION`].
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -97,27 +97,27 @@ impl AuthState {
         self.roles.values().map(Arc::as_ref)
     }
 
-    /// The living token of that hash.
+    /// The valid token with that hash.
     pub fn token(&self, hash: &TokenHash) -> Option<&Token> {
         self.tokens.get(hash)
     }
 
-    /// Every living token.
+    /// Every valid token.
     pub fn tokens(&self) -> impl Iterator<Item = (&TokenHash, &Token)> {
         self.tokens.iter()
     }
 
-    /// How many tokens are alive.
+    /// The number of valid tokens.
     pub fn token_count(&self) -> usize {
         self.tokens.len()
     }
 
-    /// Whether a token should have ended by `now`.
+    /// Whether any token has expired by `now`.
     pub fn has_expired_tokens(&self, now: ClusterTime) -> bool {
         self.tokens.values().any(|token| token.deadline <= now)
     }
 
-    /// Whether the caller said who they are (etcd `requireAuthInfo`).
+    /// Requires an authenticated caller (etcd `requireAuthInfo`).
     ///
     /// # Errors
     /// [`AuthError::UserEmpty`].
@@ -125,8 +125,8 @@ impl AuthState {
         if self.enabled && caller.is_anonymous() { Err(AuthError::UserEmpty) } else { Ok(()) }
     }
 
-    /// Whether the caller has the role root now, whatever they had when they were authenticated
-    /// (etcd `IsAdminPermitted`).
+    /// Requires that the caller has the root role now, regardless of their roles at authentication (etcd
+    /// `IsAdminPermitted`).
     ///
     /// # Errors
     /// [`AuthError::UserEmpty`], [`AuthError::UserNotFound`], [`AuthError::PermissionDenied`].
@@ -141,7 +141,7 @@ impl AuthState {
         if user.is_admin() { Ok(()) } else { Err(AuthError::PermissionDenied) }
     }
 
-    /// Whether the caller may do this to these keys (etcd `isOpPermitted`).
+    /// Authorizes this access to these keys (etcd `isOpPermitted`).
     ///
     /// # Errors
     /// [`AuthError::UserEmpty`], [`AuthError::OldRevision`], [`AuthError::PermissionDenied`].
@@ -161,7 +161,7 @@ impl AuthState {
         }
     }
 
-    /// Whether the caller may look at a user: an admin at all, others at themselves (etcd `UserGet`).
+    /// Authorizes reading a user: admins may read any, others only themselves (etcd `UserGet`).
     ///
     /// # Errors
     /// As [`AuthState::permit_admin`].
@@ -169,7 +169,7 @@ impl AuthState {
         self.permit_admin(caller).or_else(|refusal| if caller.user == name { Ok(()) } else { Err(refusal) })
     }
 
-    /// Whether the caller may look at a role: an admin at all, others at their own (etcd `RoleGet`).
+    /// Authorizes reading a role: admins may read any, others only their own (etcd `RoleGet`).
     ///
     /// # Errors
     /// As [`AuthState::permit_admin`].
@@ -184,7 +184,7 @@ impl AuthState {
         if root.is_admin() { Ok(()) } else { Err(AuthError::RootRoleNotExist) }
     }
 
-    /// Takes one change in.
+    /// Applies one change.
     pub fn absorb(&mut self, change: &AuthChange) {
         match change {
             AuthChange::Status { enabled, revision } => (self.enabled, self.revision) = (*enabled, *revision),
@@ -216,7 +216,7 @@ impl AuthState {
         Merged::of(roles.iter().filter_map(|name| self.role(name)))
     }
 
-    /// Computes anew what those who have a role are allowed.
+    /// Recomputes the merged permissions of the users that have a role.
     fn merge_again(&mut self, role: &str) {
         let holders: Vec<Arc<Known>> =
             self.users.values().filter(|known| known.user.roles.contains(role)).cloned().collect();

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ClusterTime;
 
-/// The SHA-256 of a simple token. The token itself is known to its bearer only: neither the log nor the disk has it.
+/// The SHA-256 of a simple token. Only the bearer has the token; it is never in the log or on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TokenHash(pub [u8; 32]);
 
@@ -16,11 +16,11 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// A simple token that was issued and has not ended.
+/// An issued, unexpired simple token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Whose it is.
+    /// Its user.
     pub user: String,
-    /// When it ends unless it is renewed; like a lease's, on the cluster's own clock.
+    /// Its expiry, in cluster time like a lease's.
     pub deadline: ClusterTime,
 }

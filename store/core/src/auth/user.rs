@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::byte_string;
 
-/// The name of the user that may do anything, and of the role that makes it so.
+/// The name of the superuser and of the superuser role.
 pub const ROOT: &str = "root";
 
-/// A bcrypt hash, or nothing that any password matches. Never shown.
+/// A bcrypt hash, or a value that matches no password. Never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(#[serde(with = "byte_string")] pub Bytes);
 
@@ -19,20 +19,19 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// Somebody with a name (etcd `authpb.User`).
+/// A user (etcd `authpb.User`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The name, not empty.
     pub name: String,
-    /// What a password is checked against; a user without can only be authenticated by certificate
-    /// (etcd `UserAddOptions.no_password`).
+    /// The password hash. A user without one can authenticate only by certificate (etcd `UserAddOptions.no_password`).
     pub password: Option<PasswordHash>,
-    /// The names of the roles, whether the role root among them exists or not.
+    /// The role names. They may include root even if that role does not exist.
     pub roles: BTreeSet<String>,
 }
 
 impl User {
-    /// Whether the user may do anything.
+    /// Whether the user has the root role.
     pub fn is_admin(&self) -> bool {
         self.roles.contains(ROOT)
     }
