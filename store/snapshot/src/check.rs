@@ -1,8 +1,8 @@
 use crate::SnapshotError;
 use crate::reader::{Bucket, Database};
 
-/// Reads a database through: every page of every tree is sound, belongs to one tree only, and no page is lost.
-/// (What bbolt's `Tx.Check` does.)
+/// Checks a whole database: every page of every tree is valid and belongs to one tree only, and no page is leaked (as
+/// bbolt's `Tx.Check`).
 ///
 /// # Errors
 /// [`SnapshotError::Damaged`] names the first bad page.
@@ -27,7 +27,7 @@ pub fn check(database: &Database) -> Result<(), SnapshotError> {
         };
         database.walk(bucket, &mut |_, _| Ok(()), pages)?;
     }
-    // Without a freelist bbolt itself finds out at the next open what is free.
+    // Without a freelist, bbolt computes the free pages at the next open.
     if free.is_some()
         && let Some(lost) = (0..database.meta.high_water).find(|page| !seen.contains(*page))
     {
@@ -36,7 +36,7 @@ pub fn check(database: &Database) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-/// One bit a page.
+/// One bit per page.
 struct Seen {
     words: Vec<u64>,
 }

@@ -42,7 +42,7 @@ const AUTH_ENABLED: &[u8] = b"authEnabled";
 const AUTH_REVISION: &[u8] = b"authRevision";
 const REMOVED: &[u8] = b"removed";
 
-/// All of a snapshot but the versions: small enough for memory.
+/// A snapshot's contents except the versions; small enough for memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
     /// The last log entry in it, and its term.
@@ -51,13 +51,13 @@ pub struct Contents {
     pub term: u64,
     /// The compacted revision; 0 if nothing was ever compacted.
     pub compacted: Revision,
-    /// Up to which compaction old versions are removed; at most `compacted`.
+    /// The compact revision up to which old versions are removed; at most `compacted`.
     pub cleaned: Revision,
     /// etcd's storage version, since 3.6.
     pub storage_version: Option<String>,
     /// The cluster's version.
     pub cluster_version: Option<String>,
-    /// A downgrade under way.
+    /// A downgrade in progress.
     pub downgrade: Option<DowngradeRecord>,
     /// Leases.
     pub leases: Vec<LeaseRecord>,
@@ -71,12 +71,12 @@ pub struct Contents {
     pub auth: AuthRecords,
 }
 
-/// What authentication keeps, in etcd's encoding (`authpb`).
+/// The auth state in etcd's encoding (`authpb`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthRecords {
-    /// Whether it is on.
+    /// Whether authentication is enabled.
     pub enabled: bool,
-    /// Its revision; 0 where it was never touched.
+    /// The auth revision; 0 if auth was never used.
     pub revision: u64,
     /// `authpb.User` by name.
     pub users: Vec<(Bytes, Bytes)>,
@@ -84,23 +84,23 @@ pub struct AuthRecords {
     pub roles: Vec<(Bytes, Bytes)>,
 }
 
-/// What a source of versions calls, in order of revision.
+/// The callback of a version source, called in revision order.
 pub type VersionVisit<'v> = dyn FnMut(&VersionRecord) -> Result<(), SnapshotError> + 'v;
-/// Calls its argument with every version and deletion that is kept, in order of revision; the same each time.
+/// Calls its argument with every retained version and tombstone in revision order, identically each time.
 pub type VersionSource<'s> = dyn FnMut(&mut VersionVisit<'_>) -> Result<(), SnapshotError> + 's;
 
-/// Measures the database that [`write`] will make of the same.
+/// Computes the layout of the database that [`write`] produces from the same input.
 ///
 /// # Errors
-/// What `versions` returns.
+/// Errors from `versions`.
 pub fn measure(contents: &Contents, versions: &mut VersionSource<'_>) -> Result<Layout, SnapshotError> {
     Writer::measure(|writer| fill(contents, versions, writer))
 }
 
-/// Makes a database, page after page; the pages are whole and their order is that of the file.
+/// Writes a database as whole pages in file order.
 ///
 /// # Errors
-/// What `versions` and `sink` return; [`SnapshotError::Layout`] if either input has changed since it was measured.
+/// Errors from `versions` and `sink`; [`SnapshotError::Layout`] if either input changed since it was measured.
 pub fn write(
     layout: Layout,
     contents: &Contents,
@@ -126,10 +126,10 @@ fn fill(contents: &Contents, versions: &mut VersionSource<'_>, writer: &mut Writ
 }
 
 /// The CRC-32C over every bucket's name, keys and values, in order (etcd `server/storage/backend/backend.go`, `Hash`,
-/// without what `schema.DefaultIgnores` names): equal wherever the same was done.
+/// without what `schema.DefaultIgnores` names). Equal on members that applied the same entries.
 ///
 /// # Errors
-/// What `versions` returns.
+/// Errors from `versions`.
 pub fn hash(contents: &Contents, versions: &mut VersionSource<'_>) -> Result<u32, SnapshotError> {
     let mut buckets = small_buckets(contents);
     buckets.push((bucket::KEY, Vec::new()));
@@ -201,7 +201,7 @@ fn small_buckets(contents: &Contents) -> Vec<(&'static [u8], Entries)> {
 
 fn meta_entries(contents: &Contents) -> Entries {
     let mut meta: Entries = Vec::new();
-    // etcd never writes a zero, which would mean that it does not know.
+    // etcd never writes a zero, which would mean unknown.
     for (name, number) in [(CONSISTENT_INDEX, contents.consistent_index), (TERM, contents.term)] {
         if number > 0 {
             meta.push((name.to_vec(), number.to_be_bytes().to_vec()));
@@ -317,7 +317,7 @@ fn read_meta(database: &Database) -> Result<Contents, SnapshotError> {
     Ok(contents)
 }
 
-/// Reads a bucket; `take` says `None` of an entry that cannot be one of etcd's.
+/// Reads a bucket; `take` returns `None` for a malformed entry.
 fn read_each(
     database: &Database,
     name: &[u8],

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 /// Why a snapshot could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file is not what it should be. The offset is that of the page, or of the file's end.
+    /// The file is corrupt. The offset is that of the page, or of the end of the file.
     #[error("{}: offset {offset}: {reason}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Byte offset of the damaged page.
+        /// The byte offset of the corrupt page.
         offset: u64,
         /// What is wrong.
         reason: String,
@@ -21,24 +21,24 @@ pub enum SnapshotError {
     /// The SHA-256 at the end of the file is not that of the file.
     #[error("expected sha256 {expected}, got {found}")]
     Checksum {
-        /// At the end of the file, in hex.
+        /// The checksum stored in the file, in hex.
         expected: String,
-        /// Of the file, in hex.
+        /// The computed checksum, in hex.
         found: String,
     },
-    /// Keys must be written in ascending order; a writer's bug.
+    /// Keys were not written in ascending order; a bug in the caller.
     #[error("a key of bucket {bucket:?} was written out of order")]
     Order {
         /// The bucket.
         bucket: String,
     },
-    /// What is written does not have the measured layout; the source has changed meanwhile.
+    /// The output does not match the measured layout: the source changed.
     #[error("the snapshot does not have the size that was measured")]
     Layout,
     /// The source could not be read.
     #[error("reading the keyspace failed")]
     Source(#[source] Box<dyn Error + Send + Sync>),
-    /// The receiver went away.
+    /// The receiver was dropped.
     #[error("the receiver disconnected")]
     Gone,
     /// A file operation failed.
@@ -46,19 +46,19 @@ pub enum SnapshotError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
 }
 
 impl SnapshotError {
-    /// Wraps what a source of versions met.
+    /// Wraps an error from a version source.
     pub fn source(error: impl Error + Send + Sync + 'static) -> SnapshotError {
         SnapshotError::Source(Box::new(error))
     }
 
-    /// Names the path of a failed file operation.
+    /// Adds the path to an I/O error.
     pub fn io(path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
         let path = path.to_owned();
         move |source| SnapshotError::Io { path, source }

@@ -14,7 +14,7 @@ const TOMBSTONE_MARK: u8 = b't';
 pub struct BucketKey {
     /// The revision.
     pub revision: Revision,
-    /// The place among the changes of that revision.
+    /// The sub-revision.
     pub sub: u32,
     /// Whether the key was deleted.
     pub is_tombstone: bool,
@@ -23,10 +23,10 @@ pub struct BucketKey {
 /// One version or deletion, in order of revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VersionRecord {
-    /// When.
+    /// The revision and sub-revision.
     pub key: BucketKey,
-    /// The version; of a deletion only the key counts. `None`: an entry without a key, as `etcdutl snapshot restore
-    /// --bump-revision` leaves to hold a revision.
+    /// The version; for a deletion only the key is set. `None` for an entry without a key, which `etcdutl snapshot
+    /// restore --bump-revision` writes to hold a revision.
     pub kv: Option<KeyValue>,
 }
 

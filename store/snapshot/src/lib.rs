@@ -1,11 +1,11 @@
 //! etcd's snapshot format: reading and writing the bbolt file that etcd's `Snapshot` RPC streams.
 //!
-//! **The container** is a bbolt database: pages of 4 KiB, each with a header of 16 bytes (id u64, flags u16, count u16,
-//! overflow u32; all numbers little-endian). Page 0 and page 1 are meta pages (magic, version 2, page size, root bucket,
-//! freelist, high-water mark, transaction, FNV-64a); the one with the higher transaction counts. Everything else is
-//! B+trees: leaf elements (flags, position, key size, value size), branch elements (position, key size, page). The root
-//! tree holds the buckets, whose value is the page of their own tree, or a small tree inline. A page whose elements do
-//! not fit continues on `overflow` pages behind it. (bbolt `internal/common/{page,meta,bucket}.go`.)
+//! **The container** is a bbolt database: pages of 4 KiB, each with a 16-byte header (id u64, flags u16, count u16,
+//! overflow u32; all little-endian). Pages 0 and 1 are meta pages (magic, version 2, page size, root bucket, freelist,
+//! high-water mark, transaction, FNV-64a); the one with the higher transaction ID is valid. Everything else is B+trees:
+//! leaf elements (flags, position, key size, value size) and branch elements (position, key size, page). The root tree
+//! holds the buckets, whose value is the root page of their own tree or a small inline tree. A page whose elements do
+//! not fit continues on `overflow` following pages. (bbolt `internal/common/{page,meta,bucket}.go`.)
 //!
 //! **The contents** are etcd's buckets (etcd `server/storage/schema/bucket.go`):
 //!
@@ -19,13 +19,13 @@
 //! | `cluster` | `clusterVersion`, `downgrade` | text, JSON |
 //! | `meta` | `consistent_index`, `term`, `scheduledCompactRev`, `finishedCompactRev`, `confState`, `storageVersion` | as etcd |
 //!
-//! **The file** is followed by the SHA-256 of the database, so that its size is 32 more than a multiple of 512
-//! (etcd `etcdutl/snapshot/v3_snapshot.go`, `hasChecksum`).
+//! **The file** is the database followed by its SHA-256, so its size is 32 more than a multiple of 512 (etcd
+//! `etcdutl/snapshot/v3_snapshot.go`, `hasChecksum`).
 //!
-//! [`Writer`] makes the container from sorted input, page after page in the order of the file, with one page a level in
-//! memory. The meta pages come first and must know the root, so it runs twice over the same view: once to measure
-//! ([`Layout`]), once to write. That needs no disk space at all, and reads twice what is read once.
-//! [`Database`] reads it back and checks every page.
+//! [`Writer`] streams the container from sorted input in file order, with one page per tree level in memory. The meta
+//! pages come first and contain the root, so it makes two passes over the same view: one to measure ([`Layout`]) and
+//! one to write. That reads the data twice but needs no disk space. [`Database`] reads a snapshot and checks every
+//! page.
 
 #![forbid(unsafe_code)]
 

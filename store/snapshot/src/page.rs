@@ -1,6 +1,6 @@
-//! Pages and their parts, as bytes.
+//! The encoding of pages and their elements.
 
-/// Bytes of a page that this crate writes. What it reads may have others.
+/// The page size that this crate writes. It can read other sizes.
 pub const PAGE_BYTES: usize = 4096;
 
 /// Bytes of a page's header, and of one element's.
@@ -30,7 +30,7 @@ pub(crate) struct Header {
     pub(crate) id: u64,
     pub(crate) flags: u16,
     pub(crate) count: u16,
-    /// Pages that this one continues on.
+    /// The number of overflow pages.
     pub(crate) overflow: u32,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    /// The meta page `id`, whole.
+    /// Encodes the meta page `id`.
     pub(crate) fn page(&self, id: u64) -> Vec<u8> {
         let mut page = Vec::with_capacity(PAGE_BYTES);
         Header { id, flags: META, count: 0, overflow: 0 }.write(&mut page);

@@ -8,15 +8,15 @@ use crate::page::{
     NO_FREELIST, u32_at, u64_at,
 };
 
-/// Levels a tree may have; far above any real one, so that a circle of pages ends.
+/// The maximum tree depth. Far above any real one; it stops page cycles.
 const DEPTH_MAX: usize = 40;
-/// Pages that one page may continue on: 1 GiB of 4 KiB pages.
+/// The maximum number of overflow pages: 1 GiB of 4 KiB pages.
 const OVERFLOW_PAGES_MAX: u32 = 1 << 18;
-/// Page sizes at which the second meta page is looked for if the first is damaged.
+/// Page sizes to try for the second meta page if the first is corrupt.
 const PAGE_SIZES: [u64; 7] = [1024, 2048, 4096, 8192, 16384, 32768, 65536];
 
-/// A bbolt database, read with every page checked: its number, its kind, the bounds of its elements, the order of keys.
-/// Only one page a level is in memory.
+/// A bbolt database reader that checks every page: its ID, its kind, element bounds and key order. One page per tree
+/// level is in memory.
 #[derive(Debug)]
 pub struct Database {
     file: File,
@@ -28,30 +28,30 @@ pub struct Database {
 /// A bucket's tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Bucket {
-    /// On pages of its own.
+    /// Stored on its own pages.
     Page(u64),
-    /// In the value of its name: a leaf, and the offset of the page that holds it.
+    /// Stored inline in the parent's value: a leaf, and the offset of the page that holds it.
     Inline(Vec<u8>, u64),
 }
 
-/// Called with each key and value; the outcome other than success ends the walk.
+/// Called with each key and value; an error ends the walk.
 pub type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> Result<(), SnapshotError> + 'v;
 /// Called with each leaf element's flags too.
 type VisitElement<'v> = dyn FnMut(u32, &[u8], &[u8]) -> Result<(), SnapshotError> + 'v;
 /// Called with each page's first number and how many it spans.
 pub(crate) type VisitPage<'v> = dyn FnMut(u64, u64) -> Result<(), SnapshotError> + 'v;
 
-/// The last key seen in a walk, which the next must be above.
+/// The state of a walk, including the last key, which the next must exceed.
 struct Walk<'w> {
     last: Option<Vec<u8>>,
     visit: &'w mut VisitElement<'w>,
     pages: &'w mut VisitPage<'w>,
-    /// Pages that may still come; a damaged tree must not be walked for ever.
+    /// The remaining page budget, so that a corrupt tree cannot loop forever.
     left: u64,
 }
 
 impl Database {
-    /// Opens a database and checks its meta pages. A checksum behind it is passed over.
+    /// Opens a database and checks its meta pages. A trailing checksum is ignored.
     ///
     /// # Errors
     /// [`SnapshotError::Damaged`], [`SnapshotError::Io`].
@@ -96,7 +96,7 @@ impl Database {
         &self.path
     }
 
-    /// Bytes of the database that are in use, without what follows it.
+    /// The used size of the database, without trailing data.
     pub fn size_bytes(&self) -> u64 {
         self.meta.high_water * self.page_bytes()
     }
@@ -271,7 +271,7 @@ impl Database {
             .map(Some)
     }
 
-    /// Reads a page with those it continues on, and checks its header.
+    /// Reads a page with its overflow pages, and checks its header.
     fn page(&self, id: u64) -> Result<(Header, Vec<u8>), SnapshotError> {
         if id < 2 || id >= self.meta.high_water {
             let reason = format!("names page {id} of {}", self.meta.high_water);

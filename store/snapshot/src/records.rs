@@ -12,7 +12,7 @@ pub struct LeaseRecord {
     /// Seconds it was granted.
     #[prost(int64, tag = "2")]
     pub ttl_seconds: i64,
-    /// Seconds left; 0 if that was not noted.
+    /// Seconds remaining; 0 if not recorded.
     #[prost(int64, tag = "3")]
     pub remaining_seconds: i64,
 }
@@ -33,16 +33,16 @@ pub struct AlarmRecord {
 pub struct MemberRecord {
     /// Its id.
     pub id: u64,
-    /// Where its peers reach it.
+    /// Its peer URLs.
     #[serde(rename = "peerURLs", default)]
     pub peer_urls: Vec<String>,
-    /// Whether it does not vote.
+    /// Whether it is a learner.
     #[serde(rename = "isLearner", default, skip_serializing_if = "is_false")]
     pub is_learner: bool,
     /// Its name, once it has started.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Where clients reach it.
+    /// Its client URLs.
     #[serde(rename = "clientURLs", default, skip_serializing_if = "Vec::is_empty")]
     pub client_urls: Vec<String>,
 }
@@ -54,10 +54,10 @@ fn is_false(value: &bool) -> bool {
 /// etcd `version.DowngradeInfo` as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DowngradeRecord {
-    /// To which version, while it is under way.
+    /// The target version, while a downgrade is in progress.
     #[serde(rename = "target-version", default)]
     pub target_version: String,
-    /// Whether it is under way.
+    /// Whether a downgrade is in progress.
     #[serde(default)]
     pub enabled: bool,
 }

@@ -3,14 +3,14 @@ use std::collections::HashSet;
 use crate::keys;
 use crate::{Database, SnapshotError, bucket, check, contents_of};
 
-/// What `snapshot status` says (etcd `etcdutl/snapshot/v3_snapshot.go`).
+/// The output of `snapshot status` (etcd `etcdutl/snapshot/v3_snapshot.go`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// CRC-32C over every bucket's name, keys and values.
     pub hash: u32,
     /// The last revision.
     pub revision: i64,
-    /// Keys that live at that revision.
+    /// Live keys at that revision.
     pub total_keys: u64,
     /// Bytes of the database.
     pub total_bytes: u64,
@@ -18,7 +18,7 @@ pub struct Status {
     pub version: String,
 }
 
-/// Checks a snapshot and sums it up. The names of living keys are held in memory meanwhile, as hashes.
+/// Checks and summarizes a snapshot. Hashes of the live keys are held in memory meanwhile.
 ///
 /// # Errors
 /// [`SnapshotError::Damaged`] names the first bad page.
@@ -57,7 +57,7 @@ pub fn status(database: &Database) -> Result<Status, SnapshotError> {
     Ok(Status { hash, revision, total_keys, total_bytes: database.size_bytes(), version })
 }
 
-/// 64 bits that stand for a key, so that 20 million keys take some hundred megabytes and not all their names.
+/// A 64-bit hash of a key, so that 20 million keys need only a few hundred megabytes.
 fn fingerprint(key: &[u8]) -> u64 {
     use std::hash::{DefaultHasher, Hasher};
     let mut hasher = DefaultHasher::new();

@@ -7,19 +7,19 @@ use sha2::{Digest, Sha256};
 
 use crate::SnapshotError;
 
-/// Bytes of the SHA-256 behind the database.
+/// The size of the trailing SHA-256.
 pub const CHECKSUM_BYTES: usize = 32;
 /// A database's size is a multiple of this, which is how etcd tells whether a checksum follows.
 const SECTOR_BYTES: u64 = 512;
 /// Bytes read at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Sums what passes.
+/// A streaming SHA-256.
 #[derive(Default)]
 pub struct Summed(Sha256);
 
 impl Summed {
-    /// Takes in the next bytes.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
@@ -30,19 +30,19 @@ impl Summed {
     }
 }
 
-/// A snapshot's file: a database, and perhaps its checksum.
+/// A snapshot file: a database and an optional checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
     /// Bytes of the database.
     pub database_bytes: u64,
     /// Whether a checksum follows.
     pub has_checksum: bool,
-    /// The database's SHA-256 as it was found.
+    /// The computed SHA-256 of the database.
     pub sha256: [u8; CHECKSUM_BYTES],
 }
 
 impl SnapshotFile {
-    /// Reads the file through and compares its checksum, unless `skip_check`.
+    /// Reads the whole file and verifies its checksum, unless `skip_check` is set.
     ///
     /// # Errors
     /// [`SnapshotError::NoChecksum`], [`SnapshotError::Checksum`], [`SnapshotError::Io`].

@@ -1,9 +1,9 @@
-//! etcd's write-ahead log, read for one question: does the database beside it hold everything?
+//! Reads etcd's write-ahead log, only to check that its backend database has applied every entry.
 //!
-//! A segment is a sequence of frames (etcd `server/storage/wal/encoder.go`): a length, 8 bytes little-endian, whose highest byte has
-//! bit 7 set if the record is padded, and then says by how many bytes; a `walpb.Record`; the padding. A length of 0 ends the
-//! segment, which has its full size from the beginning. Each record's checksum is a CRC-32C over the data of all records since
-//! the log began; a segment begins with the sum so far.
+//! A segment is a sequence of frames (etcd `server/storage/wal/encoder.go`): an 8-byte little-endian length, whose
+//! highest byte has bit 7 set and holds the padding size if the record is padded; a `walpb.Record`; and the padding. A
+//! length of 0 ends the segment, which is preallocated. Each record's checksum is a CRC-32C over the data of all
+//! records since the start of the log; a segment starts with the checksum so far.
 
 use std::{fs, path::Path};
 
@@ -29,7 +29,7 @@ struct Record {
     data: Vec<u8>,
 }
 
-/// `raftpb.Entry`, as far as it matters here.
+/// The needed fields of `raftpb.Entry`.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Entry {
     #[prost(int32, tag = "1")]
@@ -40,7 +40,7 @@ struct Entry {
     data: Vec<u8>,
 }
 
-/// `etcdserverpb.Metadata`: whose log it is.
+/// `etcdserverpb.Metadata`: the member and cluster IDs.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 struct Metadata {
     #[prost(uint64, tag = "1")]
@@ -49,21 +49,21 @@ struct Metadata {
     cluster: u64,
 }
 
-/// What a member's log says.
+/// A summary of a member's WAL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WalSummary {
     /// The member.
     pub member: u64,
     /// Its cluster.
     pub cluster: u64,
-    /// The last entry that asks for a change of what the database holds; 0 if there is none.
+    /// The last entry that changes the database's data; 0 if there is none.
     pub last_request: u64,
 }
 
-/// Reads a member's log, `member/wal` in its data directory.
+/// Reads a member's WAL, `member/wal` in its data directory.
 ///
 /// # Errors
-/// [`SnapshotError::Damaged`] names the segment and the offset; a record that was cut short by a crash ends the log.
+/// [`SnapshotError::Damaged`] names the segment and the offset. A torn record ends the log.
 pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
     let mut segments = Vec::new();
     for entry in fs::read_dir(dir).map_err(SnapshotError::io(dir))? {
@@ -75,7 +75,7 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
     // Their names begin with their number, in hexadecimal of a fixed length.
     segments.sort();
     let (mut summary, mut sum) = (WalSummary::default(), 0);
-    // A leader may replace entries that were not committed: the later ones count.
+    // A leader may overwrite uncommitted entries; the later ones win.
     let mut requests: Vec<u64> = Vec::new();
     for path in &segments {
         let bytes = fs::read(path).map_err(SnapshotError::io(path))?;
@@ -118,9 +118,9 @@ pub fn read_wal(dir: &Path) -> Result<WalSummary, SnapshotError> {
     Ok(summary)
 }
 
-/// Whether an entry changes data, as opposed to what the cluster knows of itself: names of members and its version. That is told by the
-/// fields that are there (etcd `api/etcdserverpb/raft_internal.proto`); before 3.6 the cluster's own were requests to the v2 store,
-/// which have a field 2. What cannot be read counts as data.
+/// Whether an entry changes data, as opposed to cluster metadata such as member names and the cluster version. This is
+/// decided by which fields are present (etcd `api/etcdserverpb/raft_internal.proto`); before 3.6, metadata changes were
+/// v2 store requests, which have a field 2. An undecodable entry counts as data.
 fn changes_data(mut request: &[u8]) -> bool {
     const ID: usize = 1;
     const V2: usize = 2;
@@ -146,7 +146,7 @@ fn changes_data(mut request: &[u8]) -> bool {
     changes
 }
 
-/// The next record's bytes, and what comes behind; `None` at the end, also where a crash cut it short.
+/// The next record and the remaining bytes; `None` at the end or at a torn record.
 fn frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<8>()?;
     let highest = length[7];
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_says_whose_it_is_and_where_its_last_request_stands() {
+    fn wal_summary_has_the_ids_and_the_last_request_index() {
         let dir = tempfile::tempdir().unwrap();
         let (first, second) = (dir.path().join("0000-0000.wal"), dir.path().join("0001-0005.wal"));
         let mut sum = 0;
@@ -197,7 +197,7 @@ mod tests {
         fs::write(&first, segment(&mut sum, &[metadata.clone(), joined, entry(NORMAL, 2, b"")])).unwrap();
         let whose = WalSummary { member: 7, cluster: 9, last_request: 0 };
         assert_eq!(read_wal(dir.path()).unwrap(), whose);
-        // A put, the version of a cluster, and a put whose place another leader's entry has taken.
+        // A put, a cluster version, and a put that another leader's entry overwrote.
         let put = [0x08, 5, 0x22, 0];
         let version = [0x08, 5, 0x12, 3, b'P', b'U', b'T'];
         let requests = [

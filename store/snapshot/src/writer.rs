@@ -1,13 +1,13 @@
 use crate::SnapshotError;
 use crate::page::{BRANCH, BUCKET_FLAG, ELEMENT_BYTES, FREELIST, HEADER_BYTES, Header, LEAF, Meta, PAGE_BYTES};
 
-/// The first page of the trees, behind two meta pages and an empty freelist.
+/// The first tree page, after two meta pages and an empty freelist.
 const FIRST_TREE_PAGE: u64 = 3;
 const FREELIST_PAGE: u64 = 2;
-/// The higher transaction stands on page 0, since a meta page's number is its transaction's lowest bit.
+/// The higher transaction ID is on page 0, since a meta page's number is the lowest bit of its transaction ID.
 const TRANSACTION: u64 = 2;
 
-/// How a database is laid out: what its first pages must know of its last.
+/// The layout of a database: the values that its meta pages need in advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The root bucket's page.
@@ -17,7 +17,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Bytes of the database, without the checksum behind it.
+    /// The size of the database, without the trailing checksum.
     pub fn size_bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
@@ -26,10 +26,10 @@ impl Layout {
 /// Where finished pages go, in the order of the file.
 type Sink<'s> = dyn FnMut(&[u8]) -> Result<(), SnapshotError> + 's;
 
-/// Writes a bbolt database from buckets and keys that come in order.
+/// Writes a bbolt database from sorted buckets and keys.
 ///
-/// Each tree is built from below: a full leaf is written at once, and its first key and page go to the branch above,
-/// which is written when it is full in turn. One page a level is in memory.
+/// Each tree is built bottom-up: a full leaf is written immediately, and its first key and page ID go to the parent
+/// branch, which is written when it fills. One page per level is in memory.
 pub struct Writer<'s> {
     sink: &'s mut Sink<'s>,
     /// `None` while measuring.
@@ -40,7 +40,7 @@ pub struct Writer<'s> {
     open: Option<(Vec<u8>, Tree)>,
 }
 
-/// One element that waits for its page.
+/// An element of an unwritten page.
 struct Element {
     flags: u32,
     key: Vec<u8>,
@@ -64,10 +64,10 @@ struct Tree {
 }
 
 impl<'s> Writer<'s> {
-    /// Measures what would be written: no page leaves it.
+    /// Computes the layout without emitting pages.
     ///
     /// # Errors
-    /// What `fill` returns.
+    /// Errors from `fill`.
     pub fn measure(fill: impl FnOnce(&mut Writer<'_>) -> Result<(), SnapshotError>) -> Result<Layout, SnapshotError> {
         let mut nowhere = |_: &[u8]| Ok(());
         let mut writer = Writer::new(None, &mut nowhere);
@@ -107,7 +107,7 @@ impl<'s> Writer<'s> {
         Writer { sink, layout, next_page: FIRST_TREE_PAGE, buckets: Vec::new(), open: None }
     }
 
-    /// Begins a bucket; the one before is complete.
+    /// Starts a bucket and finishes the previous one.
     ///
     /// # Errors
     /// As [`Writer::put`].
@@ -161,7 +161,7 @@ impl<'s> Writer<'s> {
         Ok(Layout { root, pages: self.next_page })
     }
 
-    /// Adds an element to a level, and writes the level's page before if it would grow too large.
+    /// Adds an element to a level, first writing the level's page if it would overflow.
     fn add(&mut self, tree: &mut Tree, level: usize, element: Element) -> Result<(), SnapshotError> {
         if tree.levels.len() == level {
             tree.levels.push(Level::default());
@@ -176,7 +176,7 @@ impl<'s> Writer<'s> {
         Ok(())
     }
 
-    /// Writes a level's page and tells the level above.
+    /// Writes a level's page and adds it to the parent level.
     fn flush(&mut self, tree: &mut Tree, level: usize) -> Result<(), SnapshotError> {
         let Level { elements, .. } = std::mem::take(&mut tree.levels[level]);
         let child = self.write_page(if level == 0 { LEAF } else { BRANCH }, &elements)?;
@@ -184,7 +184,7 @@ impl<'s> Writer<'s> {
         self.add(tree, level + 1, Element { flags: 0, key, value: Vec::new(), child })
     }
 
-    /// Writes what waits on all levels and returns the root; `None` for a tree without keys.
+    /// Writes the pending pages of all levels and returns the root; `None` for an empty tree.
     fn close_tree(&mut self, mut tree: Tree) -> Result<Option<u64>, SnapshotError> {
         let mut level = 0;
         while level < tree.levels.len() {

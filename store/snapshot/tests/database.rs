@@ -1,4 +1,4 @@
-//! The container: what is written reads back, and damage is found and named.
+//! The bbolt container: data round-trips, and corruption is detected and located.
 #![allow(clippy::unwrap_used, reason = "a test; clippy exempts only functions marked as such")]
 
 use std::collections::BTreeMap;
@@ -84,9 +84,9 @@ proptest! {
         })?;
     }
 
-    /// Whatever stands in a file, reading it ends and never panics.
+    /// Reading any file terminates and never panics.
     #[test]
-    fn damaged_files_are_refused_or_read_but_never_believed_blindly(
+    fn corrupt_files_never_panic_or_hang_the_reader(
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in prop::option::of(any::<prop::sample::Index>()),
     ) {
@@ -146,7 +146,7 @@ fn damage_is_named_with_the_offset_of_its_page() {
 }
 
 #[test]
-fn one_damaged_meta_page_is_made_up_for_by_the_other_and_two_are_not() {
+fn one_corrupt_meta_page_is_tolerated_and_two_are_not() {
     let mut file = file_of(&many(10));
     file[20] ^= 1;
     in_file(&file, |path| check(&Database::open(path).unwrap()).unwrap());
@@ -155,7 +155,7 @@ fn one_damaged_meta_page_is_made_up_for_by_the_other_and_two_are_not() {
 }
 
 #[test]
-fn keys_out_of_order_are_the_writers_bug() {
+fn keys_out_of_order_are_rejected() {
     let error = Writer::measure(|writer| {
         writer.bucket(b"key")?;
         writer.put(b"b", b"")?;
@@ -209,7 +209,7 @@ fn contents() -> Contents {
 }
 
 #[test]
-fn a_snapshot_reads_back_as_it_was_and_is_summed_up() {
+fn snapshot_round_trips_and_has_a_status() {
     let versions = [put(5, 0, "a", 1), put(5, 1, "b", 1), put(6, 0, "a", 2), tombstone(7, "b")];
     let mut source = |visit: &mut xebec_store_snapshot::VersionVisit<'_>| versions.iter().try_for_each(visit);
     let contents = contents();
