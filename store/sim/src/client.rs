@@ -1,4 +1,4 @@
-//! Clients: they speak etcd's gRPC to the simulated members and write down what they saw.
+//! Clients that send etcd gRPC requests to the simulated members and record a history.
 
 use std::{
     sync::{
@@ -30,26 +30,26 @@ use crate::{
     network::{HostId, Network, Port},
 };
 
-/// How long a client waits for an answer.
+/// The request timeout.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// How long a watcher stays with a silent stream before it takes another.
+/// How long a watcher waits on a silent stream before it reconnects.
 const WATCH_PATIENCE: Duration = Duration::from_secs(6);
-/// Keys that all clients fight over.
+/// The number of keys that all clients contend for.
 const KEYS: usize = 12;
-/// What a member says that has no space.
+/// The error text of a member with a full disk.
 pub const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// Leases one client holds at a time.
 const LEASES_HELD_MAX: usize = 3;
 
-/// How often a client asks the member that is said to have no space.
+/// How often a client targets the member with a full disk.
 const CURIOUS_PERCENT: u64 = 25;
 
-/// Which machine is said to have no space. Clones are the same rumour.
+/// Tells clients which machine has a full disk. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Rumour(Arc<Mutex<Option<HostId>>>);
 
 impl Rumour {
-    /// Says it of this machine, or of none.
+    /// Sets or clears the machine.
     pub fn say(&self, machine: Option<HostId>) {
         *self.0.lock() = machine;
     }
@@ -59,22 +59,22 @@ impl Rumour {
     }
 }
 
-/// What a client needs.
+/// A client's configuration.
 #[derive(Clone)]
 pub struct Client {
     /// Its number.
     pub number: usize,
     /// Its host.
     pub host: HostId,
-    /// Machines there are, whether members run on them or not.
+    /// The number of machines, including those without a member.
     pub members: usize,
-    /// How it reaches them.
+    /// The network.
     pub network: Network,
-    /// What it hears.
+    /// Which machine has a full disk.
     pub rumour: Rumour,
-    /// Where it writes down what it saw.
+    /// Where it records operations.
     pub history: History,
-    /// Told to end.
+    /// The stop flag.
     pub done: Arc<AtomicBool>,
 }
 
@@ -100,7 +100,7 @@ impl Client {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Sends requests until it is told to end, since all faults are over, and then until it was served once more.
+    /// Sends requests until it is stopped after the last fault, and then until one more succeeds.
     pub async fn work(self, rng: SeededRng) {
         let mut memory = Memory { rng, operations: 0, modified: vec![0; KEYS], revision: 0, leases: Vec::new() };
         while !self.is_done() {
@@ -112,10 +112,10 @@ impl Client {
         self.insist(&mut memory, |key, _| read_key(key)).await;
     }
 
-    /// Asks one member after the other for something with a key and a value, until it is answered.
+    /// Retries a request with a key and a value on one member after another until it succeeds.
     async fn insist(&self, memory: &mut Memory, wish: impl Fn(String, String) -> Ask) {
         loop {
-            // Another value each time: nobody knows what came of the last one.
+            // A new value each time, since the last attempt's outcome is unknown.
             memory.operations += 1;
             let ask = wish(key(self.number), self.value(memory));
             if !matches!(self.ask_somebody(memory, &ask).await, Answer::Refused(_) | Answer::Unknown(_)) {
@@ -124,11 +124,11 @@ impl Client {
         }
     }
 
-    /// Asks a member, and rests for a moment.
+    /// Sends a request to some member, then sleeps briefly.
     async fn ask_somebody(&self, memory: &mut Memory, ask: &Ask) -> Answer {
         let mut member = memory.rng.below(self.members);
         if !self.network.is_up(member) {
-            // Most clients know better than to ask a machine that is free; some do not.
+            // Most clients avoid spare machines; some do not.
             member = memory.rng.below(self.members);
         }
         if let Some(machine) = self.rumour.heard().filter(|_| memory.rng.percent(CURIOUS_PERCENT)) {
@@ -190,7 +190,7 @@ impl Client {
         let operation = Operation {
             client: self.number,
             member,
-            // A request may be under way while the member comes up; what its death finds under way is never answered.
+            // A request may be in flight while the member starts; one in flight at a crash is never answered.
             boot: self.network.boot(member),
             ask,
             began,
@@ -279,7 +279,7 @@ impl Client {
         })
     }
 
-    /// Watches a prefix for ever, from member to member, and misses nothing.
+    /// Watches a prefix forever, resuming across members without gaps.
     pub async fn watch(self, mut rng: SeededRng, prefix: &'static str) {
         let number = self.history.add_watcher(prefix);
         let mut next = 0;
@@ -291,7 +291,7 @@ impl Client {
         }
     }
 
-    /// One stream; answers with the revision to go on from.
+    /// Runs one stream and returns the revision to resume from.
     async fn watch_once(&self, member: usize, number: usize, prefix: &str, from: i64, rng: &mut SeededRng) -> i64 {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let mut range_end = prefix.as_bytes().to_vec();
@@ -333,7 +333,7 @@ impl Client {
         }
     }
 
-    /// Notes a response; `None` ends the stream.
+    /// Records a response; `None` ends the stream.
     fn saw(&self, number: usize, from: i64, next: &mut i64, response: WatchResponse) -> Option<()> {
         let header = response.header.map_or(0, |header| header.revision);
         if response.created {
@@ -366,8 +366,8 @@ fn read_key(key: String) -> Ask {
     Ask::Range { key, range_end: String::new(), serializable: false, revision: 0, streamed: false }
 }
 
-/// All chunks as one response. The last has the header: without it, or with a chunk that has nothing, this looks like a read at
-/// revision 0, which the checks find.
+/// Merges all chunks into one response. The last has the header; a missing header or an empty chunk looks like a read
+/// at revision 0, which the checks reject.
 async fn gather(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
     let mut all = RangeResponse::default();
     while let Some(chunk) = chunks.message().await? {
@@ -421,7 +421,7 @@ fn learn(memory: &mut Memory, ask: &Ask, answer: &Answer) {
     }
 }
 
-/// What a failed call says about whether the request happened.
+/// Classifies a failed call as definitely failed or indeterminate.
 fn failure(status: &Status) -> Answer {
     let text = format!("{:?}: {}", status.code(), status.message());
     let surely_not = match status.code() {

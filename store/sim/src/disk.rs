@@ -1,13 +1,11 @@
-//! A simulated disk for the Raft log: it knows what was written and what was synced, and forgets the difference.
+//! A simulated disk for the Raft log. It tracks what was written and what was synced, and can lose the difference.
 //!
-//! Work is done at once, but stamped with the simulated time at which it would have happened: a sync takes its time, what
-//! comes behind it is later. News that something is on disk is held back until then, and a crash undoes what lay in the
-//! future, keeps what was synced, and is arbitrary about the rest: sectors of 512 bytes are there or not, names come and
-//! go in order, lengths may be longer than contents.
+//! Operations run immediately but are stamped with their simulated time: a sync takes time and delays later operations.
+//! Completions are held back until then. A crash undoes future operations, keeps what was synced, and treats the rest
+//! arbitrarily: 512-byte sectors may be lost, directory changes persist in order, and lengths may exceed contents.
 //!
-//! On a full disk a write never ends: the log's writer waits in it until there is space (`ReservedFiles` in
-//! `store/raft/src/reserve.rs`). It and all that comes behind it happen then. A crash before that leaves at most the first
-//! sectors of that write.
+//! On a full disk a write blocks until there is space (`ReservedFiles` in `store/raft/src/storage/reserve.rs`), and so
+//! does everything after it. A crash before then leaves at most the first sectors of that write.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -22,13 +20,13 @@ use xebec_store_log::{File, Files, Lock, Work};
 
 use xebec_store_rng::SeededRng;
 
-/// What a disk writes as a whole.
+/// The unit of atomic writes.
 const SECTOR_BYTES: u64 = 512;
 
-/// When what waits for space happens, as long as there is none.
+/// The timestamp of operations that are waiting for space.
 const NOT_BEFORE_SPACE: u64 = u64::MAX;
 
-/// How a disk behaves.
+/// A disk's sync latency.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskSpeed {
     /// A sync takes at least this long.
@@ -49,9 +47,9 @@ pub enum Ending {
 /// What a crash did to what was not synced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Damage {
-    /// Some of it is there and some is not.
+    /// Some of it was lost.
     pub torn: bool,
-    /// Some of it is garbage, which nobody can tell from damage to synced data.
+    /// Some of it is garbage, indistinguishable from corruption of synced data.
     pub garbage: bool,
 }
 
@@ -83,7 +81,7 @@ struct Inner {
     journal: VecDeque<(u64, Op)>,
     news: VecDeque<(u64, Box<dyn FnOnce() + Send>)>,
     writer: Option<Box<dyn Work>>,
-    /// Counts crashes: open files of earlier lives are dead.
+    /// Counts crashes; handles opened before a crash are invalid.
     life: u64,
     fail_syncs: bool,
     is_full: bool,
@@ -92,7 +90,7 @@ struct Inner {
     garbage: Vec<(u64, u64, usize)>,
 }
 
-/// The disk. Clones are the same one.
+/// The disk. Clones share it.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<Inner>>);
 
@@ -138,7 +136,7 @@ impl Inner {
         self.journal.push_back((at, op));
     }
 
-    /// What is written over what is there needs none.
+    /// Overwrites need no space.
     fn takes_space(&self, op: &Op) -> bool {
         match op {
             Op::Write { inode, offset, bytes } => {
@@ -168,7 +166,7 @@ impl Inner {
         self.inodes.get_mut(&inode).ok_or_else(missing)
     }
 
-    /// What waited for space happens now, in its order, each sync in its time.
+    /// Reschedules the operations that waited for space, in order.
     fn go_on(&mut self) {
         let mut at = self.now_micros;
         let speed = self.speed;
@@ -184,7 +182,7 @@ impl Inner {
         self.busy_until_micros = at;
     }
 
-    /// What a write that waits for space has left: as many sectors as still went in.
+    /// The partial result of a write that is waiting for space: the sectors that fit.
     fn begun_write(&mut self) -> Option<Op> {
         let waiting = self.journal.iter().find(|(at, _)| *at == NOT_BEFORE_SPACE);
         let Some((_, Op::Write { inode, offset, bytes })) = waiting else { return None };
@@ -240,7 +238,7 @@ impl Inner {
         }
     }
 
-    /// A crash's idea of one unsynced write.
+    /// Tears one unsynced write in a crash.
     fn tear(&mut self, inode: u64, offset: u64, bytes: &[u8], damage: &mut Damage) {
         let fate = self.rng.within(0, 4);
         let garbage = self.rng.per_million(30_000);
@@ -263,7 +261,7 @@ impl Inner {
                 damage.garbage = true;
                 self.garbage.push((inode, at, noise.len()));
             } else if beyond && self.rng.percent(50) {
-                // The length came, the contents did not.
+                // The length was persisted but the contents were not.
                 put(&mut self.inodes.entry(inode).or_default().durable, at, &vec![0; piece.len()]);
                 damage.torn = true;
             } else {
@@ -330,8 +328,7 @@ impl SimDisk {
         self.0.lock().fail_syncs = true;
     }
 
-    /// Whether there is no space from now on, until it is told otherwise or the member ends: what filled the disk is then
-    /// removed, or the reserve for a start is given up.
+    /// Makes the disk full until this is cleared or the member exits, which frees the space or the startup reserve.
     pub fn set_full(&self, is_full: bool) {
         let mut inner = self.0.lock();
         inner.is_full = is_full;
@@ -346,7 +343,7 @@ impl SimDisk {
         self.0.lock().syncs
     }
 
-    /// The member is gone; decides what is left.
+    /// Simulates a crash and decides what survives.
     pub fn crash(&self, ending: Ending) -> Damage {
         let (writer, news, damage) = {
             let mut inner = self.0.lock();
@@ -401,8 +398,8 @@ impl SimDisk {
         damage
     }
 
-    /// Flips a bit of synced data while the member is down, in a segment that starts or ends what the log needs.
-    /// Answers with the file and the offset.
+    /// Flips a bit of synced data in the first or last needed segment of a stopped member. Returns the file and the
+    /// offset.
     pub fn flip_bit(&self) -> Option<(PathBuf, u64)> {
         let mut inner = self.0.lock();
         let candidates: Vec<(PathBuf, u64)> = inner
@@ -418,7 +415,7 @@ impl SimDisk {
             return None;
         }
         let (name, inode) = inner.rng.pick(&candidates).clone();
-        // What is written ahead of entries is no data.
+        // Preallocated zeros are not data.
         let length = inner.inodes.get(&inode)?.now.iter().rposition(|byte| *byte != 0)? as u64 + 1;
         let (offset, bit) = (inner.rng.within(0, length), inner.rng.below(8));
         let contents = inner.inodes.get_mut(&inode)?;

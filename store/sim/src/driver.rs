@@ -15,14 +15,14 @@ use clap::Parser;
 use xebec_planted::PlantedBug;
 use xebec_store_sim::simulation::{self, Outcome, Plan};
 
-/// Between two looks at the running processes.
+/// The poll interval for running processes.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Room for a simulation's stack.
+/// A simulation's stack size.
 const STACK_BYTES: usize = 64 << 20;
 /// A seed that runs longer than this hangs.
 const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Simulate clusters of the store, from seeds
+/// Simulate store clusters deterministically from seeds
 #[derive(Debug, Parser)]
 pub struct Arguments {
     /// How many seeds to run
@@ -31,28 +31,28 @@ pub struct Arguments {
     /// The first seed; a failure names the one to replay
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Members of the cluster; every third seed has five otherwise
+    /// Cluster size; by default every third seed has five members
     #[arg(long)]
     members: Option<usize>,
     /// Simulated milliseconds with faults
     #[arg(long, default_value_t = 20_000)]
     steps: u64,
-    /// Processes at a time
+    /// Parallel processes
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Begin no further seed after so many seconds
+    /// Start no further seed after this many seconds
     #[arg(long)]
     seconds: Option<u64>,
-    /// Go on after a failure
+    /// Continue after a failure
     #[arg(long)]
     keep_going: bool,
     /// Print every event as it happens, for one seed
     #[arg(long)]
     verbose: bool,
-    /// Messages too
+    /// Also print network messages
     #[arg(long)]
     messages: bool,
-    /// Run every seed twice, and fail if not exactly the same happens
+    /// Run every seed twice and fail if the traces differ
     #[arg(long)]
     twice: bool,
     /// Plant a bug (skip-fsync, acknowledge-before-quorum, stale-read, drop-watch-event, forget-lease,
@@ -151,7 +151,7 @@ fn one(arguments: &Arguments) -> Result<()> {
         directory: if memory.is_dir() { memory } else { std::env::temp_dir() },
     };
     let bug = arguments.plant.clone();
-    // A thread of its own, which has drawn no randomness yet.
+    // A new thread, which has not drawn any randomness yet.
     let run = move || {
         if let Some(bug) = &bug {
             plant(bug)?;

@@ -1,8 +1,8 @@
 //! The process's only source of randomness, so that a seed replays exactly.
 //!
-//! std's hash maps, tokio's `select!` and openraft's election timeouts all draw from libc's `getrandom` in the end. An
-//! executable's own symbol of that name comes before libc's (std asks for it as a weak symbol for this very purpose), so
-//! the threads of a simulation get numbers from the seed, and all others the kernel's.
+//! std's hash maps, tokio's `select!` and openraft's election timeouts all ultimately use libc's `getrandom`. A symbol
+//! of that name in the executable overrides libc's (std links it weakly for this purpose), so simulation threads get
+//! numbers from the seed and all other threads from the kernel.
 
 use std::{cell::RefCell, ffi::c_void, hash::BuildHasher};
 
@@ -38,7 +38,7 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: u3
     let seeded = SEEDED.try_with(|seeded| {
         let mut seeded = seeded.borrow_mut();
         let rng = seeded.as_mut()?;
-        // SAFETY: the caller vouches for the buffer.
+        // SAFETY: the caller guarantees that the buffer is valid.
         let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
         for chunk in bytes.chunks_mut(8) {
             chunk.copy_from_slice(&rng.next().to_le_bytes()[..chunk.len()]);
@@ -47,7 +47,7 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: u3
     });
     match seeded {
         Ok(Some(filled)) => filled,
-        // SAFETY: passes the caller's promise on to the kernel.
+        // SAFETY: the caller's guarantee is passed on to the kernel.
         _ => unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize },
     }
 }

@@ -1,4 +1,4 @@
-//! What goes wrong, and when: a schedule that follows from the seed.
+//! Fault injection on a schedule derived from the seed.
 
 use std::{fs, io, path::PathBuf};
 
@@ -20,13 +20,13 @@ mod tables;
 use estate::Estate;
 use tables::{Table, data_bytes, tables};
 
-/// Milliseconds between two faults, at least and less than.
+/// The range of milliseconds between two faults.
 const PAUSE_MILLIS: (u64, u64) = (150, 2_500);
 
-/// How many partitions leave one member behind, and then move to the leader.
+/// The percentage of partitions that first isolate a follower and then the leader.
 const LEFT_BEHIND_PERCENT: u64 = 30;
 
-/// What was damaged while a member was down, and what undoes it.
+/// What was corrupted while a member was down, and how to undo it.
 enum Flipped {
     Log { what: String, backup: Vec<(PathBuf, Vec<u8>)> },
     Keyspace { what: String, path: PathBuf, contents: Vec<u8>, offset: usize },
@@ -41,7 +41,7 @@ struct Patient {
     garbage: bool,
     /// Whether a fault explains that Raft stops.
     may_stop: bool,
-    /// Whether the last ending left nothing unsynced.
+    /// Whether the last crash left nothing unsynced.
     clean: bool,
 }
 
@@ -65,15 +65,15 @@ pub struct Faults {
     estate: Estate,
     trace: Trace,
     rumour: Rumour,
-    /// Left out of what is noted, since it has another name in every run.
+    /// Removed from the trace, since its name differs in every run.
     directory: String,
     /// Faults so far.
     pub count: u64,
     /// When clocks jumped, in simulated milliseconds.
     pub jumps: Vec<u64>,
-    /// Times without space for a member's keyspace.
+    /// Intervals with a full keyspace disk.
     pub shortages: Vec<Shortage>,
-    /// Damage that members refused to start on.
+    /// Starts rejected because of corruption.
     pub refusals: u64,
 }
 
@@ -114,10 +114,10 @@ impl Faults {
         self.trace.note(now * 1_000, format_args!("FAULT {}", what.to_string().replace(&self.directory, "")));
     }
 
-    /// Lets faults happen and end.
+    /// Injects and ends faults.
     ///
     /// # Errors
-    /// If the host running this fails, or a promise about damage is broken.
+    /// If the host fails, or corruption is mishandled.
     pub fn advance(&mut self, now: u64, machines: &mut [Machine], network: &Network, quiet: bool) -> io::Result<()> {
         if self.heal_at.is_some_and(|at| at <= now) {
             self.heal_at = None;
@@ -229,13 +229,13 @@ impl Faults {
         Ok(())
     }
 
-    /// A member dies and comes back later.
+    /// Crashes a member and schedules its restart.
     ///
     /// # Errors
-    /// If the host running this fails.
+    /// If the host fails.
     pub fn crash(&mut self, now: u64, id: usize, machine: &mut Machine) -> io::Result<()> {
         let patient = &self.patients[id];
-        // Who starts on damage refuses first, there where the damage is undone.
+        // A member starting on corrupt data must first reject it, in the directory where the corruption is undone.
         let has_to_refuse = machine.member().is_none() && (patient.flipped.is_some() || patient.garbage);
         if machine.is_down() || has_to_refuse {
             return Ok(());
@@ -277,7 +277,7 @@ impl Faults {
                         network.set_cut(*to, *from, true);
                     }
                     2 => network.set_cut(*from, *to, true),
-                    // Single ways, here and there.
+                    // Random one-way cuts.
                     _ => network.set_cut(*from, *to, self.rng.percent(50)),
                 }
             }
@@ -286,7 +286,7 @@ impl Faults {
         self.note(now, format_args!("{here:?} and {there:?} are cut {kind} for {millis} ms"));
     }
 
-    /// One that follows is cut off while the others go on.
+    /// Isolates a follower while the others continue.
     fn leave_behind(&mut self, now: u64, machines: &[Machine], network: &Network) {
         let follows = |machine: &Machine| machine.member().is_some_and(|member| !member.leads());
         let followers: Vec<usize> = (0..machines.len()).filter(|id| follows(&machines[*id])).collect();
@@ -300,8 +300,8 @@ impl Faults {
         self.note(now, format_args!("m{id} is left behind for {millis} ms"));
     }
 
-    /// The cut moves: whoever was behind it is with the others again, and who leads is not. Those who are behind then stand
-    /// for election against those who are not.
+    /// Moves the partition: the lagging member rejoins and the leader is isolated. Lagging members then compete in the
+    /// election with up-to-date ones.
     fn cut_leader_off(&mut self, now: u64, machines: &[Machine], network: &Network) {
         let leads = |machine: &Machine| machine.member().is_some_and(|member| member.leads());
         let Some(leader) = machines.iter().position(leads) else { return };
@@ -323,7 +323,7 @@ impl Faults {
         self.note(now, format_args!("m{id} is stopped for {millis} ms, its clock goes on: {clock_goes_on}"));
     }
 
-    /// A disk runs full: the log's, the keyspace's, or one that both are on; of the leader rather than of another.
+    /// Fills the log's disk, the keyspace's, or both, preferably on the leader.
     fn fill(&mut self, now: u64, machines: &mut [Machine]) {
         let leader = machines.iter().position(|machine| machine.member().is_some_and(|member| member.leads()));
         let id = match leader {
@@ -424,7 +424,7 @@ impl Faults {
         let mut files = Vec::new();
         for path in entries {
             if path.is_dir() {
-                // One that was not finished when the member died is no database yet.
+                // A database whose creation was interrupted by the crash is skipped.
                 files.extend(tables(&path).unwrap_or_default());
             } else if path.ends_with("KEYSPACE") {
                 files.push(Table { path, what: "KEYSPACE".to_owned() });
@@ -443,10 +443,10 @@ impl Faults {
         Ok(Some(Flipped::Keyspace { what, path, contents, offset }))
     }
 
-    /// A member has started, refused to start or stopped. Answers with what must not have been, if it must not.
+    /// Handles a member that started, failed to start or stopped. Returns a violation if that was unexpected.
     ///
     /// # Errors
-    /// If the host running this fails.
+    /// If the host fails.
     pub fn happened(
         &mut self,
         now: u64,
@@ -459,7 +459,7 @@ impl Faults {
             Happened::Started => {
                 self.note(now, format_args!("m{id} is up"));
                 match self.patients[id].flipped.take() {
-                    // RocksDB may have thrown the file away unread: nothing referred to it.
+                    // RocksDB may have deleted the file unread, as obsolete.
                     Some(Flipped::Keyspace { path, .. }) if !path.exists() => Ok(None),
                     Some(Flipped::Log { what, .. } | Flipped::Keyspace { what, .. }) => {
                         Ok(Some(format!("m{id} started although a bit of {what} had flipped")))
@@ -479,7 +479,7 @@ impl Faults {
 
     fn refused(&mut self, now: u64, id: usize, machine: &mut Machine, error: &str) -> io::Result<Option<String>> {
         self.note(now, format_args!("m{id} refuses to start"));
-        // RocksDB's words for the same damage depend on where exactly it lies.
+        // RocksDB's error text depends on the exact location of the corruption.
         self.trace.tell(now * 1_000, format_args!("      m{id}: {}", error.replace(&self.directory, "")));
         let patient = &mut self.patients[id];
         patient.start_at = Some(now + 5);
@@ -501,7 +501,7 @@ impl Faults {
                 let is_data = data_bytes(&contents).is_some_and(|bytes| offset < bytes);
                 fs::write(&path, contents)?;
                 if self.refused_as_joiner(now, id, machine, error)? {
-                    // It has nothing to look for in its tables.
+                    // There is nothing to check in its tables.
                     return Ok(None);
                 }
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -524,9 +524,9 @@ impl Faults {
 mod tests {
     use super::*;
 
-    /// It took the damage along to another directory, where nothing undid it.
+    /// Regression: a crash copied the corruption to a new directory, where it was never undone.
     #[test]
-    fn nobody_dies_while_it_starts_on_damage() {
+    fn member_is_not_crashed_while_starting_on_corrupt_data() {
         let (directory, mut rng, trace) = (tempfile::tempdir().unwrap(), SeededRng::new(1), Trace::default());
         let network = Network::new(2, rng.split(), trace.clone());
         let mut machine = Machine::new(0, 1, 1, directory.path(), network, rng.split());

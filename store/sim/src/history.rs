@@ -1,4 +1,4 @@
-//! What clients did and saw.
+//! The history of client operations.
 
 use std::sync::{
     Arc,
@@ -8,7 +8,7 @@ use std::sync::{
 use parking_lot::Mutex;
 use xebec_proto::mvccpb::{Event, KeyValue};
 
-/// What a client asked for.
+/// A client request.
 #[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "the fields are those of etcd's requests")]
 pub enum Ask {
@@ -55,7 +55,7 @@ pub enum Ask {
     },
 }
 
-/// What came of it.
+/// The outcome of a request.
 #[derive(Debug, Clone)]
 #[allow(missing_docs, reason = "the fields are those of etcd's responses")]
 pub enum Answer {
@@ -92,26 +92,26 @@ pub enum Answer {
     Revoke {
         revision: i64,
     },
-    /// It surely did not happen.
+    /// It definitely did not take effect.
     Refused(String),
-    /// It may have happened, or may yet happen.
+    /// It may have taken effect, or may still.
     Unknown(String),
 }
 
 /// One request of a client.
 #[derive(Debug, Clone)]
 pub struct Operation {
-    /// Who asked.
+    /// The client.
     pub client: usize,
-    /// Which member.
+    /// The member.
     pub member: usize,
-    /// Which life of that member answered.
+    /// The member's boot count.
     pub boot: u64,
-    /// What.
+    /// The request.
     pub ask: Ask,
-    /// Before it was sent. Ticks order everything that happened.
+    /// The tick before it was sent. Ticks totally order all events.
     pub began: u64,
-    /// After the answer, in simulated milliseconds and ticks.
+    /// The tick after the response.
     pub ended: u64,
     /// When it began, in simulated milliseconds.
     pub began_millis: u64,
@@ -124,18 +124,18 @@ pub struct Operation {
 /// What a watcher received, in order.
 #[derive(Debug, Clone)]
 pub enum Seen {
-    /// A stream began at this revision (0: the present, which the header names).
+    /// A stream started at this revision (0 for the current one, which is in the header).
     Started { from: i64, header: i64 },
     /// One response.
     Events {
-        /// What it had.
+        /// Its events.
         events: Vec<Event>,
-        /// The last revision up to which anybody had asked to compact by then.
+        /// The highest compaction revision requested by then.
         compacting: i64,
     },
-    /// "Everything up to here was sent".
+    /// A progress notification.
     Progress(i64),
-    /// The watch was cancelled: what it needed is compacted up to this.
+    /// The watch was canceled with this compact revision.
     Compacted(i64),
     /// The stream broke.
     Broken,
@@ -146,13 +146,13 @@ pub enum Seen {
 pub struct Watched {
     /// The watched prefix.
     pub prefix: String,
-    /// What came.
+    /// The received responses.
     pub seen: Vec<Seen>,
     /// Everything up to here was received, as far as the watcher can know.
     pub reached: i64,
 }
 
-/// What all clients recorded. Clones are the same one.
+/// The history recorded by all clients. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     ticks: Arc<AtomicU64>,
@@ -162,18 +162,18 @@ pub struct History {
 }
 
 impl History {
-    /// The next point in the order of everything.
+    /// The next tick.
     #[must_use]
     pub fn tick(&self) -> u64 {
         self.ticks.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Notes that somebody is about to ask for a compaction.
+    /// Records that a compaction is about to be requested.
     pub fn compacts(&self, revision: i64) {
         self.compacting.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The last revision up to which anybody has asked to compact.
+    /// The highest compaction revision requested so far.
     #[must_use]
     pub fn compacting(&self) -> i64 {
         self.compacting.load(Ordering::Relaxed)
@@ -204,7 +204,7 @@ impl History {
         watchers.len() - 1
     }
 
-    /// Notes what a watcher saw, and how far it is then.
+    /// Records what a watcher received and the revision that it reached.
     pub fn saw(&self, watcher: usize, seen: Seen, reached: i64) {
         let mut watchers = self.watchers.lock();
         watchers[watcher].seen.push(seen);

@@ -1,12 +1,12 @@
-//! Deterministic simulation of the store: whole clusters in one thread, from a seed.
+//! Deterministic simulation of the store: whole clusters in one thread, driven by a seed.
 //!
-//! Members run the real code of `store/core`, `store/log`, `store/disk`, `store/raft` and `store/server`; clients speak
-//! etcd's gRPC to them. Simulated are the network ([`network`]), the log's disk ([`disk`]), the clocks and the scheduling
-//! ([`machine`]) and all randomness ([`entropy`]). [`faults`] breaks what it can, and [`checks`] holds what comes of it
-//! against the store's promises. [`simulation::run`] runs one seed; a process runs one seed only, since some libraries
-//! count what happened in their process.
+//! Members run the real code of `store/core`, `store/log`, `store/disk`, `store/raft` and `store/server`, and clients
+//! use etcd's gRPC API. The network ([`network`]), the log's disk ([`disk`]), clocks and scheduling ([`machine`]) and
+//! all randomness ([`entropy`]) are simulated. [`faults`] injects faults and [`checks`] verifies the store's
+//! invariants. [`simulation::run`] runs one seed. Each seed needs its own process, since some libraries keep
+//! process-wide counters.
 //!
-//! In the spirit of TigerBeetle's VOPR, of FoundationDB's simulation, and of madsim, whose idea the `getrandom` is.
+//! Inspired by TigerBeetle's VOPR, FoundationDB's simulation, and madsim, from which the `getrandom` override comes.
 
 pub mod checks;
 pub mod client;

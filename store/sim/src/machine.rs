@@ -1,7 +1,7 @@
-//! A simulated machine with a member on it: a runtime, a clock, a disk for the log and a directory for the keyspace.
+//! A simulated machine running a member: a runtime, a clock, a disk for the log and a directory for the keyspace.
 //!
-//! The keyspace is the real one, on RocksDB in a directory in memory: what it has not flushed is lost at a crash, which
-//! is carried out by copying the directory as it is and starting on the copy.
+//! The keyspace is real RocksDB in an in-memory directory. A crash copies the directory and restarts on the copy, which
+//! loses unflushed data.
 
 use std::{
     collections::BTreeMap,
@@ -42,12 +42,12 @@ pub const ELECTION_MILLIS: u64 = xebec_store_raft::ELECTION_MILLIS_DEFAULT;
 const PROGRESS_SECONDS: u64 = 2;
 /// Syncs of a healthy disk.
 pub const HEALTHY: DiskSpeed = DiskSpeed { sync_micros_min: 300, sync_micros_max: 3_000 };
-/// Times copying a directory is begun again because RocksDB was at work in it.
+/// Attempts to copy a directory while RocksDB is modifying it.
 const COPY_ATTEMPTS_MAX: usize = 50;
 /// Less than in production, so that members change in short runs, too.
 const CONTACT_MIN: Duration = Duration::from_millis(500);
 
-/// So little is kept that every run purges, sends snapshots and reads history from disk.
+/// Retention is small, so that every run purges, sends snapshots and reads history from disk.
 const SMALL: Retention = Retention {
     snapshot_entries: 150,
     snapshot_bytes: 1 << 20,
@@ -58,8 +58,7 @@ const SMALL: Retention = Retention {
     events: EventLogOptions { bytes_max: 16 << 10, revisions_max: 64 },
 };
 
-/// Whether the keyspace's disk is full. The keyspace itself is on a real one that never is: what it is spared is RocksDB's
-/// part in this.
+/// Simulates a full keyspace disk. The real disk is never full, so RocksDB's own handling of that is not exercised.
 #[derive(Debug, Clone, Default)]
 struct KeyspaceRoom(Arc<AtomicBool>);
 
@@ -84,7 +83,7 @@ enum Life {
 pub struct Machine {
     /// Its number, and its host's.
     pub id: HostId,
-    /// The cluster's first members with their peer URLs; who joins later is told the members there are.
+    /// The initial members with their peer URLs. A later joiner gets the current members.
     initial: BTreeMap<String, Vec<String>>,
     is_new_cluster: bool,
     machines: usize,
@@ -95,7 +94,7 @@ pub struct Machine {
     keyspace_room: KeyspaceRoom,
     network: Network,
     life: Life,
-    /// How much its clock runs ahead in a million: drift.
+    /// Its clock drift in parts per million.
     pub drift_per_million: i64,
     clock_debt_micros: i64,
     /// Stopped until this simulated millisecond.
@@ -103,10 +102,10 @@ pub struct Machine {
     pause_jump_millis: u64,
 }
 
-/// What came of a machine in a step.
+/// A machine's event in one step.
 #[derive(Debug)]
 pub enum Happened {
-    /// Nothing of note.
+    /// No event.
     Nothing,
     /// The member is up.
     Started,
@@ -117,7 +116,7 @@ pub enum Happened {
 }
 
 impl Machine {
-    /// A machine that is switched off, one of so many, with so many first members.
+    /// A powered-off machine, given the number of machines and of initial members.
     #[must_use]
     pub fn new(id: HostId, machines: usize, members: usize, base: &Path, network: Network, rng: SeededRng) -> Self {
         Self {
@@ -172,16 +171,16 @@ impl Machine {
         self.boot
     }
 
-    /// From now on this machine's member joins the cluster of these.
+    /// Configures this machine's member to join the cluster of these members.
     pub fn join(&mut self, members: impl Iterator<Item = HostId>) {
         self.initial = initial_cluster(members);
         self.is_new_cluster = false;
     }
 
-    /// Everything on the machine, which is switched off, is removed.
+    /// Wipes a powered-off machine.
     ///
     /// # Errors
-    /// If the host cannot remove it.
+    /// If the host cannot remove its files.
     pub fn wipe(&mut self, rng: SeededRng) -> io::Result<()> {
         if self.dir().exists() {
             fs::remove_dir_all(self.dir())?;
@@ -268,7 +267,7 @@ impl Machine {
         }
     }
 
-    /// A stopped process's disk still finishes what it was given, but tells nobody.
+    /// A stopped process's disk finishes pending operations but delivers no completions.
     fn disk_works(&mut self, now_millis: u64) {
         if now_millis < self.paused_until_millis {
             return;
@@ -301,7 +300,7 @@ impl Machine {
         self.pause_jump_millis += if clock_goes_on { millis } else { 0 };
     }
 
-    /// Whether the keyspace's disk is full from now on, until it is told otherwise or the member ends.
+    /// Makes the keyspace's disk full until this is cleared or the member exits.
     pub fn set_keyspace_full(&self, is_full: bool) {
         self.keyspace_room.0.store(is_full, Ordering::Relaxed);
     }
@@ -311,7 +310,7 @@ impl Machine {
         self.pause_jump_millis += millis;
     }
 
-    /// The member dies.
+    /// Crashes the member.
     ///
     /// # Errors
     /// If the keyspace's directory cannot be copied.
@@ -319,14 +318,14 @@ impl Machine {
         let next = self.base.join(format!("boot-{}", self.boot + 1));
         let old = self.dir();
         fs::create_dir_all(&next)?;
-        // Whoever cannot find the cluster to join has written nothing yet.
+        // A member that could not reach the cluster to join has written nothing yet.
         if old.join("member").exists() {
             copy_whole(&old.join("member"), &next.join("member"))?;
         }
         self.network.down(self.id, silently);
         let damage = self.disk.crash(ending);
         self.set_keyspace_full(false);
-        // Everything the member had in memory goes with its runtime.
+        // Dropping the runtime drops all of the member's in-memory state.
         drop(std::mem::replace(&mut self.life, Life::Down));
         self.boot += 1;
         self.paused_until_millis = 0;
@@ -362,7 +361,7 @@ fn initial_cluster(machines: impl Iterator<Item = HostId>) -> BTreeMap<String, V
     machines.map(|machine| (name_of(machine), vec![peer_url(machine)])).collect()
 }
 
-/// The store's default flags, without a quota, and with progress to be seen.
+/// The store's default flags, without a quota and with frequent progress notifications.
 fn flags() -> Flags {
     #[derive(clap::Parser)]
     struct Store {
@@ -387,8 +386,8 @@ fn pass(runtime: &Runtime, jump: u64, millis: u64) {
     });
 }
 
-/// Copies a directory of a running database: again while its files change. The manifest first, so that what it names is
-/// copied after it.
+/// Copies a running database's directory, retrying while its files change. The manifest is copied first, so that the
+/// files it names are copied after it.
 fn copy_whole(from: &Path, to: &Path) -> io::Result<()> {
     let mut attempt = 1;
     loop {

@@ -1,9 +1,9 @@
-//! A simulated network: calls between hosts as messages that take time, stall, break, overtake each other and come twice.
+//! A simulated network whose messages are delayed, stalled, dropped, reordered and duplicated.
 //!
-//! A call is what gRPC makes of it, an HTTP request; a transport ([`Network::transport`]) takes it in place of a channel
-//! and the addressed host's services answer it. Within one stream the order holds, as TCP keeps it; calls overtake each
-//! other freely. What a cut holds up arrives when it heals, or breaks the connection after a while. Raft's votes,
-//! heartbeats and entries may also come twice, and lose only their answer.
+//! A call is a gRPC HTTP request. A transport ([`Network::transport`]) replaces the channel, and the target host's
+//! services handle the request. Order is preserved within a stream, as with TCP, but not between calls. Messages held
+//! by a partition arrive when it heals, or the connection breaks after a timeout. Raft's votes, heartbeats and entries
+//! may also be duplicated, or lose only their response.
 
 use std::{
     cmp::Reverse,
@@ -41,7 +41,7 @@ pub use weather::Weather;
 /// A host's number. Members come first, the clients' host is the last.
 pub type HostId = usize;
 
-/// A cut of this length breaks the connections over it: keep-alive probes notice.
+/// A partition this long breaks the connections across it, as keep-alive probes would.
 const SILENCE_MICROS_MAX: u64 = 2_000_000;
 /// Paths whose calls are streams.
 const STREAMS: [&str; 5] = ["/Append", "/Ask", "/InstallSnapshot", "/Watch", "/LeaseKeepAlive"];
@@ -88,7 +88,7 @@ struct Message {
 
 type Reply = oneshot::Sender<Result<Response<Body>, TransportError>>;
 
-/// One call under way.
+/// One call in flight.
 struct Call {
     client: HostId,
     server: HostId,
@@ -105,7 +105,7 @@ struct Call {
     closed: CancellationToken,
     opened: bool,
     silent_since: Option<u64>,
-    /// What a cut holds up, per direction, in order.
+    /// Messages held by a partition, per direction, in order.
     held: [VecDeque<Message>; 2],
 }
 
@@ -128,7 +128,7 @@ struct Inner {
     snapshots_installed: u64,
 }
 
-/// The network. Clones are the same one.
+/// The network. Clones share it.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Inner>>);
 
@@ -172,12 +172,12 @@ impl Network {
         self.0.lock().snapshots_installed
     }
 
-    /// Another behaviour from now on.
+    /// Changes the network conditions.
     pub fn set_weather(&self, weather: Weather) {
         self.0.lock().weather = weather;
     }
 
-    /// Cuts or heals the way from one host to another; the way back is another one.
+    /// Cuts or heals the link from one host to another, in that direction only.
     pub fn set_cut(&self, from: HostId, to: HostId, cut: bool) {
         self.0.lock().cut[from][to] = cut;
     }
@@ -206,7 +206,7 @@ impl Network {
         self.0.lock().boots[id]
     }
 
-    /// A host is down. With `silently` its connections are noticed by their silence only, otherwise they are reset.
+    /// Marks a host as down. With `silently` its connections time out; otherwise they are reset.
     pub fn down(&self, id: HostId, silently: bool) {
         let mut closed = Vec::new();
         {
@@ -232,11 +232,11 @@ impl Network {
                 }
             }
         }
-        // Outside the lock: whoever waits may call back.
+        // Outside the lock, since waiters may call back.
         drop(closed);
     }
 
-    /// What carries calls from one host to a port of another.
+    /// A transport from one host to a port of another.
     #[must_use]
     pub fn transport(&self, from: HostId, to: HostId, port: Port) -> PeerTransport {
         let network = self.clone();
@@ -395,7 +395,7 @@ impl Network {
         let Some(call) = inner.calls.get_mut(&id) else { return };
         let held = &mut call.held[usize::from(from == call.client)];
         if is_cut || !held.is_empty() {
-            // TCP tries again, and keeps the order.
+            // TCP retransmits and keeps the order.
             held.push_back(Message { from, to, call: id, payload });
             return;
         }
@@ -413,7 +413,7 @@ impl Network {
         match payload {
             Payload::Open { parts, whole } => {
                 if call.opened {
-                    // Meant for an earlier life of this host.
+                    // Addressed to an earlier boot of this host.
                     return;
                 }
                 let requests = call.request_rx.take();
@@ -492,7 +492,7 @@ impl Network {
         }
     }
 
-    /// On the server's runtime: answers a call and sends the answer back.
+    /// Handles a call on the server's runtime and sends the response back.
     async fn serve(&self, call: u64, client: HostId, server: HostId, router: axum::Router, request: Request<Body>) {
         let Ok(response) = infallible(tower::ServiceExt::oneshot(router, request).await);
         let (parts, mut body) = response.into_parts();
@@ -548,7 +548,7 @@ impl Inner {
         self.enqueue(at, Message { from, to, call: id, payload });
     }
 
-    /// Ends a call; whoever still waits for something of it learns that it broke when the answer is dropped.
+    /// Ends a call. Dropping the response tells any waiter that it failed.
     fn forget(&mut self, id: u64) -> Option<Call> {
         let call = self.calls.remove(&id)?;
         call.closed.cancel();

@@ -1,5 +1,5 @@
-//! The operator: adds members, promotes learners and removes members, the leader not spared, while everything else goes
-//! on. It decides by what a linearizable list says, so that an answer that got lost is found out by the next list.
+//! A simulated operator that adds, promotes and removes members, including the leader, during the run. It decides from
+//! a linearizable member list, so the next list resolves a lost response.
 
 use std::{
     collections::BTreeSet,
@@ -27,9 +27,9 @@ use crate::{
     trace::Trace,
 };
 
-/// How long the operator waits for an answer.
+/// The request timeout.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// Milliseconds between two looks.
+/// The range of milliseconds between two polls.
 const PAUSE_MILLIS: (u64, u64) = (100, 1_500);
 
 /// A member as the cluster lists it.
@@ -41,7 +41,7 @@ pub struct Listed {
     pub id: u64,
     /// Whether it is a learner.
     pub is_learner: bool,
-    /// Whether it has ever taken part.
+    /// Whether it has ever started.
     pub is_started: bool,
 }
 
@@ -53,7 +53,7 @@ struct Notes {
     changes: u64,
 }
 
-/// Where the operator says who the members are, and the machine room which machines are free. Clones are the same one.
+/// Shared state: the member list from the operator, and the spare machines from the fault injector. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Board(Arc<Mutex<Notes>>);
 
@@ -77,7 +77,7 @@ impl Board {
         self.0.lock().changes
     }
 
-    /// A machine is free, or not any more.
+    /// Marks a machine as spare or in use.
     pub fn set_spare(&self, machine: HostId, is_spare: bool) {
         let mut notes = self.0.lock();
         if is_spare {
@@ -98,7 +98,7 @@ impl Board {
     }
 }
 
-/// What to ask for.
+/// A membership change to request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Add { machine: HostId, is_learner: bool },
@@ -110,22 +110,22 @@ enum Change {
 pub struct Operator {
     /// Its host.
     pub host: HostId,
-    /// Machines there are.
+    /// The number of machines.
     pub machines: usize,
-    /// Members that shall vote at least.
+    /// The minimum number of voters.
     pub voters_min: usize,
-    /// How it reaches them.
+    /// The network.
     pub network: Network,
-    /// Where it says what it learns.
+    /// Where it publishes the member list.
     pub board: Board,
-    /// Told to change nothing any more; it goes on listing.
+    /// Stops membership changes; listing continues.
     pub done: Arc<AtomicBool>,
-    /// What happened.
+    /// The trace.
     pub trace: Trace,
 }
 
 impl Operator {
-    /// Works for ever.
+    /// Runs forever.
     pub async fn work(self, mut rng: SeededRng) {
         loop {
             sleep(Duration::from_millis(rng.within(PAUSE_MILLIS.0, PAUSE_MILLIS.1))).await;
@@ -184,7 +184,7 @@ impl Operator {
     }
 }
 
-/// The next change: what joins is waited for, and seldom removed at once.
+/// The next change. A joining member is usually waited for and rarely removed immediately.
 fn choose(
     members: &[Listed],
     leader: Option<u64>,

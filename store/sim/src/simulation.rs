@@ -1,4 +1,4 @@
-//! One run: a seed, a cluster, its clients, its faults, and the judgement.
+//! One run: a seed, a cluster, its clients, its faults and the checks.
 
 use std::{
     path::PathBuf,
@@ -37,7 +37,7 @@ const CLIENTS: usize = 4;
 const SPARE_MACHINES: usize = 2;
 /// What the watchers watch.
 const WATCHED: [&str; 3] = ["k/", "k/0", "k/"];
-/// After the last fault, everything must have come to rest in this time.
+/// The cluster must quiesce within this time after the last fault.
 const REST_MILLIS_MAX: u64 = 90_000;
 /// Events shown with a failure.
 const TAIL_LINES: usize = 60;
@@ -49,22 +49,22 @@ pub struct Plan {
     pub seed: u64,
     /// Members of the cluster.
     pub members: usize,
-    /// Simulated milliseconds with faults; coming to rest takes longer.
+    /// Simulated milliseconds with faults; quiescing takes additional time.
     pub millis: u64,
     /// Print every event.
     pub verbose: bool,
     /// Keep the network's messages among the events.
     pub messages: bool,
-    /// Where directories are made; one in memory is best.
+    /// The working directory, preferably in memory.
     pub directory: PathBuf,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// The broken promise, if one was.
+    /// The violated invariant, if any.
     pub violation: Option<String>,
     /// Membership changes that the cluster confirmed.
     #[serde(default)]
@@ -72,24 +72,24 @@ pub struct Outcome {
     /// Removed members that refused to start again.
     #[serde(default)]
     pub farewells: u64,
-    /// Hash of everything that happened.
+    /// The hash of the whole trace.
     pub trace_hash: u32,
     /// Requests that clients made.
     pub operations: u64,
-    /// Faults that struck.
+    /// Faults injected.
     pub faults: u64,
-    /// Starts on damage that were refused.
+    /// Starts rejected because of corruption.
     pub refusals: u64,
     /// Terms with a leader.
     pub elections: u64,
     /// Members' states that were compared with another's at the same index.
     pub states_compared: u64,
-    /// Snapshots that members took from others.
+    /// Snapshots installed.
     pub snapshots_installed: u64,
-    /// Writes that members without space refused.
+    /// Writes rejected by members with a full disk.
     #[serde(default)]
     pub refused_for_space: u64,
-    /// Reads that members answered while what was committed waited for space there.
+    /// Reads served while committed entries were waiting for disk space.
     #[serde(default)]
     pub read_without_space: u64,
     /// Entries committed.
@@ -98,7 +98,7 @@ pub struct Outcome {
     pub messages: u64,
     /// Simulated milliseconds.
     pub millis: u64,
-    /// The last events, if a promise was broken.
+    /// The last events, after a violation.
     pub tail: Vec<String>,
 }
 
@@ -118,10 +118,10 @@ struct World {
     trace: Trace,
 }
 
-/// Runs a seed. It must be the first thing its process does with randomness.
+/// Runs a seed. The process must not have drawn any randomness before.
 ///
 /// # Errors
-/// If the machine this runs on fails; what the store does wrong is in the outcome.
+/// If the host fails. Store bugs are reported in the outcome.
 pub fn run(plan: &Plan) -> Result<Outcome> {
     entropy::seed_this_thread(plan.seed);
     let directory = tempfile::Builder::new().prefix("xebec-sim-").tempdir_in(&plan.directory)?;
@@ -199,7 +199,7 @@ impl World {
         Ok(Self { now: 0, network, machines, faults, clients, served, history, board, checks, rng, done, trace })
     }
 
-    /// Lets the cluster live, come to rest, and be judged.
+    /// Runs the cluster under faults, lets it quiesce, and checks it.
     fn live(&mut self, millis: u64) -> Result<Option<Violation>> {
         while self.now < millis {
             if let Some(violation) = self.step(false)? {
@@ -248,8 +248,8 @@ impl World {
         Ok(None)
     }
 
-    /// Whether every client was served, every member is up and shows the same, every lease is gone, and every watcher has seen
-    /// everything.
+    /// Whether every client was served, all members are up and converged, every lease has expired, and every watcher is
+    /// up to date.
     fn is_at_rest(&self) -> bool {
         let mut reached = None;
         if !self.faults.is_settled() || !self.served.iter().all(JoinHandle::is_finished) {
@@ -271,7 +271,7 @@ impl World {
         self.history.watchers().iter().all(|watched| last_seen(watched) >= revision || !self.owes(watched, revision))
     }
 
-    /// Whether something between what a watcher has and `revision` concerns it.
+    /// Whether a watcher still has events to receive up to `revision`.
     fn owes(&self, watched: &crate::history::Watched, revision: i64) -> bool {
         let Ok(truth) = Truth::new(&self.checks.committed) else { return true };
         let mut changes = truth.changes.range(watched.reached + 1..=revision.max(watched.reached + 1));
@@ -306,7 +306,7 @@ impl World {
         Violation::new("clients are served, members agree, expired leases go and watchers get everything", detail)
     }
 
-    /// Judges a run with so many milliseconds of faults.
+    /// Checks a run with the given milliseconds of faults.
     fn judge(&self, millis: u64) -> Result<(), Violation> {
         let truth = Truth::new(&self.checks.committed)?;
         let operations = self.history.operations();

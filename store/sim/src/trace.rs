@@ -1,4 +1,4 @@
-//! What happened, for whoever looks at a failure, and a hash of all of it, to see that a seed replays.
+//! The event trace for debugging failures, and its hash for verifying that a seed replays.
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 
@@ -28,7 +28,7 @@ impl Inner {
     }
 }
 
-/// The trace. Clones are the same one.
+/// The trace. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
@@ -39,26 +39,26 @@ impl Trace {
         Self(Arc::new(Mutex::new(Inner { echo, messages_kept: messages, ..Inner::default() })))
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub fn note(&self, micros: u64, event: fmt::Arguments<'_>) {
         let line = format!("{:>9}.{:03} ms {event}", micros / 1_000, micros % 1_000);
         self.add(line, true);
     }
 
-    /// Tells something that may be told in other words the next time.
+    /// Records an event whose text is not deterministic, without hashing it.
     pub fn tell(&self, micros: u64, event: fmt::Arguments<'_>) {
         let line = format!("{:>9}.{:03} ms {event}", micros / 1_000, micros % 1_000);
         self.0.lock().keep(line);
     }
 
-    /// Notes a message's arrival.
+    /// Records a message's arrival.
     pub fn message(&self, micros: u64, from: usize, to: usize, kind: &str, path: &str, digest: u32) {
         let kept = self.0.lock().messages_kept;
         let name = path.rsplit('/').next().unwrap_or(path);
         self.add(format!("{micros:>12} {from}{kind}{to} {name} {digest:08x}"), kept);
     }
 
-    /// Notes what a member's state is once it has applied up to an index.
+    /// Records a member's state at an applied index.
     pub fn state(&self, micros: u64, member: usize, index: u64, hash: u32) {
         let kept = self.0.lock().messages_kept;
         self.add(format!("{micros:>12} m{member} has state {hash:08x} at {index}"), kept);

@@ -42,7 +42,7 @@ fn simulate(seed: u64, bug: Option<&str>) -> Outcome {
     serde_json::from_str(last).unwrap()
 }
 
-/// Does something with each of these, a few at a time.
+/// Runs a function on each item, a few at a time.
 fn each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
     let worker = || {

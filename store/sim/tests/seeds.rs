@@ -1,4 +1,4 @@
-//! The budget of every test run: seeds with all faults, and exact replay.
+//! The seeds of every test run: all faults, and exact replay.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{
@@ -26,15 +26,15 @@ use xebec_store_sim::{
     trace::Trace,
 };
 
-/// Simulated milliseconds with faults, as the simulator has them where it is not told.
+/// Simulated milliseconds with faults; the simulator's default.
 const MILLIS: u64 = 20_000;
 
-/// The budget: the seeds from 1 on.
+/// The number of seeds, starting at 1.
 const SEEDS: u64 = 24;
 
-/// So many more seeds are tried, if none of the budget has a write that was refused for want of space. That takes a leader whose
-/// disk is full just when it is asked to write, as in one seed of ten: a change of the simulator or of the store leaves one
-/// budget in ten without, but all of these less than once in a million times.
+/// Extra seeds tried if none of the above has a write rejected with NOSPACE. That needs a leader whose disk is full
+/// when a write arrives, as in one seed of ten. After a change to the simulator or the store, one set in ten has none,
+/// but all of these miss less than once in a million times.
 const SEEDS_FOR_SPACE_MAX: u64 = 200;
 
 fn simulator(arguments: &[&str]) -> Output {
@@ -49,8 +49,8 @@ fn one(seed: u64, steps: u64) -> Outcome {
     serde_json::from_str(last).unwrap()
 }
 
-/// Every message, every answer, every fault and every state of every member are in the hash. Seeds 2, 15 and 21 flip
-/// bits of tables: what RocksDB's threads had made by then must be the same. Seeds 23 and 30 once had two outcomes.
+/// The hash covers every message, response, fault and member state. Seeds 2, 15 and 21 flip bits in tables, so
+/// RocksDB's output must be deterministic too. Seeds 23 and 30 were once nondeterministic.
 #[test]
 fn a_seed_replays_exactly() {
     for seed in [2, 15, 21, 23, 30] {
@@ -63,21 +63,21 @@ fn a_seed_replays_exactly() {
     assert_ne!(one.trace_hash, two.trace_hash);
 }
 
-/// How many of something the simulator has counted, as its last line says.
+/// A counter from the simulator's summary line.
 fn counted(summary: &str, what: &str) -> u64 {
     let (before, _) = summary.split_once(&format!(" {what}")).unwrap();
     before.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 #[test]
-fn a_budget_of_seeds_breaks_no_promise() {
+fn default_seeds_violate_no_invariant() {
     let output = simulator(&["--seeds", &SEEDS.to_string(), "--seed", "1"]);
     let text = String::from_utf8_lossy(&output.stdout);
     println!("{text}");
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     let summary = text.lines().last().unwrap();
     assert!(summary.starts_with(&format!("{SEEDS} seeds (0 failed), ")), "{summary}");
-    // Promises are easily kept where nothing goes wrong. Scheduled faults say little, since some find nobody to strike.
+    // Invariants hold trivially without faults. Scheduled faults prove little, since some find no target.
     for what in ["membership changes", "refused starts", "snapshots installed"] {
         assert!(counted(summary, what) > 0, "no {what}: {summary}");
     }
@@ -87,23 +87,23 @@ fn a_budget_of_seeds_breaks_no_promise() {
     assert!(is_refused, "no write was refused for want of space: {summary}");
 }
 
-/// Whether a seed, which must break no promise either, has a write that was refused for want of space.
+/// Whether a seed, which must also pass, has a write rejected with NOSPACE.
 fn lacks_space(seed: u64) -> bool {
     let outcome = one(seed, MILLIS);
     assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.tail.join("\n"));
     outcome.refused_for_space > 0
 }
 
-/// A member that was let in and removed before the first entry came knew nobody to ask whether it still was a member.
+/// A member added and removed before it received any entry had no peers to ask about its removal.
 const NEVER_TOLD: &str = "a removed member that never heard of the others";
 
-/// What goes with a membership was written after the entries that a restarted member replayed together with it.
+/// A membership's side effects were written after the entries that a restarted member replayed in the same batch.
 const OTHER_PORTIONS: &str = "the same entries in other portions came to another state";
 
-/// Seeds that once found something, each named for it. A change of the simulator turns seeds into other runs: what earlier
-/// simulators found has tests beside the code that was wrong.
+/// Regression seeds, each named for its bug. A change to the simulator gives seeds different runs, so bugs found by
+/// earlier versions have tests beside the fixed code.
 #[test]
-fn what_was_found_stays_fixed() {
+fn regression_seeds_pass() {
     let found = [(NEVER_TOLD, 14), (OTHER_PORTIONS, 58)];
     for (what, seed) in found {
         let outcome = one(seed, MILLIS);
@@ -111,7 +111,7 @@ fn what_was_found_stays_fixed() {
     }
 }
 
-/// Members on a calm network, without clients.
+/// Members on a fault-free network, without clients.
 struct Calm {
     now: u64,
     network: Network,
@@ -120,7 +120,7 @@ struct Calm {
 }
 
 impl Calm {
-    /// Three members that have had a leader for a while. The first thing that a thread does with randomness.
+    /// Three members with an established leader. The thread must not have drawn any randomness before.
     fn begin() -> Calm {
         entropy::seed_this_thread(1);
         let (directory, mut rng) = (tempfile::tempdir().unwrap(), SeededRng::new(1));
@@ -137,7 +137,7 @@ impl Calm {
         calm
     }
 
-    /// Has a member write something: whether that is acknowledged, by and by.
+    /// Starts a write through a member; the result is set when it completes.
     fn write(&self, id: usize) -> Arc<AtomicBool> {
         self.propose(id, Command::Put(Put { key: "key".into(), value: "value".into(), ..Put::default() }))
     }
@@ -152,7 +152,7 @@ impl Calm {
         acknowledged
     }
 
-    /// Lets time pass until something is true; how many simulated milliseconds that took.
+    /// Advances until a condition holds, and returns the elapsed simulated milliseconds.
     fn until(&mut self, what: &str, is_true: impl Fn(&[Machine]) -> bool) -> u64 {
         let since = self.now;
         while !is_true(&self.machines) {
@@ -172,7 +172,7 @@ impl Calm {
         }
     }
 
-    /// The one whom every member that is up takes for the leader.
+    /// The leader that all running members agree on.
     fn leader(machines: &[Machine]) -> Option<usize> {
         let leader = machines.iter().position(|machine| machine.member().is_some_and(|member| member.leads()))?;
         let id = machines[leader].member()?.id();
@@ -181,9 +181,9 @@ impl Calm {
     }
 }
 
-/// The election timeout is what it takes without a word from the dead: here the refused connection tells.
+/// Without a signal, failover takes the election timeout. Here the refused connection is the signal.
 #[test]
-fn a_killed_leader_has_a_successor_long_before_its_silence_would_tell() {
+fn killed_leader_is_replaced_well_before_the_election_timeout() {
     let simulate = || {
         let mut calm = Calm::begin();
         let leader = Calm::leader(&calm.machines).unwrap();
@@ -194,9 +194,10 @@ fn a_killed_leader_has_a_successor_long_before_its_silence_would_tell() {
     assert!(gap < ELECTION_MILLIS / 3, "{gap} ms");
 }
 
-/// It could go on to lead by the others' disks, but answers nobody that waits for its own (etcd-io/etcd issue 15247).
+/// It could keep committing on the followers' disks, but could not serve anything that needs its own (etcd-io/etcd
+/// issue 15247).
 #[test]
-fn a_leader_that_its_disk_holds_up_lets_another_lead_which_answers() {
+fn leader_with_a_stalled_disk_hands_over_leadership() {
     let simulate = || {
         let mut calm = Calm::begin();
         let held_up = Calm::leader(&calm.machines).unwrap();
@@ -208,21 +209,21 @@ fn a_leader_that_its_disk_holds_up_lets_another_lead_which_answers() {
         let successor = Calm::leader(&calm.machines).unwrap();
         let answered = calm.write(successor);
         calm.until("an answer of the next leader", |_| answered.load(Ordering::Relaxed));
-        // It does not want to lead again for as long as it lasts.
+        // It does not campaign while the stall lasts.
         calm.pass(10 * ELECTION_MILLIS);
         assert_eq!(Calm::leader(&calm.machines), Some(successor));
         gap
     };
     let gap = thread::spawn(simulate).join().unwrap();
-    // A disk may be slow for a moment, and etcd's users suffered of leaders that changed for less.
+    // A disk may be slow briefly, and etcd's users have suffered from needless leader changes.
     assert!((5 * ELECTION_MILLIS..10 * ELECTION_MILLIS).contains(&gap), "{gap} ms");
 }
 
-/// Half of it is left, and a little more: the next leader goes on from the replicated time, which may be as old as
+/// Half of the TTL is left, plus a little: the next leader resumes from the replicated time, which may be as old as
 /// `STAMP_AGE_MILLIS_MAX`, and adds `PROMOTION_EXTENSION_MILLIS_MAX` for keep-alives that it did not see (both in
 /// `store/core/src/lease_table.rs`).
 #[test]
-fn a_lease_does_not_get_its_full_ttl_again_from_the_next_leader() {
+fn leader_change_does_not_reset_a_lease_ttl() {
     let simulate = || {
         let mut calm = Calm::begin();
         let leader = Calm::leader(&calm.machines).unwrap();
@@ -244,7 +245,7 @@ fn a_lease_does_not_get_its_full_ttl_again_from_the_next_leader() {
     assert!((55..=76).contains(&left_seconds), "{left_seconds} s");
 }
 
-/// Something of what no revision tells apart, and a version that is history.
+/// One of each kind of state without a revision, and a historical version.
 fn some_of_everything() -> Vec<Command> {
     let auth = |command| Command::Auth(command).by(Caller::anonymous());
     let secret = Permission { kind: PermissionKind::Read, key: "secret".into(), range_end: "".into() };
@@ -258,7 +259,7 @@ fn some_of_everything() -> Vec<Command> {
     ]
 }
 
-/// Changes some bytes of a value in a keyspace that nobody has open.
+/// Changes some bytes of a value in a closed keyspace.
 fn tamper(keyspace: &Path, column: &str, from: &[u8], to: &[u8]) {
     let mut entries = std::fs::read_dir(keyspace).unwrap().map(|entry| entry.unwrap().path());
     let (database, options) = (entries.find(|path| path.is_dir()).unwrap(), rocksdb::Options::default());
@@ -274,7 +275,7 @@ fn tamper(keyspace: &Path, column: &str, from: &[u8], to: &[u8]) {
 }
 
 #[test]
-fn a_member_with_another_history_lease_or_role_finds_that_out_and_says_so() {
+fn member_with_divergent_history_lease_or_role_reports_corruption() {
     let changes: [(&str, &[u8], &[u8]); 3] = [
         ("by_revision", b"first", b"worst"),
         // 600 seconds and 601.
@@ -298,7 +299,7 @@ fn a_member_with_another_history_lease_or_role_finds_that_out_and_says_so() {
             tamper(&calm.machines[victim].keyspace_dir(), column, from, to);
             calm.machines[victim].start().unwrap();
             calm.until("it is up", |machines| machines[victim].member().is_some());
-            // While nothing is written, comparisons are seldom.
+            // Comparisons are rare while nothing is written.
             calm.write(leader);
             let alarms = |machine: &Machine| machine.member().unwrap().keyspace().view().alarms();
             calm.until("an alarm", |machines| !alarms(&machines[other]).is_empty());

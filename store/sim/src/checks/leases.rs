@@ -1,4 +1,5 @@
-//! Lease rules: none is revoked before its deadline, whoever leads, unless a client asked for it, and every expired one goes.
+//! Lease checks: under any leader, no lease is revoked before its deadline unless a client requested it, and every
+//! expired lease is revoked.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +8,22 @@ use crate::{
     history::{Answer, Ask, Operation},
 };
 
-/// How much faster than real time a leader's clock may run, in percent: the simulator's drift and a little.
+/// The maximum clock drift of a leader, in percent: the simulator's drift plus a margin.
 const DRIFT_PERCENT_MAX: u64 = 6;
-/// Slack for what is measured in steps of a millisecond, and for when a commit is seen.
+/// Slack for millisecond granularity and for the delay in observing a commit.
 const SLACK_MILLIS: u64 = 50;
 /// What a jump of the clock may cost: `CLOCK_STEP_MILLIS_MAX` of the store's core.
 const JUMP_COST_MILLIS: u64 = xebec_store_core::CLOCK_STEP_MILLIS_MAX;
 
-/// Checks every revocation. `jumps` are the moments at which some member's clock jumped, in simulated milliseconds.
+/// Checks every revocation. `jumps` are the times of clock jumps, in simulated milliseconds.
 ///
 /// # Errors
-/// The first lease that went too early.
+/// The first lease that was revoked too early.
 pub fn check(truth: &Truth, operations: &[Operation], jumps: &[u64]) -> Result<(), Violation> {
-    // Per lease: when a client asked for its end, unless that was refused.
+    // Per lease: when a client requested its revocation, unless that was rejected.
     let mut ends_asked: BTreeMap<i64, u64> = BTreeMap::new();
     let mut ttl_millis: BTreeMap<i64, u64> = BTreeMap::new();
-    // Per lease: when the requests began that a member confirmed.
+    // Per lease: the start times of acknowledged requests.
     let mut confirmed: BTreeMap<i64, Vec<(u64, u64)>> = BTreeMap::new();
     for operation in operations {
         match (&operation.ask, &operation.answer) {

@@ -1,4 +1,4 @@
-//! What must hold, whatever happens.
+//! The invariants that must hold under any faults.
 
 pub mod leases;
 pub mod operations;
@@ -14,10 +14,10 @@ mod tests;
 pub use raft::RaftChecks;
 pub use truth::Truth;
 
-/// A broken promise.
+/// An invariant violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which promise.
+    /// The check that failed.
     pub check: &'static str,
     /// What was seen.
     pub detail: String,

@@ -1,9 +1,8 @@
-//! Linearizability of all operations, in linear time.
+//! Linearizability of all operations, checked in linear time.
 //!
-//! The store numbers its states: a write answers with its revision, a read with the revision it shows. So the order of the
-//! operations is known, and needs only to be compared with time: what began after something had ended must not come before
-//! it. That every answer is what the model says at its revision makes it linearizability of the whole keyspace, not of
-//! single keys only.
+//! Every response carries a revision, so the order of operations is known and only needs to be compared with real time:
+//! an operation that started after another ended must not be ordered before it. Since every response must also match
+//! the model at its revision, this checks linearizability of the whole keyspace, not just of single keys.
 
 use std::{
     cmp::Reverse,
@@ -84,7 +83,7 @@ fn wanted(ask: &Ask) -> Vec<(&[u8], &[u8], i64)> {
     }
 }
 
-/// Whether the answer is what the committed log says at the answer's revision.
+/// Whether the response matches the committed log at its revision.
 fn answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Violation> {
     match (&operation.ask, &operation.answer) {
         (Ask::Put { key, .. }, Answer::Put { revision, prev }) => {
@@ -151,16 +150,16 @@ fn other_answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Viol
     let is_true = match (&operation.ask, &operation.answer) {
         (_, Answer::Refused(_) | Answer::Unknown(_)) => true,
         (Ask::Compact { revision }, Answer::Compact) => truth.compactions.contains(revision),
-        // The store makes short ones longer.
+        // The store raises short TTLs to its minimum.
         (Ask::Grant { id, ttl_seconds: asked }, Answer::Grant { ttl_seconds }) => {
             ttl_seconds >= asked && truth.leases.get(id) == Some(ttl_seconds)
         }
-        // It would expire later in any case: only the revision tells that it was this one.
+        // The lease would expire later anyway; only the revision identifies this revocation.
         (Ask::Revoke { id }, Answer::Revoke { revision }) => {
             revocations.any(|revocation| revocation.revision == *revision && revocation.ids.contains(id))
         }
         (Ask::KeepAlive { .. }, Answer::KeepAlive { ttl_seconds: 0 }) => true,
-        // One that goes meanwhile may have been renewed before.
+        // A lease revoked concurrently may have been renewed first.
         (Ask::KeepAlive { id }, Answer::KeepAlive { ttl_seconds }) => {
             let was_gone = revocations
                 .any(|revocation| revocation.seen_millis < operation.began_millis && revocation.ids.contains(id));
@@ -171,7 +170,7 @@ fn other_answer_is_true(truth: &Truth, operation: &Operation) -> Result<(), Viol
     if is_true { Ok(()) } else { Err(wrong(operation, "the result contradicts the log")) }
 }
 
-/// The point in the order at which an operation shows or makes the state, and whether it made it.
+/// The revision that an operation observed or created, and whether it created it.
 fn place(operation: &Operation) -> Option<(i64, bool)> {
     match (&operation.ask, &operation.answer) {
         (_, Answer::Put { revision, .. } | Answer::PutAll { revision, .. }) => Some((*revision, true)),
@@ -182,7 +181,7 @@ fn place(operation: &Operation) -> Option<(i64, bool)> {
     }
 }
 
-/// What began after something had ended must not come before it.
+/// An operation that started after another ended must not be ordered before it.
 fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
     let mut moments: Vec<(u64, bool, &Operation)> = Vec::new();
     for operation in operations.iter().filter(|operation| place(operation).is_some()) {
@@ -191,7 +190,7 @@ fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
     }
     moments.sort_by_key(|(at, _, _)| *at);
     let mut latest: Option<(i64, &Operation)> = None;
-    // The latest state that had been shown when each operation began.
+    // The latest revision observed when each operation started.
     let mut floors: BTreeMap<u64, (i64, &Operation)> = BTreeMap::new();
     for (_, is_end, operation) in moments {
         let Some((revision, is_write)) = place(operation) else { continue };
@@ -216,7 +215,7 @@ fn order_is_real(operations: &[Operation]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A client that reads one member, serializably, never goes back; a crash of that member may take it back.
+/// Serializable reads from one member are monotonic, except across a crash of that member.
 fn serializable_is_monotonic(operations: &[Operation]) -> Result<(), Violation> {
     let mut seen: BTreeMap<(usize, usize, u64), (i64, u64)> = BTreeMap::new();
     for operation in operations {
@@ -234,7 +233,7 @@ fn serializable_is_monotonic(operations: &[Operation]) -> Result<(), Violation> 
     Ok(())
 }
 
-/// Every write in the log was asked for as it is there, at most once, not before it was asked for, and not refused.
+/// Every write in the log matches a request that was sent before it and not rejected, and is applied at most once.
 fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), Violation> {
     let mut asked: BTreeMap<&str, &Operation> = BTreeMap::new();
     for operation in operations {
@@ -247,7 +246,7 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
     }
     let mut done: BTreeSet<&str> = BTreeSet::new();
     for (revision, change) in &truth.changes {
-        // What is deleted has no value to tell it by. Whether a lease may go is looked at in `leases`.
+        // Deletions have no value to identify them. Lease revocations are checked in `leases`.
         if matches!(change.command, Command::DeleteRange(_) | Command::LeaseRevoke(_)) {
             continue;
         }
@@ -275,8 +274,8 @@ fn writes_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), V
     Ok(())
 }
 
-/// The same for deletions, which look alike: one that no answer names needs a request for the same keys that was sent before and
-/// whose outcome nobody knows, each its own.
+/// The same for deletions, which are indistinguishable. Each one that no response accounts for needs its own earlier
+/// request for the same keys with an unknown outcome.
 fn deletions_are_explained(truth: &Truth, operations: &[Operation]) -> Result<(), Violation> {
     let mut acknowledged: BTreeSet<i64> = BTreeSet::new();
     let mut unknown: Vec<(u64, KeyRange)> = Vec::new();

@@ -1,4 +1,4 @@
-//! Raft's invariants (Ongaro and Ousterhout 2014, figure 3), looked at after every step.
+//! Raft's invariants (Ongaro and Ousterhout 2014, figure 3), checked after every step.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use xebec_store_raft::{LoggedEntry, Member, MemberId};
 
 use crate::{checks::Violation, network::HostId, trace::Trace};
 
-/// At one in so many applied indexes the whole history is read, too: at each, that would take longer than everything else.
+/// The whole history is hashed at one in this many applied indexes; doing it at each would dominate the run time.
 const INDEXES_PER_READING: u64 = 16;
 
 /// An entry that some member has applied.
@@ -22,9 +22,9 @@ pub struct Committed {
     pub term: u64,
     /// Hash of all of it.
     pub digest: u32,
-    /// What it says.
+    /// Its commands.
     pub commands: Arc<[Command]>,
-    /// Everyone in the membership that it is, if it is one.
+    /// All members, if it is a membership entry.
     pub members: Option<BTreeSet<MemberId>>,
     /// When the first member was seen to have applied it, in simulated milliseconds.
     pub seen_millis: u64,
@@ -41,7 +41,7 @@ struct Progress {
     leads: Option<u64>,
 }
 
-/// What the checks remember.
+/// The state of the checks.
 #[derive(Debug, Default)]
 pub struct RaftChecks {
     leaders: BTreeMap<u64, HostId>,
@@ -51,9 +51,9 @@ pub struct RaftChecks {
     pub committed: BTreeMap<u64, Committed>,
     /// Per applied index: the hash of the state.
     states: BTreeMap<u64, (u32, HostId)>,
-    /// Per revision: the digest by which members compare themselves.
+    /// Per revision: the digest used for corruption checks.
     digests: BTreeMap<Revision, (u64, HostId)>,
-    /// Per applied index: what everything adds up to by which members compare themselves.
+    /// Per applied index: the range hashes used for corruption checks.
     sums: BTreeMap<u64, (RangeHashes, HostId)>,
     progress: BTreeMap<HostId, Progress>,
     /// States that were compared with another member's.
@@ -63,15 +63,15 @@ pub struct RaftChecks {
 }
 
 impl RaftChecks {
-    /// A member lost its memory: look at all of its log again.
+    /// A member restarted: check its whole log again.
     pub fn forget(&mut self, host: HostId) {
         self.progress.remove(&host);
     }
 
-    /// Looks at a member.
+    /// Checks a member.
     ///
     /// # Errors
-    /// The invariant that it breaks.
+    /// The invariant that it violates.
     pub fn observe(&mut self, host: HostId, member: &Member, now_millis: u64, trace: &Trace) -> Result<(), Violation> {
         let applied = *member.feed().applied().borrow();
         let status = member.status();
@@ -193,7 +193,7 @@ impl RaftChecks {
         Ok(())
     }
 
-    /// Answers with the state's index and hash.
+    /// Returns the state's index and hash.
     fn state_machine_safety(&mut self, host: HostId, member: &Member) -> Result<(u64, u32), Violation> {
         let view = member.keyspace().view();
         let index = view.position().map_or(0, |position| position.index);
@@ -214,8 +214,8 @@ impl RaftChecks {
         Ok((index, hash))
     }
 
-    /// Members that applied the same read the same, history and all, and so nobody finds himself corrupt: a bit that flips is
-    /// refused at the start.
+    /// Members at the same applied index have the same range hashes, so none reports corruption: a flipped bit is
+    /// rejected at startup.
     fn equal_sums(&mut self, host: HostId, view: &View, index: u64) -> Result<(), Violation> {
         if let Some(alarm) = view.alarms().iter().find(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return Err(Violation::new("no false corruption alarms", format!("{alarm:?}")));
@@ -236,7 +236,7 @@ impl RaftChecks {
         Ok(())
     }
 
-    /// Members that hold the same have the same digest at the same revision, or else they would stop serving.
+    /// Members have the same digest at the same revision; otherwise they would stop serving.
     fn equal_digests(&mut self, host: HostId, member: &Member, revision: Revision) -> Result<(), Violation> {
         let Some(digest) = member.keyspace().digest_at(revision) else { return Ok(()) };
         let (known, other) = *self.digests.entry(revision).or_insert((digest, host));
@@ -252,8 +252,8 @@ fn term_at(entries: &[LoggedEntry], index: u64) -> Option<u64> {
     entries.iter().rev().find(|entry| entry.index == index).map(|entry| entry.term)
 }
 
-/// Who leads removes nothing from its log and replaces nothing. By log matching it is enough to look at the entry that was the last:
-/// with the same term there, all before it is the same.
+/// A leader never removes or overwrites its log entries. By log matching it is enough to check the previously last
+/// entry: if its term is unchanged, so is everything before it.
 fn leader_append_only(host: HostId, before: Progress, now: Progress, entries: &[LoggedEntry]) -> Result<(), Violation> {
     let Some(term) = now.leads.filter(|_| now.leads == before.leads) else { return Ok(()) };
     let there = term_at(entries, before.last);
@@ -281,7 +281,7 @@ fn logged_from(member: &Member, from: u64) -> Result<Vec<LoggedEntry>, String> {
     Ok(entries)
 }
 
-/// A hash of everything replicated that is true now.
+/// A hash of the current replicated state.
 ///
 /// # Errors
 /// If the view cannot be read.
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_may_only_append_and_who_follows_may_lose_entries() {
+    fn leader_only_appends_and_a_follower_may_truncate() {
         let check = |leads: Option<u64>, before: &[u64], now: &[u64]| {
             let progress = |terms: &[u64]| Progress {
                 last: terms.len() as u64,

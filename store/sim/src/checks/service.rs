@@ -1,18 +1,18 @@
-//! The store serves: one that refuses everything breaks no other promise. That every client is served again after the last fault
-//! is what a run ends with.
+//! Availability: a store that rejects everything would pass all other checks. A run also ends only after every client
+//! is served again.
 
 use crate::{
     checks::Violation,
     history::{Answer, Operation},
 };
 
-/// A put is acknowledged at least so often, on average, with faults and all. Without them many are each second.
+/// The maximum mean interval between acknowledged puts under faults. Without faults there are many per second.
 const PUT_INTERVAL_MILLIS_MAX: u64 = 2_000;
 
-/// Checks that enough was acknowledged in a run with so many milliseconds of faults.
+/// Checks that enough puts were acknowledged in a run with the given milliseconds of faults.
 ///
 /// # Errors
-/// Says how little it was.
+/// Reports how few there were.
 pub fn check(operations: &[Operation], millis: u64) -> Result<(), Violation> {
     let puts = operations.iter().filter(|operation| matches!(operation.answer, Answer::Put { .. })).count() as u64;
     if puts < millis / PUT_INTERVAL_MILLIS_MAX {

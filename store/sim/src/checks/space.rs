@@ -1,4 +1,4 @@
-//! Disks that are full: writes are refused only while they are, and reads go on.
+//! Full disks: writes are rejected only while a disk is full, and reads continue.
 
 use crate::{
     checks::Violation,
@@ -6,13 +6,13 @@ use crate::{
     history::{Answer, Ask, Operation},
 };
 
-/// A member goes on so soon after space has returned: it may be stopped for a while, and then it looks.
+/// The time within which a member resumes after space returns, allowing for a pause and the next poll.
 const NOTICED_MILLIS_MAX: u64 = 10_000;
 
-/// A time without space for a member's keyspace.
+/// An interval during which a member's keyspace disk is full.
 #[derive(Debug, Clone, Copy)]
 pub struct Shortage {
-    /// Whose.
+    /// The machine.
     pub machine: usize,
     /// Since when, in simulated milliseconds.
     pub began: u64,
@@ -23,21 +23,21 @@ pub struct Shortage {
 /// What clients saw of full disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Writes that were refused for want of space.
+    /// Writes rejected with NOSPACE.
     pub refused: u64,
-    /// Reads that members answered from what they had while there was none.
+    /// Reads served by members with a full disk.
     pub read: u64,
 }
 
 impl Shortage {
-    /// Whether all of an operation fell into it.
+    /// Whether an operation lies entirely within it.
     fn covers(&self, operation: &Operation) -> bool {
         operation.member == self.machine
             && operation.began_millis > self.began
             && self.ended.is_none_or(|ended| operation.ended_millis <= ended)
     }
 
-    /// Whether it explains that a member had no space for an operation.
+    /// Whether it explains an operation's NOSPACE error.
     fn explains(&self, operation: &Operation) -> bool {
         operation.member == self.machine
             && operation.ended_millis >= self.began
@@ -63,10 +63,10 @@ fn is_refused(operation: &Operation) -> bool {
     matches!(&operation.answer, Answer::Refused(text) if text.ends_with(NO_SPACE))
 }
 
-/// Whoever was refused for want of space asked a member that had none.
+/// Every NOSPACE error came from a member with a full disk.
 ///
 /// # Errors
-/// Names the operation that was refused without a reason.
+/// Names the operation that was rejected without a reason.
 pub fn check(operations: &[Operation], shortages: &[Shortage]) -> Result<(), Violation> {
     let unexplained = operations
         .iter()

@@ -1,4 +1,4 @@
-//! Each judgement on histories that it must accept and refuse.
+//! Tests each check on histories that it must accept and reject.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use xebec_store_core::{ClusterTime, Command, DeleteRange, KeyRange, LeaseGrant, 
 use super::{Truth, leases, operations, raft::Committed, service};
 use crate::history::{Answer, Ask, Operation};
 
-/// What a log with these commands means, which were committed 100 ms after each other from 0 ms on.
+/// The model for a log of these commands, committed 100 ms apart from 0 ms on.
 fn truth<const COUNT: usize>(commands: [Command; COUNT]) -> Truth {
     let seen = |(index, command): (u64, Command)| {
         let commands = [command].into();
@@ -17,7 +17,7 @@ fn truth<const COUNT: usize>(commands: [Command; COUNT]) -> Truth {
     Truth::new(&committed).unwrap()
 }
 
-/// A request that was sent at this moment, and what came of it soon.
+/// A request sent at this time with a prompt response.
 fn operation(began_millis: u64, ask: Ask, answer: Answer) -> Operation {
     let ended_millis = began_millis + 10;
     let (began, ended) = (began_millis, ended_millis);
@@ -68,7 +68,7 @@ fn grants_revocations_and_compactions_that_were_acknowledged_are_in_the_log() {
     for lost in answered {
         operations::check(&truth([]), &[lost]).unwrap_err();
     }
-    // It expired later, after somebody had written something.
+    // It expired later, after another write.
     let expired = truth([grant(), put("x", 0), revoke()]);
     let revoked = operation(50, Ask::Revoke { id: 7 }, Answer::Revoke { revision: 1 });
     operations::check(&expired, &[operation(0, ask_put("x", 0), unknown()), revoked]).unwrap_err();
@@ -97,7 +97,7 @@ fn a_put_has_the_lease_that_was_asked_for() {
 }
 
 #[test]
-fn each_deletion_was_asked_for_in_time_and_not_refused() {
+fn each_deletion_has_an_earlier_request_that_was_not_rejected() {
     let once = truth([put("x", 0), delete()]);
     let twice = truth([put("x", 0), delete(), put("y", 0), delete()]);
     let check = |log: &Truth, deletions: &[(u64, Answer)]| {
@@ -114,7 +114,7 @@ fn each_deletion_was_asked_for_in_time_and_not_refused() {
 }
 
 #[test]
-fn a_lease_goes_early_only_if_a_client_asked_for_it_in_time_and_was_not_refused() {
+fn lease_is_revoked_early_only_on_a_request_that_was_not_rejected() {
     let log = truth([grant(), revoke()]);
     let check = |began_millis, answer| {
         let granted = operation(0, Ask::Grant { id: 7, ttl_seconds: 5 }, Answer::Grant { ttl_seconds: 5 });
@@ -126,7 +126,7 @@ fn a_lease_goes_early_only_if_a_client_asked_for_it_in_time_and_was_not_refused(
 }
 
 #[test]
-fn a_store_that_refuses_nearly_everything_does_not_pass() {
+fn store_that_rejects_nearly_everything_fails() {
     let puts = |count, answer: &Answer| vec![operation(0, ask_put("x", 0), answer.clone()); count];
     service::check(&puts(10, &Answer::Put { revision: 2, prev: None }), 20_000).unwrap();
     service::check(&puts(9, &Answer::Put { revision: 2, prev: None }), 20_000).unwrap_err();

@@ -1,4 +1,4 @@
-//! What the committed log means: the model that all histories are compared with.
+//! The reference model, derived from the committed log, that all histories are compared with.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::checks::{Violation, raft::Committed};
 /// A revocation of leases in the log.
 #[derive(Debug, Clone)]
 pub struct Revocation {
-    /// Which leases it ended.
+    /// The revoked leases.
     pub ids: Vec<i64>,
     /// The store's revision afterwards.
     pub revision: i64,
@@ -25,16 +25,16 @@ pub struct Revocation {
 pub struct Change {
     /// What watchers must see.
     pub events: Vec<Event>,
-    /// What made it, whoever asked.
+    /// The command that created it, without its caller.
     pub command: Command,
     /// When it was seen to be committed.
     pub seen_millis: u64,
 }
 
-/// The committed commands, applied one by one to the simplest keyspace there is.
+/// The committed commands, applied in order to an in-memory keyspace.
 #[derive(Debug, Default)]
 pub struct Truth {
-    /// The keyspace in the end, with all its past.
+    /// The final keyspace with its full history.
     pub store: MemoryStore,
     /// What each revision changed.
     pub changes: BTreeMap<i64, Change>,
@@ -71,7 +71,7 @@ impl Truth {
         Ok(truth)
     }
 
-    /// A membership was committed: what is recorded of those who left goes, and that they left is recorded.
+    /// Applies a committed membership: deletes the records of removed members and records their removal.
     fn follow(&mut self, index: u64, members: &BTreeSet<MemberId>) {
         let gone: Vec<MemberId> = self.members.difference(members).copied().collect();
         self.members = members.clone();

@@ -1,4 +1,5 @@
-//! The promises of a watch (etcd's list): ordered, unique, atomic, resumable, reliable; prev_kv right, bookmarks true.
+//! etcd's watch guarantees: ordered, unique, atomic, resumable, reliable; also correct prev_kv and progress
+//! notifications.
 
 use xebec_proto::mvccpb::{Event, event::EventType};
 use xebec_store_core::{Event as Expected, EventKind};
@@ -16,7 +17,7 @@ const WATCH: &str = "watch guarantees";
 /// The first violation.
 pub fn check(truth: &Truth, number: usize, watched: &Watched, final_revision: i64) -> Result<(), Violation> {
     let fail = |why: String| Err(Violation::new(WATCH, format!("watcher {number} on {:?}: {why}", watched.prefix)));
-    // The next revision this watcher is owed; 0: its first stream has not begun.
+    // The next revision that this watcher must receive; 0 before its first stream starts.
     let mut next = 0;
     for seen in &watched.seen {
         match seen {
@@ -74,7 +75,7 @@ fn owed<'t>(
         .filter(|(_, event)| event.kv.key.starts_with(watched.prefix.as_bytes()))
 }
 
-/// Whether an event is the expected one, at its revision; so far compactions had been asked for when it came.
+/// Whether an event is the expected one at its revision, given the compactions requested when it arrived.
 fn same(
     truth: &Truth,
     event: &Event,
@@ -96,7 +97,7 @@ fn same(
     let prev_right = match (&event.prev_kv, before) {
         (None, None) => true,
         (Some(seen), Some(before)) => seen.value == before.value && seen.mod_revision == before.mod_revision.0,
-        // Compaction may have taken it before the event was read from disk.
+        // It may have been compacted before the event was read from disk.
         (None, Some(_)) => compacting >= revision,
         (Some(_), None) => false,
     };

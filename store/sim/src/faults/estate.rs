@@ -1,5 +1,5 @@
-//! Which machines have members, and what becomes of those whose members were added or removed: a machine that is listed
-//! and free is started, one whose member was removed must say so, refuse to start again, and is free once it was wiped.
+//! Tracks which machines have members across membership changes. A spare machine is started when it is listed. A
+//! removed member must report its removal and refuse to restart, and its machine is spare again once wiped.
 
 use std::{collections::BTreeSet, io};
 
@@ -9,21 +9,21 @@ use crate::{
     operator::{Board, Listed},
 };
 
-/// What a removed member says (etcd's words).
+/// The exit message of a removed member (etcd's text).
 const REMOVED: &str = "permanently removed";
-/// What a member says that was told other members than there are, or could ask nobody: the operator starts it again.
+/// The errors of a joining member with a stale member list or no reachable peer. The operator restarts it.
 const CANNOT_JOIN: [&str; 2] = ["error validating peerURLs", "cannot fetch cluster info"];
 /// Milliseconds until a member that could not join is started again.
 const JOIN_AGAIN_MILLIS: u64 = 200;
 
-/// What a machine is for.
+/// A machine's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Nothing.
+    /// Unused.
     Spare,
     /// A member with this id, if it is known yet.
     Member(Option<u64>),
-    /// A member that has not taken part yet.
+    /// A member that has not joined yet.
     Joining(u64),
     /// A member that was removed.
     Leaving(Option<u64>),
@@ -65,7 +65,7 @@ impl Faults {
         self.estate.is_spare(machine)
     }
 
-    /// Whether nobody joins or leaves, as of the last list.
+    /// Whether no member is joining or leaving, as of the last list.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.estate.lists == self.estate.board.lists()
@@ -78,7 +78,7 @@ impl Faults {
         self.estate.farewells
     }
 
-    /// Does what a new list of members asks for.
+    /// Acts on a new member list.
     pub(super) fn follow_the_list(&mut self, now: u64, machines: &mut [Machine]) {
         if self.estate.lists == self.estate.board.lists() {
             return;
@@ -104,12 +104,12 @@ impl Faults {
         }
     }
 
-    /// A member has ended by itself; whether it did so because it was removed.
+    /// Whether a member that exited did so because it was removed.
     pub(super) fn ended_as_removed(&mut self, machine: usize, reason: &str) -> bool {
         if !reason.contains(REMOVED) {
             return false;
         }
-        // It may know before the operator does; should it not be true, the end of the run finds it leaving for ever.
+        // It may learn this before the operator. If it is wrong, the end of the run finds it stuck leaving.
         if let Place::Member(id) = self.estate.places[machine] {
             self.estate.places[machine] = Place::Leaving(id);
         } else if let Place::Joining(id) = self.estate.places[machine] {
@@ -118,10 +118,10 @@ impl Faults {
         true
     }
 
-    /// A member without damage has refused to start; whether it is right.
+    /// Whether an uncorrupted member was right to refuse to start.
     ///
     /// # Errors
-    /// If the host running this fails.
+    /// If the host fails.
     pub(super) fn refused_as_joiner(
         &mut self,
         now: u64,

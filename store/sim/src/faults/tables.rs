@@ -5,19 +5,17 @@ use std::{
 
 use rocksdb::{DB, Options};
 
-/// A table of a keyspace that nobody has open.
+/// A table of a closed keyspace.
 pub(super) struct Table {
     pub path: PathBuf,
-    /// The same in every run of a seed, other than the file's name: RocksDB numbers the tables of one flush in the
-    /// order of a map by address.
+    /// Stable across runs of a seed, unlike the file name: RocksDB numbers the tables of one flush in pointer order.
     pub what: String,
 }
 
-/// The property of a table that says where its data ends, without the beginning that its name shares with the one before.
+/// The table property with the end of the data blocks, without the prefix that it shares with the previous property.
 const DATA_END: &[u8] = b"tail.start.offset";
 
-/// The tables of a RocksDB directory that are in use, in an order that every run of a seed has: by column family, and
-/// in each by age.
+/// The live tables of a RocksDB directory in a deterministic order: by column family, then by age.
 ///
 /// # Errors
 /// If RocksDB cannot read the directory.
@@ -39,8 +37,8 @@ pub(super) fn tables(dir: &Path) -> io::Result<Vec<Table>> {
     Ok(files.iter().enumerate().map(table).collect())
 }
 
-/// Bytes of a table's blocks of data, with which it begins; `None` if this is no table. Of damage to them RocksDB always
-/// knows the offset. What comes after them it may read before it compares checksums, or not miss at all.
+/// The size of the data blocks at the start of a table; `None` if this is not a table. RocksDB always reports the
+/// offset of corruption in them. It may parse later blocks before verifying checksums, or ignore their corruption.
 pub(super) fn data_bytes(table: &[u8]) -> Option<usize> {
     let name = table.windows(DATA_END.len()).rposition(|window| window == DATA_END)?;
     let digits = &table[name + DATA_END.len()..];

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::{Network, Piece};
 
-/// Closes a call when whoever made it has no more interest.
+/// Closes a call when the caller drops it.
 pub(super) struct Guard {
     pub network: Network,
     pub call: u64,
@@ -25,7 +25,7 @@ impl Drop for Guard {
     }
 }
 
-/// A body that arrives piece by piece.
+/// A streamed body.
 pub(super) struct PieceBody {
     pub pieces: mpsc::UnboundedReceiver<Piece>,
     pub ended: bool,
@@ -55,7 +55,7 @@ impl http_body::Body for PieceBody {
     }
 }
 
-/// A body that is all there.
+/// A complete body.
 pub(super) struct FramesBody(pub VecDeque<Frame<Bytes>>);
 
 impl http_body::Body for FramesBody {

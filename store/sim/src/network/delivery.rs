@@ -1,11 +1,11 @@
-//! What is counted and traced of a message.
+//! Message counting and tracing.
 
 use http_body::Frame;
 
 use super::{HostId, Inner, Payload, Piece};
 
 impl Inner {
-    /// Counts a message that arrives, and the snapshot that it says was accepted.
+    /// Counts a delivered message, and an accepted snapshot if it reports one.
     pub(super) fn count_delivery(&mut self, id: u64, payload: &Payload) {
         self.delivered += 1;
         let Payload::ResponsePiece(Piece::Frame(frame)) = payload else { return };
@@ -14,10 +14,10 @@ impl Inner {
         self.snapshots_installed += u64::from(is_snapshot && status.is_some_and(|status| status.as_bytes() == b"0"));
     }
 
-    /// Notes a message's arrival.
+    /// Traces a message's arrival.
     pub(super) fn trace_delivery(&mut self, from: HostId, to: HostId, id: u64, payload: &Payload) {
         let Some(call) = self.calls.get(&id) else { return };
-        // Tables have contents and directories sizes that RocksDB does not repeat exactly: names, times, logs.
+        // RocksDB's table contents and directory sizes are not deterministic: they include names, times and logs.
         let is_stable = !call.path.ends_with("InstallSnapshot") && !call.path.ends_with("/Status");
         let (kind, digest) = match payload {
             Payload::Open { whole, .. } => ("->", whole.as_ref().map_or(0, |bytes| crc32c::crc32c(bytes))),

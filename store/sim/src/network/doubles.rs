@@ -1,4 +1,4 @@
-//! Messages of Raft's that come a second time, late and out of order.
+//! Duplicated Raft messages, which arrive late and out of order.
 
 use bytes::Bytes;
 use http::Request;
@@ -6,19 +6,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Call, Inner, Message, Payload, Piece};
 
-/// Calls that Raft must bear twice.
+/// Calls whose duplication Raft must tolerate.
 const REPEATABLE: [&str; 3] = ["Raft/Vote", "Raft/PreVote", "Raft/Heartbeat"];
-/// How much later than the message its double comes at most.
+/// The maximum delay of a duplicate.
 const LATE_MICROS_MAX: u64 = 300_000;
 
-/// The single call that would repeat a message of the call at `path`: its own path, and its body.
+/// The path and body of the unary call that duplicates a message of the call at `path`.
 fn repetition(path: &str, payload: &Payload) -> Option<(String, Bytes)> {
     match payload {
         Payload::Open { whole: Some(whole), .. } if REPEATABLE.iter().any(|name| path.ends_with(name)) => {
             Some((path.to_owned(), whole.clone()))
         }
-        // Nothing comes twice within a stream, but an earlier stream may still deliver what a later one has. A heartbeat is the same
-        // message by itself, and may have entries.
+        // A stream has no duplicates, but an earlier stream may still deliver what a later one already has. A heartbeat
+        // is the same message as a unary call, and may carry entries.
         Payload::RequestPiece(Piece::Frame(frame)) => {
             Some((format!("{}/Heartbeat", path.strip_suffix("/Append")?), frame.data_ref()?.clone()))
         }
@@ -27,7 +27,8 @@ fn repetition(path: &str, payload: &Payload) -> Option<(String, Bytes)> {
 }
 
 impl Inner {
-    /// As the weather has it, lets a message of the call `id` that arrives `at_micros` come once more, in a call whose answer nobody waits for.
+    /// Depending on the network conditions, duplicates a message of the call `id` that arrives `at_micros`, as a call
+    /// whose response is ignored.
     pub(super) fn maybe_double(&mut self, id: u64, payload: &Payload, at_micros: u64) {
         let Some(call) = self.calls.get(&id) else { return };
         let Some((path, whole)) = repetition(&call.path, payload) else { return };

@@ -1,17 +1,17 @@
-//! What the network does to messages.
+//! Network conditions.
 
-/// How the network behaves.
+/// The network's latency and fault rates.
 #[derive(Debug, Clone, Copy)]
 pub struct Weather {
-    /// The least a message takes.
+    /// The minimum latency.
     pub latency_micros_min: u64,
-    /// The most it usually takes.
+    /// The usual maximum latency.
     pub latency_micros_max: u64,
-    /// In a million messages, so many are lost and come only with a retransmission.
+    /// Messages per million that are lost and retransmitted.
     pub lost_per_million: u64,
-    /// In a million messages, so many break their connection.
+    /// Messages per million that break their connection.
     pub broken_per_million: u64,
-    /// In a million messages that may, so many come twice.
+    /// Eligible messages per million that are duplicated.
     pub doubled_per_million: u64,
 }
 
