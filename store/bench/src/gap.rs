@@ -14,20 +14,20 @@ use crate::{
     session::Session,
 };
 
-/// Writers at each member.
+/// Writers per member.
 const WRITERS_PER_MEMBER: usize = 4;
-/// Writing before and after the kill.
+/// How long writers run before and after the kill.
 const WINDOW: Duration = Duration::from_secs(4);
-/// A writer that got no answer for so long leaves the request alone and sends another: what was under way at a dead leader
-/// is answered late or never, on both sides.
+/// After this timeout a writer abandons its request and sends another. In both stores, requests in flight at a dead
+/// leader are answered late or never.
 const ANSWER_LIMIT: Duration = Duration::from_millis(250);
-/// Pause after an error, so that writers at the dead member do not take the cores from the others.
+/// Backoff after an error, so that the dead member's writers do not take CPU from the others.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
-/// Kills the leader while clients of every member write, and starts it again.
+/// Kills the leader while clients of every member write, and restarts it.
 ///
 /// # Errors
-/// The cluster does not come back.
+/// If the cluster does not recover.
 pub async fn after_kill_of_leader(members: &mut Members) -> Result<Duration> {
     let stop = CancellationToken::new();
     let gap = Arc::new(Mutex::new((Instant::now(), Duration::ZERO)));
@@ -58,7 +58,7 @@ pub async fn after_kill_of_leader(members: &mut Members) -> Result<Duration> {
         writer.await?;
     }
     let (last, longest) = *gap.lock().await;
-    // Had no write come back, the gap would still be open.
+    // If no write succeeded afterwards, the gap is still open.
     let longest = longest.max(last.elapsed());
     members.start_one(leader)?;
     members.wait_until_writable(leader).await?;

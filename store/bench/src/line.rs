@@ -1,8 +1,8 @@
-//! Unary gRPC calls over a shared HTTP/2 connection, at little cost.
+//! Low-overhead unary gRPC calls over a shared HTTP/2 connection.
 //!
-//! The load generator runs on the cores it measures, so what it spends is missing from both sides and levels their
-//! ratio. The general gRPC client passes a request through a queue, a reconnecting service and a dispatcher; this one
-//! writes the frames itself, with the same HTTP/2 library. Requests that are ready together leave in one write, as with etcd's own
+//! The load generator shares CPU cores with the servers, so its overhead lowers both results and narrows their ratio.
+//! The general gRPC client passes a request through a queue, a reconnecting service and a dispatcher; this one writes
+//! frames directly with the same HTTP/2 library. Requests that are ready together go out in one write, as with etcd's
 //! client (grpc-go `internal/transport/controlbuf.go`, `loopyWriter.run`).
 
 use std::{future::poll_fn, sync::Arc};
@@ -19,11 +19,10 @@ use tokio::{net::TcpStream, sync::Mutex};
 use tonic::{Code, Status};
 use xebec_store_write_coalescing::CoalescingStream;
 
-/// Bytes of answers under way for one request, and for one connection: enough for a list, so that neither side waits for
-/// the other's leave to send.
+/// The flow control windows per stream and per connection: large enough that a list never waits for a window update.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// What precedes a message: whether it is compressed, and its length (gRPC over HTTP/2, "Length-Prefixed-Message").
+/// The size of a message's prefix: compression flag and length (gRPC over HTTP/2, "Length-Prefixed-Message").
 const PREFIX_BYTES: usize = 5;
 
 /// A method, as its request's path.
@@ -48,7 +47,7 @@ impl Method {
     }
 }
 
-/// A share of a connection to one member. It connects when it is first needed, and again after it was lost.
+/// A handle to a shared connection to one member. It connects lazily and reconnects after a failure.
 #[derive(Clone)]
 pub struct Line {
     place: Arc<Place>,
@@ -63,10 +62,10 @@ struct Place {
 }
 
 impl Line {
-    /// A connection to that port of the loopback address, not made yet.
+    /// A lazy connection to a loopback port.
     ///
     /// # Errors
-    /// Never: every port makes an address.
+    /// Never: every port gives a valid address.
     pub fn new(port: u16) -> Result<Self> {
         let uri = |method: Method| format!("http://127.0.0.1:{port}{}", method.path()).parse::<Uri>();
         let [put, range, txn, grant] = Method::ALL.map(uri);
@@ -74,14 +73,14 @@ impl Line {
         Ok(Self { place: Arc::new(place), sender: None })
     }
 
-    /// Calls a method and awaits its answer.
+    /// Calls a method and awaits the response.
     ///
     /// # Errors
-    /// What the server answers, or [`Code::Unavailable`] if the connection is lost or cannot be made.
+    /// The server's status, or [`Code::Unavailable`] if the connection fails.
     pub async fn call<Q: Message, A: Message + Default>(&mut self, method: Method, request: &Q) -> Result<A, Status> {
         let result = self.try_call(method, request).await;
         if result.is_err() {
-            // It may be the connection; the next call makes another.
+            // The connection may be broken; the next call reconnects.
             self.sender = None;
             *self.place.current.lock().await = None;
         }
@@ -111,7 +110,7 @@ impl Line {
         self.sender = Some(sender);
         body.send_data(framed(request), true)?;
         let (head, body) = response.await?.into_parts();
-        // An error without a message has its status where the headers are.
+        // A trailers-only response has its status in the headers.
         if let Some(status) = failure(&head.headers) {
             return Ok(Err(status));
         }
@@ -121,7 +120,7 @@ impl Line {
 
 impl Place {
     async fn sender(&self) -> Result<SendRequest<Bytes>> {
-        // Held while connecting: clients begin together, and would each make a connection of their own.
+        // Held while connecting, so that clients that start together share one connection.
         let mut current = self.current.lock().await;
         if let Some(sender) = &*current {
             return Ok(sender.clone());
@@ -133,7 +132,7 @@ impl Place {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .handshake(CoalescingStream::new(socket))
             .await?;
-        // Whoever waits for an answer on it hears of its end.
+        // Pending calls see the connection's error themselves.
         tokio::spawn(connection);
         Ok(current.insert(sender).clone())
     }
@@ -179,7 +178,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn clients_that_begin_together_share_one_connection() {
+    async fn concurrent_clients_share_one_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let line = Line::new(listener.local_addr().unwrap().port()).unwrap();
         let _senders = try_join_all((0..8).map(|_| line.place.sender())).await.unwrap();

@@ -1,4 +1,4 @@
-//! A closed loop: so many clients, each with one request under way.
+//! A closed-loop load generator: each client has one request in flight.
 
 use std::{
     sync::{
@@ -13,12 +13,12 @@ use futures::future::try_join_all;
 use hdrhistogram::Histogram;
 use tonic::Status;
 
-/// Longest latency that is told apart, in microseconds.
+/// The highest latency that the histogram resolves, in microseconds.
 const LATENCY_MICROS_MAX: u64 = 60_000_000;
-/// Work before the measurement begins.
+/// The warm-up before the measurement.
 pub const WARM_UP: Duration = Duration::from_secs(1);
 
-/// What a row came to.
+/// The result of one workload.
 #[derive(Debug)]
 pub struct Load {
     /// Operations (or, for watches, events) in the measured time.
@@ -37,7 +37,7 @@ pub fn histogram() -> Result<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, LATENCY_MICROS_MAX, 3)?)
 }
 
-/// Where a run stands: shared with the clients, who look at it between two requests.
+/// The phase of a run, which clients check between requests.
 #[derive(Clone, Debug, Default)]
 pub struct Phase(Arc<AtomicU8>);
 
@@ -45,17 +45,17 @@ impl Phase {
     const MEASURING: u8 = 1;
     const OVER: u8 = 2;
 
-    /// Whether what happens now counts.
+    /// Whether the measurement is running.
     pub fn is_measuring(&self) -> bool {
         self.0.load(Ordering::Relaxed) == Self::MEASURING
     }
 
-    /// Whether clients should end.
+    /// Whether clients should stop.
     pub fn is_over(&self) -> bool {
         self.0.load(Ordering::Relaxed) == Self::OVER
     }
 
-    /// Warms up, calls `begin`, measures, and says how long it was in seconds.
+    /// Warms up, calls `begin`, measures, and returns the measured seconds.
     pub async fn run(&self, duration: Duration, begin: impl FnOnce() -> Result<()>) -> Result<f64> {
         tokio::time::sleep(WARM_UP).await;
         begin()?;
@@ -69,20 +69,20 @@ impl Phase {
 
 /// One client of a closed loop.
 pub trait Client: Send + 'static {
-    /// Sends one request and awaits its answer.
+    /// Sends one request and awaits the response.
     fn step(&mut self) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-/// One client that asks all members in turn, as etcd's own does with single requests (etcd
-/// `client/v3/internal/resolver/resolver.go`, `round_robin`). A row with a single client would otherwise tell whom it happened to
-/// ask, the leader or another.
+/// A client that uses all members round-robin, as etcd's client does for unary requests (etcd
+/// `client/v3/internal/resolver/resolver.go`, `round_robin`). Otherwise a single client's result would depend on
+/// whether it happened to use the leader.
 pub struct InTurn<C> {
     asks: Vec<C>,
     next: usize,
 }
 
 impl<C> InTurn<C> {
-    /// Of what does the same work at one member each.
+    /// Wraps one client per member.
     pub fn new(asks: Vec<C>) -> Self {
         Self { asks, next: 0 }
     }
@@ -96,10 +96,10 @@ impl<C: Client> Client for InTurn<C> {
     }
 }
 
-/// Runs one loop per client; `begin` is called between warming up and measuring.
+/// Runs one loop per client; `begin` is called between warm-up and measurement.
 ///
 /// # Errors
-/// Any request that fails: a measurement with failures measures something else.
+/// Any failed request, since failures would invalidate the measurement.
 pub async fn closed_loop<C: Client>(
     clients: Vec<C>,
     duration: Duration,

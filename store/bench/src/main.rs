@@ -1,9 +1,8 @@
-//! The store against etcd: the same client, the same work, the same disk, one after the other.
+//! Benchmarks the store against etcd with the same client, workloads and disk, one after the other.
 //!
-//! Three members of each kind run on loopback with their default settings and real fsync. A row is one kind of work at one
-//! number of clients, each of which has one request under way at a time. The two sides take several turns at each, so that a
-//! machine that is slower for a while is slower for both. `--structure` measures what differs by structure instead: see
-//! [`structure`].
+//! Three members of each run on loopback with default settings and real fsync. A row is one workload at one number of
+//! clients, each with one request in flight. The two sides alternate several times per row, so that a temporary
+//! slowdown of the machine affects both. `--structure` runs operational scenarios instead: see [`structure`].
 
 #![forbid(unsafe_code)]
 
@@ -26,38 +25,38 @@ use clap::Parser;
 
 use crate::{rows::Row, side::Measured};
 
-/// What the load generator takes of the cores is missing from both sides, and this allocator takes less than the C library's.
+/// The load generator's CPU use lowers both results, and this allocator needs less than the C library's.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// What to measure, and against whom.
+/// Benchmarks the store, optionally against etcd.
 #[derive(Debug, Parser)]
 #[command(name = "store-bench")]
 pub struct Arguments {
-    /// The `xebec` binary, or one that takes etcd's flags itself
+    /// The `xebec` binary, or one that accepts etcd's flags directly
     #[arg(long)]
     xebec: PathBuf,
     /// The `etcd` binary; without it only Xebec is measured
     #[arg(long)]
     against: Option<PathBuf>,
-    /// Seconds that each turn of a row takes, after a second of warming up
+    /// Seconds per round of each workload, after one second of warm-up
     #[arg(long, default_value_t = 2)]
     seconds: u64,
-    /// How often the sides take turns at each row
+    /// Rounds per workload and side
     #[arg(long, default_value_t = 3)]
     turns: usize,
     /// Numbers of clients
     #[arg(long, value_delimiter = ',', default_value = "1,64,512")]
     clients: Vec<usize>,
-    /// Rows to run; all without it
+    /// Workloads to run; all by default
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
     #[command(flatten)]
     structure: structure::Sizes,
-    /// How often the leader is killed for the write gap; 0 leaves it out
+    /// How often the leader is killed to measure the write gap; 0 skips it
     #[arg(long, default_value_t = 5)]
     kills: usize,
-    /// Where the members keep their data: a directory on the disk to measure
+    /// The members' data directory, on the disk to measure
     #[arg(long, default_value = "/var/tmp")]
     dir: PathBuf,
 }

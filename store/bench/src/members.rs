@@ -1,4 +1,4 @@
-//! Three members of one kind as processes on loopback, with etcd's flags.
+//! A cluster of local member processes, started with etcd's flags.
 
 use std::{
     path::{Path, PathBuf},
@@ -31,25 +31,25 @@ use crate::line::Line;
 
 /// Members of a cluster.
 pub const MEMBERS: usize = 3;
-/// Longest wait for a cluster or a member to come up.
+/// Timeout for a cluster or member to start.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Longest wait for a member to come up again that has much data.
+/// Timeout for restarting a member with a large data set.
 const RESTART_LIMIT: Duration = Duration::from_secs(600);
-/// Longest wait for members to end by themselves.
+/// Timeout for a graceful stop.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// Longest wait for the answer to one look. A member that is starting may take a connection and never answer on it.
+/// Timeout for one probe. A starting member may accept a connection and never respond.
 const LOOK_LIMIT: Duration = Duration::from_secs(10);
-/// Pause between two looks at how far members are.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a cluster is to be like.
+/// A cluster's configuration.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// Members.
     pub members: usize,
-    /// Flags for each of them, beside those that any cluster needs.
+    /// Extra flags for every member.
     pub flags: Vec<String>,
-    /// Whether each has a disk of its own, which can be made to stall. Takes root.
+    /// Whether each member gets its own disk, which can be stalled. Requires root.
     pub own_disks: bool,
 }
 
@@ -59,7 +59,7 @@ impl Default for Shape {
     }
 }
 
-/// A running cluster. Its processes and data are gone when this is dropped.
+/// A running cluster. Dropping it stops its processes and removes its data.
 pub struct Members {
     binary: PathBuf,
     shape: Shape,
@@ -112,10 +112,10 @@ impl Members {
         Ok(members)
     }
 
-    /// Starts one member, again or for the first time.
+    /// Starts or restarts one member.
     ///
     /// # Errors
-    /// The binary does not start.
+    /// If the binary does not start.
     pub fn start_one(&mut self, number: usize) -> Result<()> {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let initial: Vec<String> =
@@ -148,10 +148,10 @@ impl Members {
         self.dir.path().join(format!("m{number}"))
     }
 
-    /// Sets how a member's own disk behaves from now on.
+    /// Sets the fault conditions of a member's disk.
     ///
     /// # Errors
-    /// It has none.
+    /// If it has no disk of its own.
     pub fn set_disk(&self, number: usize, conditions: Conditions) -> Result<()> {
         self.disks.get(number).context("the members have no dedicated disks")?.set(conditions);
         Ok(())
@@ -165,10 +165,10 @@ impl Members {
         Ok(kill(Pid::from_raw(self.pid(number)?.cast_signed()), Signal::SIGSTOP)?)
     }
 
-    /// Lets a paused member go on.
+    /// Resumes a paused member.
     ///
     /// # Errors
-    /// It does not run.
+    /// If it is not running.
     pub fn resume(&self, number: usize) -> Result<()> {
         Ok(kill(Pid::from_raw(self.pid(number)?.cast_signed()), Signal::SIGCONT)?)
     }
@@ -212,7 +212,7 @@ impl Members {
         Ok(Endpoint::from_shared(url)?.tcp_nodelay(true).connect_lazy())
     }
 
-    /// A new connection to a member that takes so many bytes before they are asked for.
+    /// A new connection to a member with the given flow control window.
     ///
     /// # Errors
     /// As [`Members::connect`].
@@ -223,7 +223,7 @@ impl Members {
         Ok(endpoint.connect_lazy())
     }
 
-    /// A new connection to a member for single requests, which is made when it is needed.
+    /// A new lazy connection to a member for unary requests.
     ///
     /// # Errors
     /// As [`Line::new`].
@@ -231,10 +231,10 @@ impl Members {
         Line::new(self.client_ports[number % self.count()])
     }
 
-    /// Which member leads.
+    /// The current leader.
     ///
     /// # Errors
-    /// Nobody says so in time.
+    /// If no member reports one in time.
     pub async fn leader(&self) -> Result<usize> {
         let started = Instant::now();
         while started.elapsed() < START_LIMIT {
@@ -252,10 +252,10 @@ impl Members {
         bail!("no leader within {START_LIMIT:?}")
     }
 
-    /// What a member says of itself.
+    /// A member's status.
     ///
     /// # Errors
-    /// It does not answer.
+    /// If it does not respond.
     pub async fn status(&self, number: usize) -> Result<StatusResponse> {
         Ok(MaintenanceClient::new(self.connect(number)?).status(StatusRequest {}).await?.into_inner())
     }
@@ -268,7 +268,7 @@ impl Members {
         let mut page = String::new();
         let ask = async {
             let mut stream = TcpStream::connect(("127.0.0.1", self.client_ports[number])).await?;
-            // With HTTP/1.0 the page comes in one piece, and ends with the connection.
+            // With HTTP/1.0 the body is not chunked and ends with the connection.
             stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").await?;
             stream.read_to_string(&mut page).await
         };
@@ -313,7 +313,7 @@ impl Members {
     }
 }
 
-/// The answer to a call, if it comes within [`LOOK_LIMIT`].
+/// The result of a call, if it completes within [`LOOK_LIMIT`].
 async fn look<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
     Ok(timeout(LOOK_LIMIT, call).await.context("member is unreachable")??.into_inner())
 }
@@ -321,10 +321,10 @@ async fn look<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Res
 impl Drop for Members {
     fn drop(&mut self) {
         for disk in &self.disks {
-            // A process that waits for its disk cannot be killed.
+            // A process blocked on its disk cannot be killed.
             disk.set(Conditions::default());
         }
-        // Asked first: a program that counts what it does writes that down when it ends.
+        // Stop gracefully first: an instrumented binary writes its profile at exit.
         for child in self.children.iter().flatten() {
             if let Err(error) = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM) {
                 eprintln!("process {}: {error}", child.id());

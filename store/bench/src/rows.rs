@@ -1,4 +1,4 @@
-//! The kinds of work.
+//! The workloads.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use crate::{
     watchers,
 };
 
-/// Connections that clients share at most.
+/// The maximum number of connections that clients share.
 const CONNECTIONS_MAX: usize = 32;
-/// Requests under way while keys are written before the measurement.
+/// Requests in flight while keys are preloaded.
 const FILL_CLIENTS: usize = 128;
 /// TTL of the leases that are kept alive, in seconds.
 const LEASE_TTL_SECONDS: i64 = 600;
 
-/// One kind of work.
+/// One workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Row {
     /// A put of 256 bytes to one of 100,000 keys.
@@ -38,7 +38,7 @@ pub enum Row {
     GetThenTxn,
     /// A linearizable read of one key.
     Get,
-    /// A read of one key from whichever member is asked.
+    /// A serializable read of one key.
     SerializableGet,
     /// A list of 500 keys.
     List,
@@ -53,7 +53,7 @@ pub enum Row {
 }
 
 impl Row {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Row; 10] = [
         Row::Put,
         Row::Txn,
@@ -67,7 +67,7 @@ impl Row {
         Row::Mixed,
     ];
 
-    /// How the table calls it.
+    /// Its title in the table.
     pub fn title(self) -> &'static str {
         match self {
             Row::Put => "put",
@@ -83,10 +83,10 @@ impl Row {
         }
     }
 
-    /// Does this work with so many clients.
+    /// Runs this workload with the given number of clients.
     ///
     /// # Errors
-    /// A request fails.
+    /// If a request fails.
     pub async fn run(
         self,
         members: &Members,
@@ -94,7 +94,7 @@ impl Row {
         duration: Duration,
         begin: impl FnOnce() -> Result<()>,
     ) -> Result<Load> {
-        // So few that each asks every member; of more, each keeps to one.
+        // With fewer clients than members each uses all members; otherwise each uses one.
         let turns = if clients < members.count() { members.count() } else { 1 };
         let asks = clients * turns;
         let channels = connect(members, asks)?;
@@ -122,7 +122,7 @@ impl Row {
     }
 }
 
-/// Clients that take turns with so many of these each.
+/// Groups these into round-robin clients.
 fn in_turn<C>(asks: Vec<C>, turns: usize) -> Vec<InTurn<C>> {
     let clients = asks.len() / turns;
     let mut asks = asks.into_iter();
@@ -134,7 +134,7 @@ fn connect(members: &Members, clients: usize) -> Result<Vec<Channel>> {
     (0..clients.min(CONNECTIONS_MAX)).map(|number| members.connect(number)).collect()
 }
 
-/// Connections to all members in turn, for single requests.
+/// Connections to all members in turn, for unary requests.
 fn lines(members: &Members, clients: usize) -> Result<Vec<Line>> {
     (0..clients.min(CONNECTIONS_MAX)).map(|number| members.line(number)).collect()
 }

@@ -1,4 +1,4 @@
-//! One client: a share of a connection, and what it sends.
+//! One client: a connection handle and its requests.
 
 use bytes::Bytes;
 use tonic::Status;
@@ -32,14 +32,14 @@ pub struct Session {
 }
 
 impl Session {
-    /// A client on that connection. Equal numbers behave equally.
+    /// A client on that connection. The number seeds its random choices.
     pub fn new(line: Line, number: usize) -> Self {
         let mut random = fastrand::Rng::with_seed(number as u64 + 1);
         let value: Vec<u8> = (0..VALUE_BYTES).map(|_| random.u8(..)).collect();
         Self { line, random, value: value.into() }
     }
 
-    /// One of ten dice.
+    /// A random number below ten.
     pub fn rng(&mut self) -> u64 {
         self.random.u64(0..10)
     }
@@ -100,7 +100,7 @@ impl Session {
         self.commit(key, compares).await
     }
 
-    /// What an API server does: reads a key, then writes it if it is as it was.
+    /// The API server's pattern: read a key, then write it if it is unchanged.
     pub async fn get_then_txn(&mut self) -> Result<(), Status> {
         let key = self.key();
         let request = RangeRequest { key: key.clone(), ..Default::default() };

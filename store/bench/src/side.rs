@@ -1,4 +1,4 @@
-//! Both sides, measured row by row in turn.
+//! Measures both sides alternately, row by row.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,15 +15,15 @@ use crate::{
     usage::{self, Usage},
 };
 
-/// What to do to each side.
+/// What to run on each side.
 pub struct Plan {
-    /// Kinds of work.
+    /// The workloads.
     pub rows: Vec<Row>,
     /// Numbers of clients for each.
     pub clients: Vec<usize>,
-    /// How often the sides take turns at each: a machine that is slow for some seconds is so for both.
+    /// Rounds per row. The sides alternate, so that a brief slowdown of the machine affects both.
     pub turns: usize,
-    /// Measured time of a turn.
+    /// The measured time per round.
     pub duration: Duration,
     /// Kills of the leader.
     pub kills: usize,
@@ -31,18 +31,18 @@ pub struct Plan {
 
 /// One row at one number of clients.
 pub struct Cell {
-    /// The work.
+    /// The workload.
     pub row: Row,
     /// The clients.
     pub clients: usize,
-    /// What came of it.
+    /// The result.
     pub load: Load,
-    /// What the members used meanwhile.
+    /// The members' resource usage during it.
     pub usage: Usage,
 }
 
 impl Cell {
-    /// Takes another turn's figures in.
+    /// Adds another round's results.
     fn add(&mut self, turn: Cell) -> Result<()> {
         self.load.operations += turn.load.operations;
         self.load.seconds += turn.load.seconds;
@@ -54,7 +54,7 @@ impl Cell {
     }
 }
 
-/// What one side came to.
+/// The results of one side.
 pub struct Measured {
     /// `xebec` or `etcd`.
     pub name: &'static str,

@@ -1,4 +1,4 @@
-//! What processes cost, read from `/proc`.
+//! Process resource usage, read from `/proc`.
 
 use std::fs;
 
@@ -7,12 +7,12 @@ use anyhow::{Context as _, Result};
 /// Clock ticks a second in `/proc/pid/stat`; fixed on Linux for user space.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What some processes have used so far, together.
+/// The total resource usage of some processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Processor time, user and system.
+    /// CPU time, user and system.
     pub cpu_seconds: f64,
-    /// Bytes handed to the disk.
+    /// Bytes written to storage.
     pub written_bytes: u64,
     /// Resident memory of the largest of them.
     pub resident_bytes: u64,

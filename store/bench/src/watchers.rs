@@ -25,7 +25,7 @@ const WATCHERS: usize = 100;
 const WATCH_CONNECTIONS: usize = 6;
 /// Keys below the prefix.
 const HOT_KEYS: u64 = 1_000;
-/// Time for what was written to arrive everywhere after the writers have ended.
+/// Timeout for all events to arrive after the writers stop.
 const DRAIN: Duration = Duration::from_secs(20);
 
 /// Counts events delivered while each of `writers` writes through its channels in turn; the latency is from before the put was
@@ -71,7 +71,7 @@ async fn subscribe(channel: Channel) -> Result<Streaming<WatchResponse>> {
     let (requests, stream) = mpsc::channel(1);
     requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
-    // The requests' side stays open as long as the responses are read.
+    // The request stream stays open as long as the responses are read.
     let open = futures::StreamExt::chain(ReceiverStream::new(stream), futures::stream::pending());
     let mut responses = client.watch(open).await?.into_inner();
     let created = responses.message().await?.context("the watch ended")?;

@@ -1,7 +1,6 @@
-//! A large prefix that is listed whole: the server's memory, and writes meanwhile.
+//! Lists a large prefix in full, measuring server memory and concurrent writes.
 //!
-//! Where the server has RangeStream (etcd 3.7), the list is a stream; otherwise it is one Range, which is what clients of
-//! such a server have.
+//! If the server has RangeStream (etcd 3.7) the list is streamed; otherwise it is one Range, as for real clients.
 
 use std::time::{Duration, Instant};
 
@@ -14,21 +13,21 @@ use xebec_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
 use super::{bulk::Bulk, findings::Findings, memory::Sampler, sizes::Sizes, steady::Steady, trial::Side};
 use crate::members::Members;
 
-/// Lists at a time, after one alone.
+/// Concurrent lists, after one alone.
 const LISTERS: usize = 4;
-/// Ranges at a time, each over its part of the prefix.
+/// Concurrent Ranges, each over a part of the prefix.
 const PARTS: u64 = 16;
-/// Bytes under way to a client before it has taken them.
+/// The client's flow control window.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// What is listed.
 const PREFIX: &str = "list/";
-/// Above every key of it.
+/// The prefix's range end.
 const PREFIX_END: &str = "list0";
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A list lacks keys, or a request fails that is no steady put.
+/// If a list lacks keys, or a request other than a background put fails.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let members = side.start(1).await?;
@@ -123,8 +122,8 @@ async fn list(members: &Members) -> Result<u64> {
     }
 }
 
-/// Asks for all parts of the prefix at once, each with one Range, and counts the answers. The others are refused for want of
-/// room: that is what a bound on responses in flight does.
+/// Requests all parts of the prefix at once, one Range each, and counts the responses. The rest are rejected by the
+/// limit on in-flight response memory.
 async fn ranges(members: &Members, keys: u64) -> Result<usize> {
     let part = |part: u64| Bytes::from(format!("{PREFIX}{:012}", keys * part / PARTS));
     let mut requests = Vec::new();

@@ -1,4 +1,4 @@
-//! Loading: transactions of many puts from many clients, so that the load generator is not what is measured.
+//! Bulk loading with large transactions from many clients, so that the load generator is not the bottleneck.
 
 use std::{
     sync::{
@@ -24,16 +24,16 @@ use crate::{
 
 /// Operations in a transaction: as many as etcd allows (`--max-txn-ops`).
 pub const OPERATIONS_MAX: u64 = 128;
-/// Transactions under way.
+/// Transactions in flight.
 const CLIENTS: usize = 48;
-/// Bytes that values are cut from: nothing to compress, and no time for new ones.
+/// The size of the random pool that values are sliced from: incompressible and cheap.
 const POOL_BYTES: usize = 4 << 20;
-/// Pause before a transaction that was refused for a moment ("too many requests") is sent again.
+/// Backoff before retrying a transaction rejected with "too many requests".
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
-/// How often a transaction is sent again.
+/// The retry limit.
 const REFUSALS_MAX: usize = 500;
-/// Any odd prime above every number of keys: multiples of it, modulo the number of keys, visit each key once, far from the
-/// one before. Sorted keys would be a merging store's best case.
+/// An odd prime above any key count. Its multiples modulo the key count visit each key once in scattered order. Sorted
+/// keys would be an LSM tree's best case.
 const STRIDE: u64 = 2_654_435_761;
 
 /// What to load.
@@ -74,10 +74,10 @@ impl Bulk {
         format!("{}{key:012}", self.prefix).into()
     }
 
-    /// Loads through these members in turn.
+    /// Loads through these members round-robin.
     ///
     /// # Errors
-    /// A put is refused for another reason than want of space.
+    /// If a put fails for a reason other than NOSPACE.
     pub async fn load(&self, members: &Members, through: &[usize]) -> Result<Loaded> {
         let mut random = fastrand::Rng::with_seed(self.keys);
         let pool: Bytes = (0..POOL_BYTES + self.value_bytes).map(|_| random.u8(..)).collect::<Vec<_>>().into();
@@ -133,7 +133,7 @@ struct Client {
 }
 
 impl Client {
-    /// Whether these puts found room.
+    /// Whether these puts had space.
     async fn put(&mut self, first: u64, end: u64) -> Result<bool> {
         let mut puts = Vec::with_capacity((end - first) as usize);
         for number in first..end {
@@ -147,7 +147,7 @@ impl Client {
             let answer: Result<TxnResponse, Status> = self.line.call(Method::Txn, &request).await;
             match answer {
                 Ok(_) => return Ok(true),
-                // Either there is no space, or this is too fast.
+                // Either NOSPACE or rate limiting.
                 Err(status) if status.code() == Code::ResourceExhausted => {
                     let alarms = self.maintenance.alarm(AlarmRequest::default()).await?.into_inner().alarms;
                     if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace) {

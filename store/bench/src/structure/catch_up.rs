@@ -1,4 +1,4 @@
-//! A follower that was away while much was written, and what its catching up does to writes.
+//! A follower that was down during many writes, and the effect of its catch-up on write latency.
 
 use std::time::{Duration, Instant};
 
@@ -7,20 +7,20 @@ use anyhow::{Result, bail};
 use super::{bulk::Bulk, findings::Findings, memory::Sampler, sizes::Sizes, steady::Steady, trial::Side};
 use crate::members::{MEMBERS, Members};
 
-/// Puts in a transaction: few, so that more entries are written than either store keeps for a follower, and the follower
-/// needs a snapshot (etcd `--snapshot-count` 10,000 and 5,000 entries for catching up).
+/// Puts per transaction. Few, so that more entries are written than either store retains and the follower needs a
+/// snapshot (etcd `--snapshot-count` 10,000, plus 5,000 catch-up entries).
 const OPERATIONS: u64 = 16;
-/// From the load to the first window: tables are merged for a while.
+/// The delay between the load and the first window, for background compactions.
 const SETTLING: Duration = Duration::from_secs(20);
 /// Longest wait for the follower.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
-/// Pause between two looks at it.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A request fails that is no steady put, or the follower does not catch up in time.
+/// If a request other than a background put fails, or the follower does not catch up in time.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(MEMBERS).await?;
@@ -69,7 +69,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     Ok(found)
 }
 
-/// How long until the follower has what the leader had a look before.
+/// The time until the follower reaches the leader's position at the previous poll.
 async fn wait_until_caught_up(members: &Members, follower: usize, leader: usize) -> Result<Duration> {
     let started = Instant::now();
     while started.elapsed() < CATCH_UP_LIMIT {

@@ -1,7 +1,7 @@
-//! Writes in windows with a compaction, and in windows without, in turn.
+//! Write latency in alternating windows with and without a compaction.
 //!
-//! One window beside one other says little: on a shared host, the 99th percentiles of two in which nothing happens may differ by more than a
-//! compaction adds. So the history is compacted piece by piece, as kube-apiserver does it, and medians are compared.
+//! A single pair of windows says little: on a shared host, the p99 of two idle windows may differ by more than a
+//! compaction adds. So the history is compacted in steps, as kube-apiserver does, and medians are compared.
 
 use std::time::{Duration, Instant};
 
@@ -22,17 +22,17 @@ use crate::members::{MEMBERS, Members};
 const KEYS: u64 = 20_000;
 /// Puts in a transaction: few, as Kubernetes has them; a revision of a hundred changes is another case.
 const OPERATIONS: u64 = 4;
-/// From the load to the first window, so that tables are merged.
+/// The delay between the load and the first window, for background compactions.
 const AFTER_LOAD: Duration = Duration::from_secs(20);
 /// How many versions a member has removed since its start.
 const REMOVED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
 /// Longest wait for the versions of one compaction to be gone.
 const REMOVAL_LIMIT: Duration = Duration::from_secs(900);
-/// Pause between two looks at that.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// For so long after a removal it is judged still: what was removed is written out then, and tables are merged and deleted.
+/// Measurement continues this long after a removal, while deletions are flushed and tables are compacted and deleted.
 const AFTER_REMOVAL: Duration = Duration::from_secs(5);
-/// From then to the next window, which must not have the rest of those tables being freed in it.
+/// The delay before the next window, so that it does not include freeing those tables.
 const BETWEEN_TURNS: Duration = Duration::from_secs(5);
 
 /// A window without a compaction, and the one after it, which began with one.
@@ -41,14 +41,14 @@ struct Turn {
     with: Window,
     /// From the compaction until every member is done with it. The last one is not waited for.
     throughout: Option<Window>,
-    /// How long the compaction took to be answered.
+    /// The latency of the Compact request.
     answered: Duration,
 }
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A request fails that is no steady put, or old versions are not removed.
+/// If a request other than a background put fails, or old versions are not removed.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let members = side.start(MEMBERS).await?;
     let everywhere: Vec<usize> = (0..MEMBERS).collect();
@@ -125,7 +125,7 @@ fn judge(turns: &[Turn]) -> Findings {
         found.add("p99 until all is removed / without, at most", "", most);
     }
     if turns.len() > 1 {
-        // What the host does by itself.
+        // The host's own noise.
         let ratios = without.windows(2).map(|pair| pair[0].max(pair[1]) / pair[0].min(pair[1]));
         found.add("p99 of two windows without, larger / smaller, at most", "", most(ratios));
     }
@@ -135,7 +135,7 @@ fn judge(turns: &[Turn]) -> Findings {
     found
 }
 
-/// Of at least one figure.
+/// Requires at least one value.
 fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_unstable_by(f64::total_cmp);
     figures[(figures.len() - 1) / 2].midpoint(figures[figures.len() / 2])
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_compaction_costs_after_its_window_is_reported() {
+    fn compaction_cost_after_its_window_is_reported() {
         let found = judge(&[Turn { throughout: Some(window(12)), ..turn(4, 4) }, turn(4, 4)]);
         assert_eq!(found.of("p99 with / without, at most"), Some(1.0));
         assert_eq!(found.of("p99 until all is removed / without, at most"), Some(3.0));
     }
 
     #[test]
-    fn one_slow_window_is_reported_and_is_not_taken_for_what_compactions_cost() {
+    fn one_slow_window_is_reported_but_not_attributed_to_compaction() {
         let found = judged(&[(4, 5), (4, 40), (12, 6), (4, 5)]);
         assert_eq!(found.of("p99 with / without, median"), Some(1.25));
         assert_eq!(found.of("p99 with / without, at most"), Some(10.0));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compactions_cost_shows_while_the_host_slows_down() {
+    fn compaction_cost_is_visible_while_the_host_slows_down() {
         let found = judged(&[(2, 4), (4, 8), (8, 16)]);
         assert_eq!(found.of("p99 with / without, median"), Some(2.0));
     }

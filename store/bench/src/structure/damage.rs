@@ -1,7 +1,6 @@
-//! A value that is altered in the files of a member that is down, as a failing disk would alter it: does the member
-//! serve it?
+//! Corrupts a value in a stopped member's files, as a failing disk would, and checks whether the member serves it.
 //!
-//! Logs have checksums on both sides and are left alone. What is altered is the data that requests are answered from.
+//! Both stores checksum their logs, which are left intact. The corruption is in the data that serves requests.
 
 use std::{
     fs,
@@ -27,22 +26,22 @@ const KEYS: u64 = 40_000;
 const VALUE_BYTES: usize = 1_000;
 /// The key whose value is altered: it lies between the others.
 const KEY: &str = "damage/000000002500x";
-/// Nothing that a store could pack, so that it stands in its files as it is.
+/// Incompressible, so that it appears verbatim in the files.
 const VALUE: &[u8] = b"qZ7vK2mX9cT4wB8nL1rJ6hG3fD5sP0aY";
 /// The byte of it that is altered, and into what.
 const ALTERED_AT: usize = 16;
 const ALTERED: u8 = b'#';
 /// Directories of logs (etcd's and ours).
 const LOGS: [&str; 2] = ["wal", "log"];
-/// A member that has not answered after so long does not serve.
+/// A member that has not responded by then counts as not serving.
 const SERVE_LIMIT: Duration = Duration::from_secs(15);
 /// Pause between two tries.
 const TRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// The value is not found in the member's files, or a request fails that has to be answered.
+/// If the value is not found in the member's files, or a required request fails.
 pub async fn run(side: &Side<'_>) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(MEMBERS).await?;
@@ -66,7 +65,7 @@ pub async fn run(side: &Side<'_>) -> Result<Findings> {
     Ok(found)
 }
 
-/// What a member answers for the key from its own data, if it answers.
+/// The member's response to a serializable read of the key, if any.
 async fn served(members: &Members, number: usize) -> Result<Option<Bytes>> {
     let (started, mut line) = (Instant::now(), members.line(number)?);
     let request = RangeRequest { key: KEY.into(), serializable: true, ..Default::default() };
@@ -81,7 +80,7 @@ async fn served(members: &Members, number: usize) -> Result<Option<Bytes>> {
     Ok(None)
 }
 
-/// Alters the value wherever it stands below a directory, but for logs. In how many places.
+/// Corrupts the value in all files under a directory except logs, and returns the number of occurrences.
 fn alter(dir: &Path) -> Result<usize> {
     let mut places = 0;
     for entry in fs::read_dir(dir)? {
@@ -108,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_altered_wherever_it_stands_but_in_logs() {
+    fn value_is_corrupted_everywhere_except_in_logs() {
         let dir = tempfile::tempdir().unwrap();
         let text = [b"before".as_slice(), VALUE, b"between", VALUE].concat();
         for folder in ["member/wal", "member/snap"] {

@@ -1,7 +1,8 @@
-//! Space that returns after a compaction, and what Defragment does to writes.
+//! Space reclaimed after a compaction, and the effect of Defragment on writes.
 //!
-//! etcd's file keeps its size until each member has been defragmented, which stops the member meanwhile. Xebec gives
-//! space back by itself, and answers Defragment at once; what it makes RocksDB do in the background falls into the window, too.
+//! etcd's file keeps its size until each member is defragmented, which blocks that member. Xebec reclaims space
+//! automatically and responds to Defragment immediately; the background work that it triggers in RocksDB is inside the
+//! window too.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +14,20 @@ use xebec_proto::etcdserverpb::{
 use super::{bulk::Bulk, findings::Findings, sizes::Sizes, steady::Steady, trial::Side};
 use crate::members::{MEMBERS, Members};
 
-/// Every member's size must stay as it is for so long: removing two hundred thousand old versions takes two minutes, and only then does
-/// space begin to return.
+/// How long every member's size must be stable. Removing 200,000 old versions takes two minutes, and space returns only
+/// after that.
 const SETTLED: Duration = Duration::from_secs(130);
 /// Longest wait for that.
 const SETTLE_LIMIT: Duration = Duration::from_secs(300);
-/// Pause between two looks at it.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
-/// A size that changes by less than this part of it is the same: writes go on.
+/// A size that changes by less than this fraction counts as stable, since writes continue.
 const SAME_PART: u64 = 50;
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A request fails that is no steady put.
+/// If a request other than a background put fails.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let members = side.start(MEMBERS).await?;
@@ -80,7 +81,7 @@ async fn largest(members: &Members) -> Result<u64> {
     Ok(largest)
 }
 
-/// Waits until files have the size that they keep.
+/// Waits until the file sizes are stable.
 async fn settle(members: &Members) -> Result<()> {
     let started = Instant::now();
     let (mut size, mut since) = (largest(members).await?, Instant::now());

@@ -1,16 +1,14 @@
-//! A member whose data differs from that of its cluster, though every checksum in its files is valid: does it go on
-//! serving?
+//! A member whose data diverges from its cluster's although all its checksums are valid: does it keep serving?
 //!
-//! How the difference comes about: the members are stopped, and their directories kept. They start again, take one
-//! value, and are stopped. All but one then get back the directories that were kept, as from a backup, and take another
-//! value instead: at the same revision, and in the same term of Raft's. Raft tells entries apart by term and index
-//! alone, which is enough as long as nobody forgets (Raft's thesis, 3.5, "Log Matching"). So when the last member comes
-//! back, its log and its leader's are the same to both, and it takes what is written from then on. Every file is as a
-//! member wrote it, checksums and all.
+//! To create the divergence, the members are stopped and their directories backed up. They restart, commit one value,
+//! and stop. All but one are then restored from the backups and commit a different value at the same revision and Raft
+//! term. Raft identifies entries by term and index alone, which suffices only if no member loses state (Raft thesis,
+//! 3.5, "Log Matching"). So when the last member returns, its log appears to match the leader's and it accepts later
+//! entries. Every file is exactly as a member wrote it.
 //!
-//! To exchange a directory between two clusters that were begun with equal flags would be simpler, and does for etcd,
-//! where ids come from the flags. Ours do as well, but a cluster also remembers which directory each id stands for, and
-//! refuses another one (`Passport` in `store/raft/src/identity.rs`). Here all directories have one beginning.
+//! Swapping a directory between two clusters bootstrapped with the same flags would be simpler, and works for etcd,
+//! whose IDs derive from the flags. Xebec's do too, but a cluster also records each ID's data directory and rejects any
+//! other (`MemberMetadata` in `store/raft`). Here all directories come from one bootstrap.
 
 use std::{
     fs,
@@ -33,46 +31,46 @@ use crate::{
     members::{MEMBERS, Members},
 };
 
-/// The member that differs, and those that agree.
+/// The divergent member, and the others.
 const DIFFERING: usize = 2;
 const OTHERS: [usize; 2] = [0, 1];
 const EVERYBODY: [usize; MEMBERS] = [0, 1, 2];
-/// The key whose value differs, and what the members have for it: as many bytes, so that no size tells them apart.
+/// The divergent key and its two values, of equal length so that sizes do not differ.
 const KEY: &str = "differ";
 const DIFFERING_VALUE: &[u8] = b"the differing value";
 const COMMON_VALUE: &[u8] = b"the cluster's value";
 /// A key that never exists.
 const NO_KEY: &str = "differ/none";
-/// Entries that change nothing, behind the differing value. They make up for what members write into their log of their
-/// own accord, which is not as much each time: the other value has to lie before the end of the differing member's log.
+/// No-op entries after the divergent value. They absorb the varying number of entries that members write themselves:
+/// the other value must lie before the end of the divergent member's log.
 const PADDING: u64 = 50;
-/// More entries than a member may have, or lack, beside what it says of its log.
+/// A margin for entries that a member has or lacks beyond its reported index.
 const UNSEEN_ENTRIES_MAX: u64 = 10;
-/// How often the two values are written until both are in the same term: an election may take more than one.
+/// Attempts to write both values in the same term, since an election may take several terms.
 const ATTEMPTS: usize = 10;
-/// From the first start until the directories are kept: etcd's members agree on their version after four seconds
-/// (`monitorVersionInterval`), and would otherwise do so in the one history and not in the other.
+/// The delay before the backup. etcd's members agree on the cluster version after four seconds
+/// (`monitorVersionInterval`), which would otherwise happen in only one of the histories.
 const SETTLING: Duration = Duration::from_secs(10);
 /// How long the member is watched.
 const LIMIT: Duration = Duration::from_secs(45);
-/// A read without an answer for so long counts as refused.
+/// A read that takes this long counts as rejected.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Pause between two looks at the member.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Every answer of etcd's has one, which says who answers, and at which revision.
+/// Every etcd response has a header with the member ID and the revision.
 const NO_HEADER: &str = "response has no header";
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// The difference could not be made, or a request fails that has to be answered.
+/// If the divergence could not be created, or a required request fails.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(MEMBERS).await?;
     let id = members.status(DIFFERING).await?.header.context(NO_HEADER)?.member_id;
     let parted_at = part(&mut members).await?;
-    // Into a new term: the last one may have had one leader in the one history and another in the other.
+    // Force a new term, since the last one may have had different leaders in the two histories.
     for number in OTHERS {
         members.start_one(number)?;
     }
@@ -95,8 +93,8 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     Ok(found)
 }
 
-/// Gives one member another history than the others, in which Raft finds no difference. All are stopped afterwards. The
-/// revision of the value that differs.
+/// Gives one member a different history that Raft cannot distinguish, and stops all members. Returns the revision of
+/// the divergent value.
 async fn part(members: &mut Members) -> Result<i64> {
     tokio::time::sleep(SETTLING).await;
     stop(members)?;
@@ -122,12 +120,12 @@ fn stop(members: &mut Members) -> Result<()> {
     EVERYBODY.into_iter().try_for_each(|number| members.kill(number))
 }
 
-/// Where a member's directory is kept as it was before the histories parted.
+/// The backup of a member's directory from before the divergence.
 fn kept(members: &Members, number: usize) -> PathBuf {
     members.data_dir(number).with_extension("kept")
 }
 
-/// Starts members with the directories that were kept.
+/// Starts members from the backups.
 fn begin_again(members: &mut Members, numbers: &[usize]) -> Result<()> {
     for number in numbers {
         let data_dir = members.data_dir(*number);
@@ -140,8 +138,8 @@ fn begin_again(members: &mut Members, numbers: &[usize]) -> Result<()> {
     numbers.iter().try_for_each(|number| members.start_one(*number))
 }
 
-/// Copies a directory to where there is none. Both stores keep files of mostly nothing (logs to be, a reserve), which
-/// `cp` can leave out: written in full, they would keep the disk busy while the members start.
+/// Copies a directory to a new path. Both stores have mostly empty files (preallocated logs, a reserve), which `cp` can
+/// keep sparse. Written in full, they would keep the disk busy while the members start.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     let status = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status().context("cp")?;
     ensure!(status.success(), "cp cannot copy {}: {status}", from.display());
@@ -162,8 +160,8 @@ struct History {
 }
 
 impl History {
-    /// Whether a leader with this history takes a member with the other one for a follower that is merely behind: their
-    /// logs are of the same term where the other one's ends, and by then both values are written.
+    /// Whether a leader with this history treats a member with the other as merely lagging: the logs have the same term
+    /// where the other's ends, and both values are written by then.
     fn hides(&self, other: &History) -> bool {
         (self.term, self.revision) == (other.term, other.revision)
             && self.written + UNSEEN_ENTRIES_MAX < other.end
@@ -171,10 +169,10 @@ impl History {
     }
 }
 
-/// Writes the value through a member once there is a leader, and then so many entries that change nothing.
+/// Writes the value through a member once there is a leader, followed by no-op entries.
 async fn write(members: &Members, through: usize, value: &'static [u8], padding: u64) -> Result<History> {
     members.leader().await?;
-    // Not until a put succeeds: one that failed may count all the same, and the revisions have to be equal.
+    // Do not retry the put: a failed one may still commit, and the revisions must be equal.
     members.wait_until_answers(through).await?;
     let mut kv = KvClient::new(members.connect(through)?);
     let put = PutRequest { key: KEY.into(), value: Bytes::from_static(value), ..Default::default() };
@@ -187,14 +185,14 @@ async fn write(members: &Members, through: usize, value: &'static [u8], padding:
     Ok(History { term: status.raft_term, revision, written, end: status.raft_index })
 }
 
-/// What became of the member that differs.
+/// The observed behavior of the divergent member.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     /// It has served the differing value.
     has_served: bool,
-    /// It has taken what was written after the histories parted, and served the differing value still.
+    /// It applied later writes and still served the divergent value.
     follows: bool,
-    /// From its start until it no longer answered, if it had and does not again.
+    /// The time from its start until it stopped responding for good, if it did.
     silent_after: Option<Duration>,
     /// There is a CORRUPT alarm with its id.
     is_named: bool,
@@ -205,7 +203,7 @@ impl Seen {
         self.has_served && self.silent_after.is_none()
     }
 
-    /// Refuses what does not show how a member behaves that differs. An alarm shows that it was found out.
+    /// Rejects an inconclusive run. An alarm shows that the divergence was detected.
     fn check(&self) -> Result<()> {
         ensure!(self.is_named || self.serves(), "the member is unreachable and no alarm is raised: it has exited");
         ensure!(self.is_named || self.follows, "the member responds, but does not apply the cluster's writes");
@@ -213,7 +211,7 @@ impl Seen {
     }
 }
 
-/// Watches the member until it is found out and serves no more, or for [`LIMIT`].
+/// Observes the member until it is detected and stops serving, or for [`LIMIT`].
 async fn watch(members: &Members, id: u64, parted_at: i64) -> Result<Seen> {
     let (started, mut seen) = (Instant::now(), Seen::default());
     let mut line = members.line(DIFFERING)?;
@@ -239,7 +237,7 @@ async fn watch(members: &Members, id: u64, parted_at: i64) -> Result<Seen> {
     Ok(seen)
 }
 
-/// What a member has for the key in its own data, and at which revision that data is; nothing if it does not say.
+/// The member's local value for the key and its revision; `None` if it does not respond.
 async fn read(line: &mut Line) -> Option<(Bytes, i64)> {
     let request = RangeRequest { key: KEY.into(), serializable: true, ..Default::default() };
     let answer = timeout(ANSWER_LIMIT, line.call::<_, RangeResponse>(Method::Range, &request)).await.ok()?.ok()?;
@@ -252,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histories_are_taken_for_the_same_if_both_values_lie_before_the_shorter_ones_end() {
+    fn histories_look_equal_if_both_values_precede_the_end_of_the_shorter_log() {
         assert_eq!(DIFFERING_VALUE.len(), COMMON_VALUE.len());
         let common = History { term: 3, revision: 5, written: 20, end: 120 };
         let differing = History { written: 22, end: 72, ..common };
@@ -264,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_ended_or_stands_apart_says_nothing_about_one_that_differs() {
+    fn exited_or_isolated_member_is_inconclusive() {
         let serving = Seen { has_served: true, follows: true, ..Seen::default() };
         let silent = Seen { silent_after: Some(LIMIT), ..serving };
         assert!(serving.check().is_ok(), "it was not found out");

@@ -1,4 +1,4 @@
-//! What trials found, as a Markdown table.
+//! Scenario results as a Markdown table.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -10,7 +10,7 @@ pub struct Finding {
     value: f64,
 }
 
-/// What one side came to in one trial, in the order of its happening.
+/// One side's results in one scenario, in order.
 #[derive(Clone, Debug, Default)]
 pub struct Findings(Vec<Finding>);
 
@@ -42,7 +42,7 @@ impl Findings {
     }
 }
 
-/// Renders what was found on each side under a trial's title; a figure that one side does not have is left out there.
+/// Renders each side's results under a scenario's title, omitting figures that a side lacks.
 pub fn render(title: &str, sides: &[(&'static str, Findings)]) -> String {
     let names: Vec<&str> = sides.iter().map(|(name, _)| *name).collect();
     let mut text = format!("\n| {title} | unit | {} |\n|---|---|{}\n", names.join(" | "), "---|".repeat(names.len()));
@@ -60,7 +60,7 @@ pub fn render(title: &str, sides: &[(&'static str, Findings)]) -> String {
     text
 }
 
-/// Three digits are as many as these figures are worth.
+/// These figures have at most three significant digits.
 fn shown(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),

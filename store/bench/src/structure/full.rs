@@ -1,7 +1,7 @@
-//! A store that reached its quota, from which everything is deleted and compacted: when does it take writes again?
+//! Fills a store to its quota, then deletes and compacts everything: when does it accept writes again?
 //!
-//! etcd counts the bytes of its file, which does not shrink, and keeps its alarm: somebody has to defragment every
-//! member and to disarm the alarm. Where writes do not come back by themselves, that is done here, and counted.
+//! etcd counts its file size, which does not shrink, and keeps its alarm until an operator defragments every member and
+//! disarms it. If writes do not resume automatically, the scenario does that and counts it.
 
 use std::time::{Duration, Instant};
 
@@ -17,21 +17,21 @@ use crate::{line::Method, members::Members};
 
 /// What is written is that many times the quota, so that it is reached.
 const QUOTAS: u64 = 3;
-/// Puts in a transaction: few, so that the last one that finds room fills most of it.
+/// Puts per transaction. Few, so that the store is filled close to its quota.
 const OPERATIONS: u64 = 16;
-/// Longest wait for writes to come back by themselves.
+/// Timeout for writes to resume automatically.
 const RETURN_LIMIT: Duration = Duration::from_secs(30);
 /// Pause between two tries.
 const TRY_PAUSE: Duration = Duration::from_millis(50);
 /// What its keys begin with.
 const PREFIX: &str = "full/";
-/// Above every one of them.
+/// The prefix's range end.
 const PREFIX_END: &str = "full0";
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// The quota is not reached, a request fails that has to be answered, or writes do not come back at all.
+/// If the quota is not reached, a required request fails, or writes never resume.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let members = side.start_with_quota(sizes.full_mb * 1_000_000).await?;
@@ -53,7 +53,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     if !is_writable_within(&members, RETURN_LIMIT).await? {
         let mut maintenance = MaintenanceClient::new(members.connect(0)?);
         maintenance.defragment(DefragmentRequest {}).await?;
-        // As `etcdctl alarm disarm` does it: what is raised, one after the other.
+        // Like `etcdctl alarm disarm`: each active alarm in turn.
         for raised in maintenance.alarm(AlarmRequest::default()).await?.into_inner().alarms {
             let action = AlarmAction::Deactivate.into();
             maintenance.alarm(AlarmRequest { action, member_id: raised.member_id, alarm: raised.alarm }).await?;
@@ -69,7 +69,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     Ok(found)
 }
 
-/// Whether a put is taken within the limit.
+/// Whether a put succeeds within the limit.
 async fn is_writable_within(members: &Members, limit: Duration) -> Result<bool> {
     let (started, mut line) = (Instant::now(), members.line(0)?);
     let put = PutRequest { key: "after".into(), value: Bytes::from_static(b"x"), ..Default::default() };

@@ -1,4 +1,4 @@
-//! Many leases that fall due at once; before that, the leader is killed, and their deadlines should survive.
+//! Many leases that expire at once. The leader is killed before that, and their deadlines should survive.
 
 use std::{
     sync::{
@@ -23,35 +23,35 @@ use crate::{
     members::{MEMBERS, Members},
 };
 
-/// Grants under way.
+/// Grants in flight.
 const CLIENTS: usize = 96;
 /// One lease in so many has a key.
 const LEASES_PER_KEY: u64 = 10;
-/// How fast leases are granted at least, for the moment when all of them fall due, in leases a second.
+/// The assumed minimum grant rate per second, used to choose the common expiry time.
 const GRANTS_PER_SECOND: u64 = 2_500;
-/// From the last grant, at that rate, until they fall due.
+/// The time from the last grant, at that rate, to the expiry.
 const LEEWAY: Duration = Duration::from_secs(90);
 /// A lease granted late still gets this TTL.
 const TTL_SECONDS_MIN: i64 = 30;
-/// Leases whose remaining time is asked around the change of leader.
+/// Leases whose remaining TTL is sampled around the leader change.
 const ASKED: u64 = 20;
-/// The change of leader waits for so long after the grants, so that remaining and granted time can be told apart.
+/// The delay between the grants and the leader change, so that remaining and granted TTL differ.
 const AGE: Duration = Duration::from_secs(35);
-/// Longest wait for the leases to be gone, once the first has fallen due. etcd revokes a thousand a second.
+/// Timeout for all leases to be revoked after the first expires. etcd revokes a thousand a second.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(600);
-/// Longest wait for the first to fall due.
+/// Timeout for the first expiry.
 const DUE_LIMIT: Duration = Duration::from_secs(900);
-/// Pause between two looks.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// What their keys begin with.
 const PREFIX: &str = "leased/";
-/// Above every one of them.
+/// The prefix's range end.
 const PREFIX_END: &str = "leased0";
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A request fails that is no steady put.
+/// If a request other than a background put fails.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(MEMBERS).await?;
@@ -77,7 +77,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     found.add("left of a lease before the change of leader", "s", before);
     found.add("added by the change of leader", "s", gained);
 
-    // Puts beside leases that are not due.
+    // The baseline: puts while no lease is expiring.
     members.wait_until_writable(leader).await?;
     let without = steady.watch(sizes.window()).await?;
     found.millis("write p99 before they are due", without.p99);
@@ -104,7 +104,7 @@ pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     Ok(found)
 }
 
-/// Grants leases that all fall due at about the same moment. Their ids count from 1.
+/// Grants leases that all expire at about the same time. Their IDs start at 1.
 async fn grant(members: &Members, leases: u64, due: Instant) -> Result<()> {
     let next = Arc::new(AtomicU64::new(1));
     let mut clients = Vec::new();
@@ -133,7 +133,7 @@ async fn grant(members: &Members, leases: u64, due: Instant) -> Result<()> {
     Ok(())
 }
 
-/// What is left of some leases, on average.
+/// The mean remaining TTL of a sample of leases.
 async fn left_seconds(members: &Members) -> Result<f64> {
     let mut client = LeaseClient::new(members.connect(members.leader().await?)?);
     let mut sum = 0;
@@ -156,7 +156,7 @@ async fn keys_are_there(members: &Members) -> Result<bool> {
     Ok(!answer.kvs.is_empty())
 }
 
-/// Waits until some lease has fallen due. etcd 3.7 does not say what is left of any while it is busy with those that are.
+/// Waits until a lease has expired. etcd 3.7 does not report any lease's TTL while it is revoking expired ones.
 async fn wait_until_due(members: &Members) -> Result<Instant> {
     let is_busy =
         |error: &anyhow::Error| error.downcast_ref::<Status>().is_some_and(|status| status.code() == Code::Unavailable);
@@ -171,7 +171,8 @@ async fn wait_until_due(members: &Members) -> Result<Instant> {
     bail!("no lease fell due within {DUE_LIMIT:?}")
 }
 
-/// Waits until the last key of a lease is gone; whether that was within the limit. Who does not answer has not got there.
+/// Waits until the last leased key is deleted, and returns whether that was within the limit. No response counts as not
+/// done.
 async fn wait_until_gone(members: &Members) -> Result<bool> {
     let started = Instant::now();
     while !matches!(keys_are_there(members).await, Ok(false)) {

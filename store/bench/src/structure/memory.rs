@@ -1,4 +1,4 @@
-//! The most memory that a process held while something went on.
+//! Samples a process's peak memory.
 
 use std::{fs, time::Duration};
 
@@ -6,26 +6,26 @@ use anyhow::Result;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks.
+/// The sampling interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// What was seen at most.
+/// The peak values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peak {
     /// Resident memory, in bytes.
     pub resident_bytes: u64,
-    /// Of that, what is the process's own and not pages of files, which the kernel could take back: etcd maps its file.
+    /// The anonymous part, without reclaimable file pages; etcd maps its database file.
     pub own_bytes: u64,
 }
 
-/// Looks at a process until it is asked.
+/// Samples a process until it is stopped.
 pub struct Sampler {
     stop: CancellationToken,
     looking: JoinHandle<Peak>,
 }
 
 impl Sampler {
-    /// Begins to look.
+    /// Starts sampling.
     pub fn start(pid: u32) -> Self {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -46,10 +46,10 @@ impl Sampler {
         Self { stop, looking }
     }
 
-    /// Ends looking.
+    /// Stops sampling.
     ///
     /// # Errors
-    /// The looking task panicked.
+    /// If the sampling task panicked.
     pub async fn end(self) -> Result<Peak> {
         self.stop.cancel();
         Ok(self.looking.await?)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_from_the_kernels_table() {
+    fn sizes_are_parsed_from_proc_status() {
         let status = "Name:\tetcd\nVmRSS:\t  123456 kB\nRssAnon:\t    456 kB\n";
         assert_eq!((bytes(status, "VmRSS:"), bytes(status, "RssAnon:")), (123_456 * 1_024, 456 * 1_024));
         assert_eq!(bytes(status, "RssFile:"), 0);

@@ -1,10 +1,9 @@
-//! What differs by structure, not by speed: what defragmentation, size, large lists, expiring leases, compaction, a
-//! member that was away, a full store, a leader that stalls, damaged files and a member that differs do to writes, memory
-//! and truth.
+//! Operational scenarios: the effect on writes, memory and correctness of defragmentation, data size, large lists,
+//! lease expiry, compaction, follower catch-up, a full store, a stalled leader, corrupt files and a divergent member.
 //!
-//! Each kind of trial has a cluster of its own on each side, one after the other, with steady puts meanwhile: they fall due
-//! at a fixed rate, and a put's latency counts from when it was due, so that a pause is seen in full by every put that
-//! it delays (a closed loop would send one put per client into it, and then wait).
+//! Each scenario gets its own cluster on each side, one after the other, with background puts. These are open-loop:
+//! they are scheduled at a fixed rate and latency counts from the scheduled time, which avoids coordinated omission (a
+//! closed loop would send one put per client into a stall and then wait).
 
 mod big_list;
 mod bulk;

@@ -1,4 +1,4 @@
-//! One member with more data than anybody would keep in memory.
+//! One member with a data set too large for memory.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,10 @@ use crate::{line::Method, load::histogram, members::Members};
 /// Clients that read keys at random, each one at a time.
 const READERS: u64 = 8;
 
-/// Runs the trial. etcd is loaded up to its quota only.
+/// Runs the scenario. etcd is loaded only up to its quota.
 ///
 /// # Errors
-/// A request fails that is no steady put, or a loaded key is not there.
+/// If a request other than a background put fails, or a loaded key is missing.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let mut members = side.start(1).await?;

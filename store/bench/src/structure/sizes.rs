@@ -1,10 +1,10 @@
-//! What to try, and how large.
+//! The scenarios and their sizes.
 
 use std::{num::NonZeroU64, time::Duration};
 
 use clap::{Args, ValueEnum};
 
-/// One kind of trial.
+/// One scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trial {
     /// Space that returns after a compaction, and writes during Defragment.
@@ -13,41 +13,41 @@ pub enum Trial {
     Scale,
     /// Memory while a large prefix is listed.
     BigList,
-    /// Many leases that fall due at once, and a change of leader before that.
+    /// Many leases that expire at once, after a leader change.
     Leases,
     /// Writes while a long history is compacted.
     Compaction,
-    /// Writes while a member that was away catches up.
+    /// Writes while a member that was down catches up.
     CatchUp,
-    /// Writes after a store that was full has room again.
+    /// Writes after a full store has space again.
     Full,
-    /// Writes and reads when the leader's disk stalls, and when the leader was paused. Takes root.
+    /// Writes and reads when the leader's disk stalls, and when the leader was paused. Requires root.
     Stall,
     /// Reads from a member whose files were altered while it was down.
     Damage,
-    /// Reads from a member whose data is not the others', though its files are sound.
+    /// Reads from a member whose data diverges although its files are valid.
     Differ,
 }
 
-/// Trials and their sizes.
+/// Scenarios and their sizes.
 #[derive(Clone, Debug, Args)]
 pub struct Sizes {
-    /// What differs by structure, instead of rows: which trials
+    /// Operational scenarios to run instead of the workloads
     #[arg(long, value_delimiter = ',')]
     pub structure: Vec<Trial>,
-    /// Every trial of what differs by structure
+    /// Run every operational scenario
     #[arg(long, conflicts_with = "structure")]
     pub all_structure: bool,
-    /// Steady puts a second beside each trial
+    /// Background puts per second during each scenario
     #[arg(long, default_value_t = 500)]
     pub steady_rate: u32,
-    /// Seconds of steady puts in each window that is compared
+    /// Seconds in each measurement window
     #[arg(long, default_value_t = 15)]
     pub window_seconds: u64,
     /// Keys that are overwritten before Defragment, in MB (10^6 bytes of values)
     #[arg(long, default_value_t = 500)]
     pub defragment_mb: u64,
-    /// What one member is loaded with, in GB (10^9 bytes of values); etcd ends at its quota
+    /// Data loaded into one member, in GB (10^9 bytes of values); etcd stops at its quota
     #[arg(long, default_value_t = 2.0)]
     pub scale_gb: f64,
     /// Bytes of a value where data is loaded
@@ -62,22 +62,22 @@ pub struct Sizes {
     /// Compactions, each after a window without one
     #[arg(long, default_value = "7")]
     pub compactions: NonZeroU64,
-    /// Old versions that each of them removes; with too few, it is over long before its window
+    /// Old versions removed per compaction; with too few, it finishes long before its window ends
     #[arg(long, default_value_t = 25_000)]
     pub history_versions: u64,
-    /// Compactions are answered when their versions are gone, as with `etcdctl compact --physical`; kube-apiserver does not wait for that
+    /// Wait until compacted versions are removed, like `etcdctl compact --physical`; kube-apiserver does not wait
     #[arg(long)]
     pub physical: bool,
     /// The quota that is filled, in MB (10^6 bytes)
     #[arg(long, default_value_t = 100)]
     pub full_mb: u64,
-    /// What is written while a member is away, in MB (10^6 bytes of values)
+    /// Data written while a member is down, in MB (10^6 bytes of values)
     #[arg(long, default_value_t = 500)]
     pub behind_mb: u64,
 }
 
 impl Sizes {
-    /// What is to be tried; nothing if rows are to be measured.
+    /// The scenarios to run; empty if workloads are measured.
     pub fn trials(&self) -> &[Trial] {
         if self.all_structure { Trial::value_variants() } else { &self.structure }
     }

@@ -1,7 +1,7 @@
-//! A leader whose disk no longer answers, and a leader that was paused and goes on.
+//! A leader whose disk stalls, and a leader that is paused and resumed.
 //!
-//! The first should step down, so that writes go on elsewhere. The second believes for a moment that it still leads,
-//! and may not answer a linearizable read from what it knows.
+//! The first should step down so that writes continue. The second briefly believes that it is still leader, and must
+//! not serve a linearizable read from its local state.
 
 use std::time::{Duration, Instant};
 
@@ -18,25 +18,25 @@ use crate::{
     members::{MEMBERS, Members},
 };
 
-/// The disk does not answer for so long.
+/// The duration of the disk stall.
 const STALL: Duration = Duration::from_secs(10);
 /// How often a leader is paused.
 const PAUSES: usize = 5;
 /// Reads that wait for a paused leader, each on a connection of its own.
 const READERS: usize = 64;
-/// Another member takes a write within this time.
+/// Timeout for another member to accept a write.
 const TAKEOVER_LIMIT: Duration = Duration::from_secs(30);
-/// A request without an answer for so long is left alone.
+/// The request timeout.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Pause between two tries.
 const TRY_PAUSE: Duration = Duration::from_millis(20);
 /// What is written while the leader is paused, and read from it.
 const KEY: &str = "paused";
 
-/// Runs the trial.
+/// Runs the scenario.
 ///
 /// # Errors
-/// A disk cannot be mounted, or nobody takes over from a paused leader.
+/// If a disk cannot be mounted, or no member takes over from a paused leader.
 pub async fn run(side: &Side<'_>, sizes: &Sizes) -> Result<Findings> {
     let mut found = Findings::default();
     let members = side.start_with_disks().await?;
@@ -81,14 +81,15 @@ fn value_of(round: usize) -> Bytes {
     format!("after pause {round}").into()
 }
 
-/// Pauses the leader, writes elsewhere, then sends reads to the paused one and lets it go on. What it answered.
+/// Pauses the leader, writes through another member, sends reads to the paused one and resumes it. Returns its
+/// responses.
 async fn read_from_paused_leader(members: &Members, round: usize) -> Result<Vec<Bytes>> {
     for number in 0..MEMBERS {
         members.wait_until_writable(number).await?;
     }
     let leader = members.leader().await?;
     let mut readers = (0..READERS).map(|_| members.line(leader)).collect::<Result<Vec<Line>>>()?;
-    // A connection cannot be made to a process that stands still.
+    // A stopped process cannot complete a handshake.
     try_join_all(readers.iter_mut().map(read)).await?;
     members.pause(leader)?;
     write_elsewhere(members, leader, round).await?;
@@ -100,7 +101,7 @@ async fn read_from_paused_leader(members: &Members, round: usize) -> Result<Vec<
     };
     let (answers, resumed) = tokio::join!(reads, resume);
     resumed?;
-    // Who refuses, or is not heard, has not lied.
+    // An error or a timeout is not a stale read.
     Ok(answers.into_iter().flatten().flatten().collect())
 }
 

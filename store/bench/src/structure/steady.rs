@@ -1,4 +1,4 @@
-//! Puts that fall due at a fixed rate, and what became of them in a window of time.
+//! Open-loop background puts at a fixed rate, and their latency per time window.
 
 use std::{
     ops::Range,
@@ -20,20 +20,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{load::histogram, members::Members, session::Session};
 
-/// Puts under way at most: a second's worth of the usual rate, so that they go on through the other members while one stands
-/// still.
+/// The maximum puts in flight: one second at the usual rate, so that they continue through other members while one is
+/// stalled.
 const WRITERS: usize = 512;
 /// Connections to each member.
 const LINES_PER_MEMBER: usize = 4;
-/// A put without an answer for so long counts as failed.
+/// A put that takes this long counts as failed.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A writer whose put failed rests for so long, so that a dead member's writers do not take all that falls due.
+/// Backoff after a failed put, so that a dead member's writers do not consume the whole schedule.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait, at the end of a window, for the puts in it.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 
-/// When which put falls due.
+/// The schedule of the puts.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     started: Instant,
@@ -46,7 +46,7 @@ impl Schedule {
         self.started + Duration::from_secs_f64(ticket as f64 / f64::from(self.rate))
     }
 
-    /// How many puts fall due before a moment.
+    /// The number of puts scheduled before a time.
     fn due_before(&self, moment: Instant) -> u64 {
         (moment.saturating_duration_since(self.started).as_secs_f64() * f64::from(self.rate)).ceil() as u64
     }
@@ -61,7 +61,7 @@ struct Written {
     is_acknowledged: bool,
 }
 
-/// Writers under way; they end when this is dropped.
+/// Running writers; dropping this stops them.
 pub struct Steady {
     schedule: Schedule,
     stop: CancellationToken,
@@ -70,30 +70,30 @@ pub struct Steady {
     seen: Vec<Written>,
 }
 
-/// What puts came to that fell due in a window.
+/// Statistics of the puts scheduled in a window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// Puts with an answer.
+    /// Acknowledged puts.
     pub acknowledged: u64,
-    /// Puts that were refused or not answered within [`ANSWER_LIMIT`].
+    /// Puts that failed or took longer than [`ANSWER_LIMIT`].
     pub failed: u64,
-    /// Half of the puts took at most so long.
+    /// The median latency.
     pub p50: Duration,
-    /// All but one in a hundred took at most so long.
+    /// The 99th percentile latency.
     pub p99: Duration,
-    /// The same within one second, in the median of seconds: a disk that stands still once, as virtual ones do, is in `p99` and not in this.
+    /// The median of the per-second p99. A single disk stall, common on virtual disks, affects `p99` but not this.
     pub p99_of_seconds: Duration,
-    /// The longest.
+    /// The maximum latency.
     pub longest: Duration,
-    /// The longest time in the window without an answer to any put.
+    /// The longest time in the window without an acknowledged put.
     pub gap: Duration,
 }
 
 impl Steady {
-    /// Begins to write through these members in turn, `rate` puts a second together.
+    /// Starts writing through these members round-robin, at `rate` puts a second in total.
     ///
     /// # Errors
-    /// There is no member, or no rate.
+    /// If there is no member or the rate is zero.
     pub fn start(members: &Members, through: &[usize], rate: u32) -> Result<Self> {
         if through.is_empty() || rate == 0 {
             bail!("steady puts need a member and a rate");
@@ -115,7 +115,7 @@ impl Steady {
         Ok(Self { schedule, stop, writers, receiver, seen: Vec::new() })
     }
 
-    /// Waits for `duration` and says what fell due in it.
+    /// Waits for `duration` and returns the statistics of that window.
     ///
     /// # Errors
     /// As [`Steady::window`].
@@ -125,11 +125,11 @@ impl Steady {
         self.window(from, Instant::now()).await
     }
 
-    /// What became of the puts that fell due between two moments, both of them past. Waits until all of them have ended;
-    /// what has not after [`DRAIN_LIMIT`] counts as failed.
+    /// The statistics of the puts scheduled between two past times. Waits for all of them; those unfinished after
+    /// [`DRAIN_LIMIT`] count as failed.
     ///
     /// # Errors
-    /// Nothing fell due.
+    /// If no put was scheduled.
     pub async fn window(&mut self, from: Instant, until: Instant) -> Result<Window> {
         let (first, end) = (self.schedule.due_before(from), self.schedule.due_before(until));
         let limit = tokio::time::Instant::now() + DRAIN_LIMIT;
@@ -189,7 +189,7 @@ async fn write(
     }
 }
 
-/// Judges the puts with these tickets, which fell due between `from` and `until`.
+/// Summarizes the puts with these tickets, which were scheduled between `from` and `until`.
 fn window(seen: &[Written], tickets: Range<u64>, from: Instant, until: Instant) -> Result<Window> {
     let mut due: Vec<&Written> =
         seen.iter().filter(|written| tickets.contains(&written.ticket) && written.is_acknowledged).collect();
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_second_with_a_pause_does_not_change_what_seconds_are_like() {
+    fn one_stall_does_not_change_the_median_per_second_p99() {
         let from = Instant::now();
         let seen: Vec<Written> = (0..5_000)
             .map(|ticket| {
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_counts_for_every_put_that_fell_due_in_it_and_a_lost_put_counts_as_failed() {
+    fn stall_delays_every_put_scheduled_in_it_and_a_lost_put_counts_as_failed() {
         let started = Instant::now();
         let schedule = Schedule { started, rate: 1_000 };
         let at = |millis| started + Duration::from_millis(millis);

@@ -1,4 +1,4 @@
-//! Every trial on every side, in turn.
+//! Runs every scenario on every side.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,8 +16,8 @@ use super::{
 };
 use crate::members::{MEMBERS, Members, Shape};
 
-/// The largest quota that etcd recommends (etcd `server/storage/quota.go`, `MaxQuotaBytes`); with its default of 2 GiB it
-/// would not get through some of the trials. Xebec has none.
+/// The largest quota that etcd recommends (etcd `server/storage/quota.go`, `MaxQuotaBytes`); its default of 2 GiB is
+/// too small for some scenarios. Xebec has no default quota.
 const ETCD_QUOTA_BYTES: u64 = 8 << 30;
 
 /// One side.
@@ -44,7 +44,7 @@ impl Side<'_> {
         self.start_shaped(Shape { members: MEMBERS, flags: self.roomy(), own_disks: true }).await
     }
 
-    /// Starts one member that takes so many bytes.
+    /// Starts one member with the given quota.
     ///
     /// # Errors
     /// As [`Members::start_shaped`].
@@ -57,7 +57,7 @@ impl Side<'_> {
         Members::start_shaped(self.binary, self.dir, shape).await
     }
 
-    /// Flags for as much room as there may be.
+    /// Flags for the largest quota.
     fn roomy(&self) -> Vec<String> {
         match self.name {
             "etcd" => vec![format!("--quota-backend-bytes={ETCD_QUOTA_BYTES}")],
@@ -66,10 +66,10 @@ impl Side<'_> {
     }
 }
 
-/// Tries what `sizes` names on every side, with progress on stderr, and prints a table after each trial.
+/// Runs the scenarios in `sizes` on every side, with progress on stderr, and prints a table after each.
 ///
 /// # Errors
-/// A member does not start, or something other than what is measured fails.
+/// If a member does not start, or something other than what is measured fails.
 pub async fn measure(sides: &[(&'static str, PathBuf)], dir: &Path, sizes: &Sizes) -> Result<()> {
     for trial in sizes.trials() {
         let mut found = Vec::new();
