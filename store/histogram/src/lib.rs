@@ -1,18 +1,18 @@
-//! The histogram that openraft counts its batches with, small.
+//! A small replacement for the histogram that openraft uses for batch sizes (ADR 0027).
 //!
-//! The crate `base2histogram` makes tables for sixteen scales when the first histogram is made, of which openraft uses the
-//! smallest: 28 MB in every member of the store, a fifth of what it held under load. `[patch.crates-io]` in the workspace's
-//! manifest puts this in its place, with as much of its interface as openraft calls. Nobody here reads these histograms:
-//! openraft shows them only with its feature `runtime-stats`.
+//! The crate `base2histogram` builds tables for sixteen scales on first use, although openraft uses only the smallest.
+//! That is 28 MB in every store member, a fifth of its memory under load. `[patch.crates-io]` in the workspace manifest
+//! substitutes this crate, which has only the API that openraft calls. Nothing reads these histograms: openraft exposes
+//! them only with its `runtime-stats` feature.
 
 #![forbid(unsafe_code)]
 
 use std::{fmt, marker::PhantomData};
 
-/// Buckets: for zero, and for every position that a number's highest bit can have.
+/// One bucket for zero and one for each position of the highest set bit.
 const BUCKETS: usize = u64::BITS as usize + 1;
 
-/// Counts values by their highest bit. `T` is what other implementations keep beside periods; here there are none.
+/// Counts values by their highest set bit. `T` is the original crate's per-slot data and is unused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Vec<u64>,
@@ -26,7 +26,7 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// Without values.
+    /// An empty histogram.
     #[must_use]
     pub fn new() -> Self {
         Self { counts: vec![0; BUCKETS], periods: PhantomData }
@@ -37,18 +37,18 @@ impl<T> Histogram<T> {
         self.record_n(value, 1);
     }
 
-    /// Counts a value so many times.
+    /// Counts a value `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         self.counts[(u64::BITS - value.leading_zeros()) as usize] += count;
     }
 
-    /// How many values there are.
+    /// The number of recorded values.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// The least value of the bucket below which, or in which, this share of all values lies; 0 if there are none.
+    /// The lower bound of the bucket that contains this quantile; 0 if the histogram is empty.
     #[must_use]
     pub fn percentile(&self, share: f64) -> u64 {
         let wanted = (self.total() as f64 * share).ceil().max(1.0) as u64;
@@ -102,25 +102,25 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms below each other, a line each.
+/// Prints histograms, one per line.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart(Vec<(String, PercentileStats)>);
 
 impl AsciiChart {
-    /// Without histograms.
+    /// An empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more.
+    /// Adds a histogram.
     #[must_use]
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
         self.0.push((name.into(), histogram.percentile_stats()));
         self
     }
 
-    /// The same: there is one way to show it.
+    /// No effect: there is only one format.
     #[must_use]
     pub fn detailed(self) -> Self {
         self

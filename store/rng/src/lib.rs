@@ -1,20 +1,20 @@
-//! Randomness from a seed, for simulations and fuzzing: nothing that runs for real throws these dice.
+//! A seeded random number generator for simulation and fuzzing. Not for production use.
 
 #![forbid(unsafe_code)]
 
-/// A small generator (SplitMix64, Steele, Lea and Flood 2014). Equal seeds give equal sequences for ever, which no
-/// library's default generator promises.
+/// A small generator (SplitMix64; Steele, Lea and Flood 2014). A seed always gives the same sequence, which libraries'
+/// default generators do not guarantee across versions.
 #[derive(Debug, Clone)]
 pub struct SeededRng(u64);
 
 impl SeededRng {
-    /// From a seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// An independent generator, so that one part's throws do not shift another's.
+    /// An independent generator, so that one component's draws do not shift another's.
     pub fn split(&mut self) -> Self {
         Self(self.next())
     }
@@ -39,32 +39,32 @@ impl SeededRng {
         self.within(0, count as u64) as usize
     }
 
-    /// True in `percent` of a hundred cases.
+    /// True with a probability of `percent` in 100.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.within(0, 100) < percent
     }
 
-    /// True in `count` of a million cases.
+    /// True with a probability of `count` in a million.
     pub fn per_million(&mut self, count: u64) -> bool {
         self.within(0, 1_000_000) < count
     }
 
-    /// True once in `count` times.
+    /// True with a probability of 1 in `count`.
     pub fn one_in(&mut self, count: usize) -> bool {
         self.below(count) == 0
     }
 
-    /// One of these, which are not none.
+    /// A random element of a non-empty slice.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         &choices[self.below(choices.len())]
     }
 
-    /// One of these words, which are not none.
+    /// A random word from a non-empty slice.
     pub fn word<'a>(&mut self, words: &[&'a [u8]]) -> &'a [u8] {
         words[self.below(words.len())]
     }
 
-    /// Puts them into another order.
+    /// Shuffles the items.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));

@@ -1,9 +1,9 @@
-//! A connection whose writes go out together.
+//! Write coalescing for HTTP/2 connections.
 //!
-//! HTTP/2 flushes whatever one task has written: the head of an answer, then its end; the head of a call between members, then its
-//! body; and the answers that one commit brings to several streams of a connection, one by one. Each is a system call here and
-//! wakes up the other side. So a flush waits until the tasks that are ready have had their turn, and takes along what they wrote:
-//! microseconds, and never longer than there is work. A leader under puts makes a third fewer writes.
+//! HTTP/2 flushes after each task's write: a response's headers and then its trailers, a peer call's headers and then
+//! its body, and each of the responses that one commit produces on a connection. Every flush is a system call and wakes
+//! the peer. Here a flush first yields to the tasks that are already runnable and includes what they write. That takes
+//! microseconds and adds no delay when idle. A leader under puts makes a third fewer write calls.
 
 #![forbid(unsafe_code)]
 
@@ -24,22 +24,22 @@ use tokio::{
     task::yield_now,
 };
 
-/// Bytes that wait at most.
+/// The buffer size limit.
 const BUFFER_BYTES_MAX: usize = 16 << 10;
-/// What is so long is not copied to wait, but goes out at once, behind what does.
+/// Writes of this size are not buffered but sent immediately, after the buffered bytes.
 const WRITE_THROUGH_BYTES_MIN: usize = 4 << 10;
 
-/// A stream whose flushes wait for the tasks that are ready; see the crate's documentation.
+/// A stream whose flushes first yield to runnable tasks; see the crate documentation.
 pub struct CoalescingStream<S> {
     stream: S,
     buffer: BytesMut,
-    /// Whom a flush waits for.
+    /// The tasks that a pending flush waits for.
     ready_tasks: Option<Arc<ReadyTasks>>,
 }
 
-/// The tasks that were ready when a flush was asked for.
+/// The tasks that were runnable when a flush was requested.
 ///
-/// Whoever writes to the connection wakes it up, too: that it is polled again does not mean that they are through.
+/// Any write also wakes the connection, so being polled again does not mean that they have all run.
 #[derive(Default)]
 struct ReadyTasks {
     have_run: AtomicBool,
@@ -54,11 +54,11 @@ impl Wake for ReadyTasks {
 }
 
 impl ReadyTasks {
-    /// Gives them their turn.
+    /// Yields to them.
     fn begin() -> Arc<Self> {
         let ready_tasks = Arc::new(Self::default());
         let waker = Waker::from(ready_tasks.clone());
-        // It is asked once, and need not be kept: the runtime has the waker.
+        // One poll is enough: the runtime keeps the waker.
         if pin!(yield_now()).poll(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
         }
@@ -72,7 +72,7 @@ impl ReadyTasks {
 }
 
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
-    /// Gathers what is written to `stream`. Reads pass through.
+    /// Coalesces writes to `stream`. Reads pass through.
     pub fn new(stream: S) -> Self {
         Self { stream, buffer: BytesMut::new(), ready_tasks: None }
     }
@@ -118,7 +118,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         }
     }
 
-    /// HTTP/2 then puts short frames together itself. Otherwise it flushes after each that has more than 256 bytes, as events have.
+    /// HTTP/2 then batches short frames itself. Otherwise it flushes after every frame over 256 bytes, which includes
+    /// watch events.
     fn is_write_vectored(&self) -> bool {
         false
     }
@@ -154,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    /// Notes how long each write was, and takes no more than so many bytes at once.
+    /// Records the length of each write and limits the bytes accepted per call.
     #[derive(Clone)]
     struct Noted {
         writes: Arc<Mutex<Vec<usize>>>,
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_other_tasks_write_meanwhile_goes_out_with_a_flush() {
+    async fn flush_includes_concurrent_writes_of_other_tasks() {
         let noted = Noted::new(usize::MAX);
         let connection = Arc::new(Mutex::new(CoalescingStream::new(noted.clone())));
         let write = |bytes: &'static [u8]| {
@@ -199,12 +200,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_writes_while_a_flush_waits_does_not_end_it() {
+    async fn write_during_a_pending_flush_does_not_complete_it() {
         let noted = Noted::new(usize::MAX);
         let mut connection = CoalescingStream::new(noted.clone());
         for part in [b"first", b"other", b"third"] {
             connection.write_all(part).await.unwrap();
-            // What is written wakes the connection's task, which flushes again.
+            // A write wakes the connection's task, which flushes again.
             assert!(connection.flush().now_or_never().is_none());
         }
         connection.flush().await.unwrap();
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everything_arrives_in_order_and_what_is_long_is_not_copied() {
+    async fn bytes_arrive_in_order_and_long_writes_are_not_copied() {
         let noted = Noted::new(10_000);
         let mut connection = CoalescingStream::new(noted.clone());
         connection.write_all(&[1; 20]).await.unwrap();
