@@ -1,9 +1,9 @@
 //! The wire contracts of Xebec, compiled from the `.proto` files of this crate: messages, gRPC clients and servers.
 //!
 //! Modules follow the packages: [`etcdserverpb`], [`mvccpb`], [`authpb`], [`v3lockpb`] and [`v3electionpb`] are etcd's v3
-//! API, [`grpc`] the standard health protocol, [`xebec`] (`xebec::peer::v1`) what store members say to each other. A new
-//! `.proto` file under `proto/` appears here by itself, under its package's name. Beside them stands [`was_not_sent`], which all who
-//! repeat calls ask.
+//! API, [`grpc`] the standard health protocol, [`xebec`] (`xebec::peer::v1`) the store's peer protocol. A new
+//! `.proto` file under `proto/` appears here automatically, under its package's name. [`was_not_sent`] tells whether a
+//! failed call is safe to retry.
 
 #![forbid(unsafe_code)]
 
@@ -18,5 +18,5 @@ mod generated {
 
 pub use generated::*;
 
-/// The descriptors of all of it, an encoded `google.protobuf.FileDescriptorSet`: for what works by reflection.
+/// All descriptors as an encoded `google.protobuf.FileDescriptorSet`, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -1,9 +1,9 @@
-//! What a failed call of any of these contracts tells about its fate.
+//! Detects failed calls that were never sent.
 
 use tonic::Status;
 
-/// Whether the request of a failed call surely never left, because there was not even a connection. Everything else may
-/// have been done.
+/// Whether the request of a failed call was definitely not sent, because there was no connection. Any other failed
+/// call may have taken effect.
 pub fn was_not_sent(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
