@@ -266,7 +266,7 @@ fn create(database_dir: &Path, options: &Options) -> Result<Database, DiskError>
 
 /// RocksDB sometimes blames the manifest, which was already verified, for an unreadable table. The culprit is a table
 /// without a recorded checksum, since the others were verified too.
-fn add_suspect_files(error: DiskError, dir: &Path, vouched: &Tables) -> DiskError {
+fn add_suspect_files(error: DiskError, dir: &Path, recorded: &Tables) -> DiskError {
     let is_manifest =
         |file: &Path| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("MANIFEST-"));
     match error {
@@ -274,7 +274,7 @@ fn add_suspect_files(error: DiskError, dir: &Path, vouched: &Tables) -> DiskErro
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
             let mut suspects: Vec<_> =
-                names.filter(|name| name.ends_with(".sst") && !vouched.contains_key(name)).collect();
+                names.filter(|name| name.ends_with(".sst") && !recorded.contains_key(name)).collect();
             suspects.sort();
             match &suspects[..] {
                 [] => DiskError::corrupt(file, None, reason),

@@ -45,15 +45,15 @@ pub(crate) fn check(database: &Path, recorded: &(String, u64)) -> Result<(), Dis
     }
     let bytes = read(&path)?;
     let found = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-    let vouched = if name == *recorded_name { *recorded_bytes } else { 0 };
-    if found < vouched {
-        return Err(DiskError::corrupt(&path, Some(found), format!("truncated: expected {vouched} bytes")));
+    let durable_bytes = if name == *recorded_name { *recorded_bytes } else { 0 };
+    if found < durable_bytes {
+        return Err(DiskError::corrupt(&path, Some(found), format!("truncated: expected {durable_bytes} bytes")));
     }
-    check_records(&path, &bytes, vouched)
+    check_records(&path, &bytes, durable_bytes)
 }
 
 /// Verifies the records. Only the last may be torn, and only if it lies beyond the size recorded in the marker.
-fn check_records(path: &Path, bytes: &[u8], vouched: u64) -> Result<(), DiskError> {
+fn check_records(path: &Path, bytes: &[u8], durable_bytes: u64) -> Result<(), DiskError> {
     for (index, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
         let mut at = 0;
         // Less than a header at the end of a block is padding.
@@ -66,7 +66,7 @@ fn check_records(path: &Path, bytes: &[u8], vouched: u64) -> Result<(), DiskErro
                 break;
             }
             let Some(payload) = block.get(at + HEADER_BYTES..at + HEADER_BYTES + length) else {
-                let is_torn_tail = (index + 1) * BLOCK_BYTES >= bytes.len() && offset >= vouched;
+                let is_torn_tail = (index + 1) * BLOCK_BYTES >= bytes.len() && offset >= durable_bytes;
                 if is_torn_tail {
                     return Ok(());
                 }

@@ -69,8 +69,8 @@ impl Segment {
         if last {
             // After a failed sync the kernel marks unwritten pages clean, and the next sync skips them. So everything
             // after the last record's `synced` offset is rewritten before it is relied on.
-            let vouched = offsets.last().and_then(|at| record::header(&bytes[*at as usize..]));
-            let from = vouched.map_or(0, |header| header.synced as usize).min(end);
+            let last_header = offsets.last().and_then(|at| record::header(&bytes[*at as usize..]));
+            let from = last_header.map_or(0, |header| header.synced as usize).min(end);
             file.write_all_at(&bytes[from..end], from as u64).map_err(LogError::io(path))?;
         }
         Ok(Some(Self { path: path.to_path_buf(), file, first_index, offsets, size_bytes: end as u64 }))

@@ -21,13 +21,13 @@ fn everything(keyspace: &Keyspace) -> RangeHashes {
 /// The whole state in ranges of a few records.
 fn in_pieces(keyspace: &Keyspace) -> Vec<HashRange> {
     let view = keyspace.view();
-    let (mut stretches, mut from) = (Vec::new(), ScanCursor::default());
+    let (mut ranges, mut from) = (Vec::new(), ScanCursor::default());
     loop {
         let hash_range = view.hash_range(from, 300, || {}).unwrap();
-        stretches.push(hash_range.clone());
+        ranges.push(hash_range.clone());
         match hash_range.to {
             Some(to) => from = to,
-            None => return stretches,
+            None => return ranges,
         }
     }
 }

@@ -92,7 +92,7 @@ pub enum RestoreError {
     },
     /// Writing the identity file or linking the log failed.
     #[error(transparent)]
-    Start(#[from] crate::StartError),
+    Start(#[from] crate::error::StartError),
 }
 
 impl RestoredDataDir {

@@ -32,12 +32,12 @@ enum Subject {
     /// Locks and elections.
     Queues,
     /// Maintenance and members.
-    Upkeep,
+    Maintenance,
     /// Authentication.
     Users,
 }
 
-const SUBJECTS: [Subject; 4] = [Subject::Keys, Subject::Queues, Subject::Upkeep, Subject::Users];
+const SUBJECTS: [Subject; 4] = [Subject::Keys, Subject::Queues, Subject::Maintenance, Subject::Users];
 const ALARMS: [AlarmType; 2] = [AlarmType::Nospace, AlarmType::Corrupt];
 /// The percentage of steps on the subject.
 const SUBJECT_PERCENT: usize = 45;
@@ -79,7 +79,7 @@ impl Generator {
         // Most sequences begin with keys to find, and with what their subject needs.
         let mut begun: Vec<(usize, Step)> = (0..filled).map(|_| (0, Step::Put(self.put()))).collect();
         match self.subject {
-            Subject::Keys | Subject::Upkeep => {}
+            Subject::Keys | Subject::Maintenance => {}
             Subject::Queues => begun.extend(queues::opening()),
             Subject::Users => begun.extend(users::opening()),
         }
@@ -97,7 +97,7 @@ impl Generator {
         let is_own = self.random.percent(SUBJECT_PERCENT);
         match self.subject {
             Subject::Queues if is_own => (client, self.queue_step()),
-            Subject::Upkeep if is_own => (client, self.upkeep_step()),
+            Subject::Maintenance if is_own => (client, self.upkeep_step()),
             Subject::Users if is_own => self.user_step(),
             Subject::Users => {
                 let step = self.step();
@@ -256,7 +256,7 @@ impl Generator {
 
     fn guarded_txn(&mut self) -> TxnRequest {
         // etcd does not count the puts of nested transactions and accepts them under NOSPACE (`quota.go`, `costTxn`).
-        let is_short = self.subject == Subject::Upkeep && self.alarm == AlarmType::Nospace;
+        let is_short = self.subject == Subject::Maintenance && self.alarm == AlarmType::Nospace;
         let mut txn = self.txn(if is_short { 0 } else { 3 });
         if has_delete_from_key(&txn) {
             tame(&mut txn, self.with_overlaps);
@@ -266,7 +266,7 @@ impl Generator {
 
     fn compaction(&mut self) -> CompactionRequest {
         // Before its versions are gone, a compaction shows in the hash of a store without keys (`hash.go`, `kvHasher`).
-        let physical = self.subject == Subject::Upkeep || self.random.percent(50);
+        let physical = self.subject == Subject::Maintenance || self.random.percent(50);
         CompactionRequest { revision: self.revision_or_none(95), physical }
     }
 
