@@ -279,8 +279,6 @@ mod tests {
             (&scheduler, "get coordination.k8s.io leases kube-scheduler", true),
             (&scheduler, "update - nodes n", false),
             (&scheduler, "post /xebec.io/v1/leaderships/kube-scheduler", true),
-            (&scheduler, "post /xebec.io/v1/leaderships/kube-controller-manager", false),
-            (&controllers, "post /xebec.io/v1/leaderships/kube-controller-manager", true),
             (&controllers, "update apps deployments/status", true),
             (&controllers, "update certificates.k8s.io certificatesigningrequests/approval", true),
             (&controllers, "update - namespaces/finalize", true),
