@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, meta, resource};
 
 use super::columns::Column;
+use super::conversion::ConversionWebhook;
 use super::kind::{Kind, ScalePaths};
 use super::schema::Schema;
 use crate::subresource;
@@ -62,26 +63,20 @@ impl Definition {
         let schemas: Vec<Option<Arc<Schema>>> = versions.iter().map(schema).collect();
         let named = |name: &str| versions.iter().position(|version| meta::str_at(version, &["name"]) == name);
         let stored_schema = named(storage_version).and_then(|at| schemas[at].clone());
+        let webhook = ConversionWebhook::of_crd(definition, &schemas).map(Arc::new);
         let mut read = Self::default();
         for (version, schema) in versions.iter().zip(schemas) {
-            let kind = Arc::new(Kind { schema, stored_schema: stored_schema.clone(), ..kind(definition, version) });
+            let (stored_schema, conversion_webhook) = (stored_schema.clone(), webhook.clone());
+            let kind = Arc::new(Kind { schema, stored_schema, conversion_webhook, ..kind(definition, version) });
             if kind.gvk.version == storage_version {
                 read.stored = Some(Arc::clone(&kind));
             }
-            if meta::bool_at(version, &["served"]) && needs_no_webhook(definition, &kind.gvk.version) {
+            if meta::bool_at(version, &["served"]) {
                 read.kinds.push(kind);
             }
         }
         read
     }
-}
-
-/// Whether all objects are stored in this version, or can be read in it by changing their `apiVersion`. A definition whose objects are
-/// converted by webhook, which nobody here would ask, may have been there when a cluster was taken over.
-fn needs_no_webhook(definition: &Value, version: &str) -> bool {
-    let strategy = meta::str_at(definition, &["spec", "conversion", "strategy"]);
-    strategy != "Webhook"
-        || meta::list_at(definition, &["status", "storedVersions"]).iter().all(|stored| stored == version)
 }
 
 /// A version without its schemas.
@@ -113,6 +108,7 @@ fn kind(definition: &Value, version: &Value) -> Kind {
         is_terminating: meta::deletion_timestamp(definition).is_some(),
         schema: None,
         stored_schema: None,
+        conversion_webhook: None,
         preserves_unknown: meta::bool_at(definition, &["spec", "preserveUnknownFields"]),
     }
 }
@@ -161,12 +157,7 @@ mod tests {
         assert_eq!((stored.selectable.as_slice(), stored.namespaced), (&["spec.color".to_owned()][..], false));
         assert_eq!(stored.short_names, ["wd"]);
         definition["spec"]["conversion"] = json!({"strategy": "Webhook"});
-        definition["status"]["storedVersions"] = json!(["v1"]);
-        let served = |definition: &Value| -> Vec<String> {
-            Definition::parse(definition).kinds.iter().map(|kind| kind.gvk.version.clone()).collect()
-        };
-        assert_eq!(served(&definition), ["v1"], "only what needs no conversion");
-        definition["status"]["storedVersions"] = json!(["v1beta1", "v1"]);
-        assert!(served(&definition).is_empty());
+        let kinds = Definition::parse(&definition).kinds;
+        assert_eq!(kinds.iter().filter(|kind| kind.conversion_webhook().is_some()).count(), 2);
     }
 }

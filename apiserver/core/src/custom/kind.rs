@@ -8,6 +8,7 @@ use xebec_api::field::{Error, ErrorType, Path};
 use xebec_api::{GroupVersionKind, meta};
 
 use super::columns::Column;
+use super::conversion::ConversionWebhook;
 use super::pruning::{self, Unknown, prune};
 use super::schema::Schema;
 use super::{conform, lists, metadata, rules};
@@ -64,9 +65,15 @@ pub struct Kind {
     pub(super) stored_schema: Option<Arc<Schema>>,
     /// `spec.preserveUnknownFields`, which definitions from before v1 may still have.
     pub(super) preserves_unknown: bool,
+    pub(super) conversion_webhook: Option<Arc<ConversionWebhook>>,
 }
 
 impl Kind {
+    /// The webhook that converts between the CRD's versions; `None`: they differ only in `apiVersion` and schema.
+    pub fn conversion_webhook(&self) -> Option<&Arc<ConversionWebhook>> {
+        self.conversion_webhook.as_ref()
+    }
+
     /// The schema of its objects; `None`: anything goes.
     pub fn schema(&self) -> Option<&Schema> {
         self.schema.as_deref()

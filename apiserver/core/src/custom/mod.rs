@@ -7,6 +7,7 @@
 
 mod columns;
 mod conform;
+mod conversion;
 mod cost;
 mod definition;
 mod formats;
@@ -22,11 +23,13 @@ mod schema;
 pub(crate) mod warnings;
 
 pub use columns::Column;
+pub use conversion::{ConversionReview, ConversionWebhook};
 pub use definition::{CLEANUP, Definition, condition, is_true, storage_version};
 pub use kind::{Kind, ScalePaths};
 pub use schema::{Additional, ListType, Schema};
 
 pub(crate) use conform::check;
+pub(crate) use conversion::REVIEW_VERSIONS;
 pub(crate) use cost::Cardinality;
 pub(crate) use definition::set_condition;
 pub(crate) use formats::holds as has_format;

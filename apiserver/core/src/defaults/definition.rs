@@ -16,6 +16,10 @@ pub fn custom_resource_definition(definition: &mut Value) {
     if definition["spec"].is_object() && definition["spec"].get("conversion").is_none_or(Value::is_null) {
         definition["spec"]["conversion"] = json!({"strategy": "None"});
     }
+    let service = meta::get_mut(definition, &["spec", "conversion", "webhook", "clientConfig", "service"]);
+    if let Some(service) = service.filter(|service| service.is_object() && service["port"].is_null()) {
+        service["port"] = 443.into();
+    }
     if meta::list_at(definition, &["status", "storedVersions"]).is_empty() {
         remember_storage(definition);
     }

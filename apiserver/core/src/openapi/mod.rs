@@ -9,9 +9,11 @@ mod document;
 mod operation;
 mod parameters;
 mod paths;
+mod protobuf;
 mod schema;
 
 pub use document::{v2_document, v3_document, v3_index, v3_paths};
+pub use protobuf::v2_protobuf;
 
 /// The two dialects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -72,7 +72,7 @@ pub(crate) fn validate_labels(labels: &serde_json::Map<String, Value>, path: &Pa
     errors
 }
 
-fn validate_annotations(object: &Value, path: &Path) -> Vec<Error> {
+pub(crate) fn validate_annotations(object: &Value, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
     let mut bytes = 0;
     for (key, value) in meta::annotations(object).into_iter().flatten() {

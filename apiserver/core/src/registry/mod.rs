@@ -16,6 +16,7 @@ mod subresource_fields;
 pub use crate::deprecated::Row;
 pub use descriptor::ResourceDescriptor;
 pub(crate) use metadata::loose_finalizers;
+pub(crate) use metadata::validate_annotations as annotations_errors;
 pub(crate) use metadata::validate_labels as labels_errors;
 pub use metadata::{validate_metadata, validate_metadata_update};
 pub use preconditions::{check_resource_version, check_update_preconditions};

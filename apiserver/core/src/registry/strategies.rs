@@ -195,7 +195,7 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
             unconditional_update: false,
             ..SPEC
         },
-        ("apiregistration.k8s.io", _) => &Strategy { validate: validate::api_service, ..SPEC },
+        ("apiregistration.k8s.io", _) => &crate::aggregation::strategy::API_SERVICE,
         // `kubernetes.io:signer:name`: a colon for every slash of the signer's name.
         ("certificates.k8s.io", "ClusterTrustBundle") => &Strategy { name: path_segment_name, ..D },
         ("events.k8s.io", "Event") => &Strategy { default: defaults::event, create_on_update: true, ..D },

@@ -4,6 +4,7 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
 
+use super::crd_conversion::conversion;
 use super::{immutable, schema};
 use crate::custom::{self, Schema, naming};
 
@@ -254,24 +255,6 @@ fn names_errors(names: &Value, path: &Path) -> Vec<Error> {
     errors
 }
 
-/// Versions differ in their schemas alone.
-fn conversion(conversion: &Value, path: &Path) -> Vec<Error> {
-    if conversion.is_null() {
-        return Vec::new();
-    }
-    if meta::str_at(conversion, &["strategy"]) == "Webhook" {
-        let why =
-            "conversion by webhook is not supported: with strategy None, versions may differ in their schemas alone";
-        return vec![Error::forbidden(&path.child("strategy"), why)];
-    }
-    let mut errors: Vec<Error> = enumerated(conversion, "strategy", &["None"], path).into_iter().collect();
-    if conversion.get("webhook").is_some_and(|webhook| !webhook.is_null()) {
-        let why = "should not be set when strategy is not set to Webhook";
-        errors.push(Error::forbidden(&path.child("webhookClientConfig"), why));
-    }
-    errors
-}
-
 /// A definition of the community's groups says who approved it.
 fn approval(object: &Value) -> Option<Error> {
     if !naming::is_protected(meta::str_at(object, &["spec", "group"])) {
@@ -317,7 +300,11 @@ mod tests {
                 json!("string"),
                 &["spec.versions[0].schema.openAPIV3Schema.type"],
             ),
-            ("/spec/conversion", json!({"strategy": "Webhook", "webhook": {}}), &["spec.conversion.strategy"]),
+            (
+                "/spec/conversion",
+                json!({"strategy": "Webhook", "webhook": {}}),
+                &["spec.conversion.webhookClientConfig", "spec.conversion.conversionReviewVersions"],
+            ),
             ("/spec/conversion", json!({"strategy": "None", "webhook": {}}), &["spec.conversion.webhookClientConfig"]),
         ] {
             let mut object = definition();

@@ -3,6 +3,7 @@
 mod cluster;
 mod config;
 mod container;
+mod crd_conversion;
 mod definition;
 mod ingress;
 mod network;

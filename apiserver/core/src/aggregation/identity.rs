@@ -1,0 +1,50 @@
+//! The request headers that tell an aggregated server who the client is (client-go `transport.SetAuthProxyHeaders`).
+
+use crate::User;
+
+/// Names and values of the headers for `user`.
+///
+/// # Errors
+/// A value that would not arrive unchanged: HTTP trims white space, so that the user ` admin` would become `admin`.
+pub fn identity_headers(user: &User) -> Result<Vec<(String, &str)>, String> {
+    let mut headers = vec![("x-remote-user".to_owned(), user.name.as_str())];
+    if !user.uid.is_empty() {
+        headers.push(("x-remote-uid".to_owned(), &user.uid));
+    }
+    headers.extend(user.groups.iter().map(|group| ("x-remote-group".to_owned(), group.as_str())));
+    for (key, values) in &user.extra {
+        let name = format!("x-remote-extra-{}", escape(key));
+        headers.extend(values.iter().map(|value| (name.clone(), value.as_str())));
+    }
+    match headers.iter().find(|(_, value)| value.trim() != *value || value.contains(char::is_control)) {
+        Some((name, value)) => Err(format!("the identity {value:?} cannot be sent in the header {name}")),
+        None => Ok(headers),
+    }
+}
+
+fn escape(key: &str) -> String {
+    let one = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    key.bytes().map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_identity_arrives_unchanged_or_not_at_all() {
+        let mut user = User::new("alice", &["a", "b"]);
+        user.extra.insert("e.com/scope".into(), vec!["view".into()]);
+        let headers: Vec<String> =
+            identity_headers(&user).unwrap().iter().map(|(name, value)| format!("{name}: {value}")).collect();
+        assert_eq!(
+            headers,
+            ["x-remote-user: alice", "x-remote-group: a", "x-remote-group: b", "x-remote-extra-e.com%2Fscope: view"]
+        );
+        assert!(identity_headers(&User::new(" admin", &[])).is_err());
+        assert!(identity_headers(&User::new("alice", &["a\r\nx-remote-group: system:masters"])).is_err());
+    }
+}
