@@ -8,10 +8,10 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+pub mod aggregation;
 pub mod audit;
 pub mod authn;
 pub mod authz;
-pub mod aggregation;
 pub mod cel;
 pub mod components;
 pub mod config_file;

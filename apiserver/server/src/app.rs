@@ -1,12 +1,16 @@
 //! What every request needs, in one place.
 
 use crate::admission::WebhookConfigurations;
+use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
 use crate::authz::Authorizer;
+use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
+use crate::metrics_api::Summaries;
+use crate::nonresource::LastDocument;
 use crate::objects::Objects;
 use crate::store_health::StoreHealth;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -66,6 +70,14 @@ pub struct App {
     pub stop: CancellationToken,
     /// Whether the store is reachable.
     pub store_health: StoreHealth,
+    /// Routes to aggregated API servers.
+    pub aggregator: Aggregator,
+    /// The kubelets' usage figures, for the metrics API.
+    pub summaries: Summaries,
+    /// The last OpenAPI document.
+    pub openapi: LastDocument,
+    /// Owned here; `objects` calls it.
+    _converter: Arc<Converter>,
     bootstrapped: watch::Sender<bool>,
     node_ports: Arc<Mutex<()>>,
     quotas: [Arc<Mutex<()>>; QUOTA_LOCKS],
@@ -74,8 +86,11 @@ pub struct App {
 impl App {
     /// An API server that is not bootstrapped yet.
     pub fn new(parts: AppParts) -> Self {
-        let AppParts { objects, authenticator, authorizer, auditor, signing_key, egress, settings, fairness, stop } =
-            parts;
+        let AppParts {
+            objects, authenticator, authorizer, auditor, signing_key, egress, settings, fairness, stop, ..
+        } = parts;
+        let converter = Arc::new(Converter::new(egress.clone()));
+        objects.set_converter(&converter);
         Self {
             objects,
             authenticator,
@@ -90,6 +105,10 @@ impl App {
             fairness,
             store_health: StoreHealth::new(stop.clone()),
             stop,
+            aggregator: parts.aggregator,
+            summaries: Summaries::default(),
+            openapi: LastDocument::default(),
+            _converter: converter,
             bootstrapped: watch::Sender::new(false),
             node_ports: Arc::new(Mutex::new(())),
             quotas: std::array::from_fn(|_| Arc::default()),
@@ -147,4 +166,6 @@ pub struct AppParts {
     pub fairness: Fairness,
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
+    /// Routes to aggregated API servers.
+    pub aggregator: Aggregator,
 }

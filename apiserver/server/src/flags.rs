@@ -71,6 +71,9 @@ pub struct Flags {
     /// Authority of the kubelets' serving certificates (default: the client CA).
     #[arg(long)]
     pub kubelet_certificate_authority: Option<PathBuf>,
+    /// API aggregation.
+    #[command(flatten)]
+    pub aggregation: crate::AggregationFlags,
     /// Added to --max-mutating-requests-inflight, the requests executed at once; priority levels share them.
     #[arg(long, default_value_t = 400)]
     pub max_requests_inflight: usize,

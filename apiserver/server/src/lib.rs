@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod admission;
+mod aggregation;
 mod api_resource;
 mod app;
 mod audit;
@@ -13,6 +14,7 @@ mod authn;
 mod authz;
 mod cache;
 mod config_file;
+mod conversion;
 mod crd_registry;
 mod egress;
 mod encryption;
@@ -23,6 +25,7 @@ mod handlers;
 mod http;
 mod kubeconfig_webhook;
 mod leadership;
+mod metrics_api;
 mod nonresource;
 mod objects;
 mod post_start;
@@ -38,6 +41,7 @@ mod store_health;
 mod testing;
 mod watch;
 
+pub use aggregation::AggregationFlags;
 pub use error::Error;
 pub use flags::Flags;
 pub use server::{run, run_on};

@@ -1,16 +1,18 @@
 //! Objects in the store and in the caches, by resource.
 
 use crate::cache::{Cache, Caches, Decode, Entry};
+use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::{Registry, ServedResource};
-use crate::store::{Store, prefix_end};
+use crate::store::{Kv, Store, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use serde_json::Value;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use xebec_api::{Status, codec, meta};
+use xebec_api::{GroupVersionKind, Status, codec, meta};
 
 /// Time a reader of cached objects waits for a cache that has just been started.
 const FILL_WAIT: Duration = Duration::from_secs(2);
@@ -31,7 +33,7 @@ pub struct Stored {
     pub object: Value,
     /// Revision of its last change.
     pub revision: i64,
-    /// Whether it is stored under another encryption key than the one that writes now.
+    /// Whether it is stored under an old encryption key, or in another version than its CRD's storage version.
     pub is_stale: bool,
 }
 
@@ -46,6 +48,8 @@ pub struct Objects {
     crd_registry: ArcSwap<CrdRegistry>,
     crd_registry_lock: Mutex<()>,
     prefix: String,
+    /// Weak, because it looks Services up here.
+    converter: OnceLock<Weak<Converter>>,
 }
 
 impl Objects {
@@ -53,7 +57,68 @@ impl Objects {
     pub fn new(store: Arc<Store>, caches: Caches, registry: Registry, prefix: &str) -> Self {
         let prefix = format!("/{}", prefix.trim_matches('/'));
         let (crd_registry, crd_registry_lock) = (ArcSwap::default(), Mutex::default());
-        Self { store, caches, registry, crd_registry, crd_registry_lock, prefix }
+        Self { store, caches, registry, crd_registry, crd_registry_lock, prefix, converter: OnceLock::new() }
+    }
+
+    /// Sets what calls conversion webhooks.
+    pub fn set_converter(&self, converter: &Arc<Converter>) {
+        self.converter.get_or_init(|| Arc::downgrade(converter));
+    }
+
+    fn converter(&self) -> Result<Arc<Converter>, Status> {
+        self.converter
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or_else(|| Status::service_unavailable("the server is shutting down"))
+    }
+
+    /// Replaces cached objects by their conversions to the version of `served`, if a webhook converts them. Everything that
+    /// reads a custom resource's cache passes its entries through here.
+    pub async fn convert_entries(
+        &self,
+        served: &Arc<ServedResource>,
+        entries: &mut [Arc<Entry>],
+    ) -> Result<(), Status> {
+        match served.conversion_webhook() {
+            Some(_) => self.converter()?.entries(served, entries).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Converts an object of `served` to `desired`, if a webhook converts it; otherwise returns it unchanged.
+    pub async fn convert(
+        &self,
+        served: &ServedResource,
+        object: Value,
+        desired: &GroupVersionKind,
+    ) -> Result<Value, Status> {
+        match served.conversion_webhook() {
+            // Boxed, to keep the call's state out of every read's future.
+            Some(webhook) => self.converter()?.object(webhook, object, desired).boxed().await,
+            None => Ok(object),
+        }
+    }
+
+    /// An object of the version served as it is stored.
+    pub async fn encode(&self, served: &ServedResource, object: &Value) -> Result<Bytes, Status> {
+        match served.conversion_webhook() {
+            Some(_) => served.encode(&self.convert(served, object.clone(), &served.storage).await?),
+            None => served.encode(object),
+        }
+    }
+
+    /// A stored value in the version served.
+    async fn decode(&self, served: &ServedResource, key: String, kv: &Kv) -> Result<Stored, Status> {
+        let mut object = codec::decode_any(&kv.value)
+            .map_err(|error| Status::internal_error(&format!("the stored object cannot be read: {error}")))?;
+        meta::set_resource_version(&mut object, kv.mod_revision.unsigned_abs());
+        let needs_migration =
+            served.descriptor.custom.is_some() && meta::api_version(&object) != served.storage.api_version();
+        if let Some(webhook) = served.conversion_webhook() {
+            webhook.default_stored(&mut object);
+        }
+        let object = served.typed(self.convert(served, object, &served.descriptor.gvk).await?);
+        Ok(Stored { key, object, revision: kv.mod_revision, is_stale: kv.is_stale || needs_migration })
     }
 
     /// The resource of CustomResourceDefinitions.
@@ -138,8 +203,7 @@ impl Objects {
         let key = self.key(served, namespace, name);
         let (found, _) = self.store.get(&key).await?;
         let Some(kv) = found else { return Ok(None) };
-        let object = served.decode(&kv.value, kv.mod_revision)?;
-        Ok(Some(Stored { key, object, revision: kv.mod_revision, is_stale: kv.is_stale }))
+        self.decode(served, key, &kv).await.map(Some)
     }
 
     /// Reads an object from the store as the cache would hold it.
@@ -226,7 +290,7 @@ impl Objects {
             let page = self.store.list(&start, &end, PAGE_OBJECTS, revision).await?;
             revision = page.revision.max(revision);
             for kv in &page.kvs {
-                objects.push(served.decode(&kv.value, kv.mod_revision)?);
+                objects.push(self.decode(served, String::new(), kv).await?.object);
             }
             match page.kvs.last() {
                 // The first key behind it.
@@ -246,12 +310,8 @@ impl Objects {
 fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {
     let mut object = codec::decode_any(stored).map_err(|error| error.to_string())?;
     meta::set_resource_version(&mut object, revision.unsigned_abs());
-    let labels = meta::labels(&object).cloned().unwrap_or_default();
-    let fields = served.fields(&object);
-    if let Some(map) = object.as_object_mut() {
-        map.remove("apiVersion");
-        map.remove("kind");
-    }
-    let json = serde_json::to_vec(&object).map_err(|error| error.to_string())?;
-    Ok(Entry::new(revision, labels, fields, Bytes::from(json)).with_stored(stored.clone()))
+    let api_version = served.descriptor.custom.as_ref().map(|_| meta::api_version(&object).into());
+    let mut entry = served.entry(object, revision).with_stored(stored.clone());
+    entry.api_version = api_version;
+    Ok(entry)
 }

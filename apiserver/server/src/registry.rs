@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::resource::{REGISTRY, Resource, Storage, resources};
 use xebec_api::{GroupVersionKind, Status, codec, meta, schema};
 use xebec_apiserver_core::conversion::Conversion;
-use xebec_apiserver_core::custom::Kind;
+use xebec_apiserver_core::custom::{ConversionWebhook, Kind};
 use xebec_apiserver_core::fields;
 use xebec_apiserver_core::registry::{ResourceDescriptor, StatusRule};
 
@@ -74,6 +74,27 @@ impl ServedResource {
         }
     }
 
+    /// Identifies this version under this state of its CRD.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// The webhook that converts its objects between versions, if it has one.
+    pub fn conversion_webhook(&self) -> Option<&Arc<ConversionWebhook>> {
+        self.descriptor.custom.as_ref()?.conversion_webhook()
+    }
+
+    /// The cache entry of an object that has its resourceVersion.
+    pub fn entry(&self, mut object: Value, revision: i64) -> Entry {
+        let labels = meta::labels(&object).cloned().unwrap_or_default();
+        let fields = self.fields(&object);
+        if let Some(map) = object.as_object_mut() {
+            map.remove("apiVersion");
+            map.remove("kind");
+        }
+        Entry::new(revision, labels, fields, Bytes::from(object.to_string().into_bytes().into_boxed_slice()))
+    }
+
     /// Whether its objects are stored.
     pub fn is_stored(&self) -> bool {
         !self.storage_path.is_empty()
@@ -118,14 +139,6 @@ impl ServedResource {
             false => serde_json::to_vec(&stored).map_err(|error| failed(&error))?,
         };
         Ok(Bytes::from(encoded))
-    }
-
-    /// A stored object, in the version served, with its resourceVersion.
-    pub fn decode(&self, stored: &[u8], revision: i64) -> Result<Value, Status> {
-        let mut object = codec::decode_any(stored)
-            .map_err(|error| Status::internal_error(&format!("the stored object cannot be read: {error}")))?;
-        meta::set_resource_version(&mut object, revision.unsigned_abs());
-        Ok(self.typed(object))
     }
 
     /// Whether the served form may differ from the stored one in more than its `apiVersion`. That of a defined resource

@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
 use crate::http::{Peer, Reply, status_reply, status_reply_to};
-use crate::nonresource;
+use crate::{metrics_api, nonresource};
 use ::http::header::{ACCEPT, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
@@ -63,8 +63,14 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
 /// Passes an authorized request to its handler.
 pub async fn route(exchange: &Exchange, user: User, request: Request<Incoming>) -> Result<Reply, Status> {
     let Exchange { app, info, .. } = exchange;
+    if let Some(backend) = app.aggregator.route(app, info).await? {
+        return backend.proxy(exchange, &user, request).await;
+    }
     if !info.is_resource {
         return nonresource::serve(app, &request, info).await;
+    }
+    if metrics_api::serves(app, info) {
+        return metrics_api::serve(exchange, request.headers()).await;
     }
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
     handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await

@@ -1,5 +1,6 @@
 //! Starting and stopping.
 
+use crate::aggregation::{Aggregator, follow_api_services};
 use crate::app::{App, AppParts, Settings};
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
@@ -65,6 +66,9 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
     tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
+    tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
+    tasks.spawn(post_start::run_service_cidrs(Arc::clone(&app)));
+    tasks.spawn(follow_api_services(Arc::clone(&app)));
     let present = tokio::spawn(post_start::present(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
     let reloaded = Arc::clone(&app);
@@ -133,6 +137,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         settings,
         fairness: Fairness::new(flags.max_requests_inflight + flags.max_mutating_requests_inflight),
         stop: streams.clone(),
+        aggregator: Aggregator::new(&flags.aggregation)?,
     }))
 }
 

@@ -1,9 +1,12 @@
 //! The API server as its clients see it, against a real etcd.
 
+mod aggregation;
 mod definitions;
 mod fairness;
 mod guards;
 mod limits;
+mod lists;
+mod proxying;
 mod security;
 mod silence;
 mod strictness;
@@ -144,6 +147,7 @@ async fn the_same_change_made_twice_is_not_stored_as_the_same() {
 async fn lists_page_at_one_revision_and_watches_resume_where_they_were() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
+    api.fill_cache(MAPS).await;
     for name in ["a", "b", "c", "d"] {
         assert_eq!(api.post(MAPS, &map(name)).await.0, StatusCode::CREATED);
     }

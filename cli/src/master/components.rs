@@ -113,6 +113,12 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
             authentication.request_header.requestheader_extra_headers_prefix: one("X-Remote-Extra-"),
         });
     }
+    if file("front-proxy-client.crt").exists() {
+        set_unless_overridden!(flags, overrides, {
+            aggregation.proxy_client_cert_file: Some(file("front-proxy-client.crt")),
+            aggregation.proxy_client_key_file: Some(file("front-proxy-client.key")),
+        });
+    }
     Ok(flags)
 }
 

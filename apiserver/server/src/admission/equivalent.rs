@@ -1,6 +1,7 @@
 //! Other versions of a request's resource, for `matchPolicy: Equivalent`.
 
 use crate::handlers::ResourceRequest;
+use crate::objects::Objects;
 use crate::registry::ServedResource;
 use serde_json::Value;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl<'a> Equivalents<'a> {
 
     /// An object of the request's version in the version of `target`; `Null` stays.
     pub async fn convert_to(&self, target: &Target, object: &Value) -> Result<Value, Status> {
-        convert(&self.request.served, self.resource(target), object.clone()).await
+        convert(&self.request.app.objects, &self.request.served, self.resource(target), object.clone()).await
     }
 
     /// What a mutation made of an object in the version of `target`: decoded, defaulted, and in the request's version.
@@ -64,7 +65,7 @@ impl<'a> Equivalents<'a> {
         if is_own_kind {
             served.descriptor.default(&mut object);
         }
-        convert(served, &self.request.served, object).await
+        convert(&self.request.app.objects, served, &self.request.served, object).await
     }
 
     fn resource(&self, target: &Target) -> &ServedResource {
@@ -73,11 +74,19 @@ impl<'a> Equivalents<'a> {
     }
 }
 
-/// Converts through the storage version. A subresource's own kind, such as Scale, is the same in all versions.
-async fn convert(from: &ServedResource, to: &ServedResource, object: Value) -> Result<Value, Status> {
+/// Converts by the CRD's webhook, or through the storage version. A subresource's own kind, such as Scale, is the same in all versions.
+async fn convert(
+    objects: &Objects,
+    from: &ServedResource,
+    to: &ServedResource,
+    object: Value,
+) -> Result<Value, Status> {
     let (source, destination) = (&from.descriptor.gvk, &to.descriptor.gvk);
     if source == destination || meta::gvk(&object).ok().as_ref() != Some(source) {
         return Ok(object);
+    }
+    if from.conversion_webhook().is_some() {
+        return Ok(to.typed(objects.convert(from, object, destination).await?));
     }
     Ok(to.typed(from.in_storage_version(object)))
 }

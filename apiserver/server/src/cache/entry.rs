@@ -1,5 +1,6 @@
 //! What the cache knows of an object, and of a change.
 
+use super::conversion::Conversions;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -22,6 +23,10 @@ pub struct Entry {
     pub json: Bytes,
     /// The object as it is stored.
     pub stored: Bytes,
+    /// The `apiVersion` that a custom resource is stored in; `None` for other objects and for conversions.
+    pub api_version: Option<Box<str>>,
+    /// The object in other versions, if a webhook converts it.
+    pub conversions: Conversions,
     /// The object in its protobuf envelope, made when first asked for; `None` inside: it has none.
     protobuf: OnceLock<Option<Bytes>>,
     /// The object in the form of another version or schema, and the number of that form: the last one that was asked for.
@@ -31,7 +36,17 @@ pub struct Entry {
 impl Entry {
     /// An entry of these parts.
     pub fn new(revision: i64, labels: Map<String, Value>, fields: BTreeMap<String, String>, json: Bytes) -> Self {
-        Self { revision, labels, fields, json, stored: Bytes::new(), protobuf: OnceLock::new(), form: Mutex::new(None) }
+        Self {
+            revision,
+            labels,
+            fields,
+            json,
+            stored: Bytes::new(),
+            api_version: None,
+            conversions: Conversions::default(),
+            protobuf: OnceLock::new(),
+            form: Mutex::new(None),
+        }
     }
 
     /// Adds the bytes as they are stored.
@@ -64,11 +79,6 @@ impl Entry {
         bytes
     }
 
-    /// Bytes that this entry holds.
-    pub fn size_bytes(&self) -> usize {
-        self.json.len() + self.stored.len() + self.protobuf.get().and_then(Option::as_ref).map_or(0, Bytes::len)
-    }
-
     /// The same object as it was when it went, with the revision at which it went (as upstream's DELETED events).
     fn at_revision(&self, revision: i64) -> Self {
         let mut value = self.value();
@@ -95,7 +105,8 @@ pub struct Event {
 }
 
 impl Event {
-    pub(super) fn new(revision: i64, key: Arc<str>, current: Option<Arc<Entry>>, previous: Option<Arc<Entry>>) -> Self {
+    /// A change of the object at `key`.
+    pub fn new(revision: i64, key: Arc<str>, current: Option<Arc<Entry>>, previous: Option<Arc<Entry>>) -> Self {
         Self { revision, key, current, previous, gone: OnceLock::new() }
     }
 
@@ -105,8 +116,10 @@ impl Event {
         self.gone.get_or_init(make).clone()
     }
 
+    /// The size that the event counts for in the window and in a batch; it never changes.
     pub(super) fn size_bytes(&self) -> usize {
-        self.current.as_ref().map_or(0, |entry| entry.size_bytes()) + self.key.len() + EVENT_OVERHEAD_BYTES
+        let object = self.current.as_ref().or(self.previous.as_ref());
+        object.map_or(0, |entry| entry.json.len() + entry.stored.len()) + self.key.len() + EVENT_OVERHEAD_BYTES
     }
 }
 

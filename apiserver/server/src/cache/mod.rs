@@ -3,12 +3,14 @@
 //! Readers take constant-time snapshots; watchers hold cursors into one shared, bounded window of events. A watcher that
 //! falls behind the window is ended, never skipped over (kubernetes `apiserver/pkg/storage/cacher` has the same contract).
 
+mod conversion;
 mod entry;
 mod feed;
 mod window;
 
+pub use conversion::ConversionSender;
 pub use entry::{Decode, Entry, Event};
-pub use window::{Batch, Cursor, CursorLost};
+pub use window::{Cursor, CursorLost};
 
 use crate::store::Store;
 use imbl::OrdMap;

@@ -11,8 +11,8 @@ const WINDOW_EVENTS_MAX: usize = 8192;
 const WINDOW_EVENTS_MIN: usize = 128;
 /// Bytes of events kept per resource, beyond the minimum.
 const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Events handed to a watcher at once.
-const BATCH_EVENTS_MAX: usize = 256;
+/// Bytes of events at which a batch is full. A watcher that does not read holds one batch.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// State of one cache. Invariant: `events` holds every change after `oldest` up to `revision`, in order.
 #[derive(Default)]
@@ -72,7 +72,13 @@ impl Window {
             return Err(CursorLost { oldest: self.oldest });
         }
         let skip = usize::try_from(next - self.first).unwrap_or(usize::MAX);
-        let events: Vec<_> = self.events.iter().skip(skip).take(BATCH_EVENTS_MAX).cloned().collect();
+        let mut bytes = 0;
+        let fits = |event: &&Arc<Event>| {
+            let had_space = bytes < BATCH_BYTES_MAX;
+            bytes += event.size_bytes();
+            had_space
+        };
+        let events: Vec<_> = self.events.iter().skip(skip).take_while(fits).cloned().collect();
         let whole = skip + events.len() == self.events.len();
         let revision = if whole { self.revision } else { events.last().map_or(0, |event| event.revision) };
         Ok(Batch { events, revision })
@@ -123,6 +129,13 @@ impl Cursor {
         }
     }
 
+    /// Waits for any change, or for the cache to be read again. For controllers, which then take a new snapshot.
+    pub async fn changed(&mut self) {
+        if let Err(lost) = self.next().await {
+            tracing::debug!(%lost, "a controller's watch fell behind");
+        }
+    }
+
     /// Everything up to this revision has been handed out, unless events wait.
     pub fn seen(&self) -> Option<i64> {
         self.cache
@@ -170,6 +183,18 @@ mod tests {
         }
         assert!(window.batch(position).is_err());
         assert_eq!(window.events.len(), WINDOW_EVENTS_MAX);
+    }
+
+    #[test]
+    fn a_batch_is_bounded_by_bytes_and_has_at_least_one_event() {
+        let mut window = Window::default();
+        for revision in 1..=20 {
+            let json = Bytes::from(vec![b' '; if revision == 1 { 2 * BATCH_BYTES_MAX } else { BATCH_BYTES_MAX / 4 }]);
+            let entry = Arc::new(Entry::new(revision, serde_json::Map::new(), BTreeMap::new(), json));
+            window.push(Event::new(revision, "a".into(), Some(entry), None));
+        }
+        let batch = |next| window.batch(next).map(|batch| (batch.events.len(), batch.revision));
+        assert_eq!((batch(0), batch(1)), (Ok((1, 1)), Ok((4, 5))));
     }
 
     #[test]

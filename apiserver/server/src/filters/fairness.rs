@@ -66,7 +66,7 @@ impl Fairness {
     /// # Errors
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
-        if exchange.is_proxied() {
+        if exchange.is_proxied() || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
             return Ok(Permit { _seat: None, uids: [None, None] });
         }
         let configuration = self.configuration.load_full();

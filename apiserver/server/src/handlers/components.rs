@@ -1,7 +1,7 @@
 //! ComponentStatuses: nothing is stored of them.
 
 use super::read::Listed;
-use super::{ResourceRequest, options_status, respond};
+use super::{ResourceRequest, list_body, options_status, respond};
 use crate::cache::Entry;
 use crate::http::Reply;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ pub async fn read(request: &ResourceRequest) -> Result<Reply, Status> {
     let filter = request.filter(&options)?;
     let entries = all.iter().map(|component| (meta::name(component), Arc::new(entry(request, component, revision))));
     let entries = entries.filter(|(name, entry)| filter(name, entry)).map(|(_, entry)| entry).collect();
-    respond::list(request, &Listed { entries, revision, rest: String::new(), remaining: None })
+    list_body::list(request, Listed { entries, revision, rest: String::new(), remaining: None })
 }
 
 /// Every component, by name, and the revision at which the store was asked (0: it did not answer).

@@ -3,25 +3,63 @@
 use super::ResourceRequest;
 use crate::admission::Admission;
 use crate::egress::Tls;
-use crate::http::Reply;
-use crate::proxy::{Target, forward, stream_path};
-use http::{HeaderMap, Request};
+use crate::http::{Reply, text_reply};
+use crate::proxy::{Target, forward, forward_log, is_websocket, rewrite_links, stream_path};
+use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
+use http::{HeaderMap, Method, Request, StatusCode};
 use hyper::body::Incoming;
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options, connect_options};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
+use xebec_apiserver_core::proxy_links::LinkRewriter;
+use xebec_apiserver_core::request::RequestInfo;
 
 /// Serves log, exec, attach, portforward and proxy.
 pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
     if request.info.is_connect() {
         admit(request).await?;
     }
-    let target = match request.info.subresource.as_str() {
-        "proxy" => proxy_target(request, http_request.uri().query().unwrap_or_default()).await?,
-        subresource => stream_target(request, subresource).await?,
-    };
-    forward(http_request, target).await
+    match request.info.subresource.as_str() {
+        "proxy" => proxy(request, http_request).await,
+        "log" if is_websocket(http_request.headers()) => {
+            forward_log(http_request, stream_target(request, "log").await?).await
+        }
+        subresource => forward(http_request, stream_target(request, subresource).await?).await,
+    }
+}
+
+async fn proxy(request: &ResourceRequest, mut http_request: Request<Incoming>) -> Result<Reply, Status> {
+    let (info, query) = (&request.info, http_request.uri().query().unwrap_or_default());
+    let root = proxy_root(info);
+    let is_page =
+        matches!(*http_request.method(), Method::GET | Method::HEAD) && !http_request.headers().contains_key(UPGRADE);
+    // Without the slash, a page's relative links would leave the proxy.
+    if is_page && info.parts.len() <= 3 && !info.path.ends_with('/') {
+        let location = format!("{root}/{}{query}", if query.is_empty() { "" } else { "?" });
+        let mut reply = text_reply(StatusCode::MOVED_PERMANENTLY, "");
+        reply.headers_mut().insert(LOCATION, location.try_into().map_err(|_| Status::bad_request("invalid query"))?);
+        return Ok(reply);
+    }
+    let target = proxy_target(request, query).await?;
+    // Links can be rewritten only in a page that is not compressed.
+    if http_request
+        .headers()
+        .get(ACCEPT)
+        .and_then(|accept| accept.to_str().ok())
+        .is_some_and(|accept| accept.contains("html"))
+    {
+        http_request.headers_mut().remove(ACCEPT_ENCODING);
+    }
+    let rewriter = LinkRewriter::new(&root, &target.authority);
+    Ok(rewrite_links(forward(http_request, target).await?, rewriter))
+}
+
+/// The request's path up to and including `proxy`.
+fn proxy_root(info: &RequestInfo) -> String {
+    let namespace =
+        if info.namespace.is_empty() { String::new() } else { format!("/namespaces/{}", escape(&info.namespace)) };
+    format!("/api/{}{namespace}/{}/{}/proxy", info.api_version, info.resource, escape(&info.name))
 }
 
 async fn admit(request: &ResourceRequest) -> Result<(), Status> {
@@ -44,6 +82,9 @@ async fn stream_target(request: &ResourceRequest, subresource: &str) -> Result<T
 
 async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, Status> {
     let (scheme, name, port) = split_name(&request.info.name);
+    if !matches!(scheme, "" | "http" | "https") {
+        return Err(Status::bad_request(format!("invalid scheme {scheme:?}: use http or https")));
+    }
     let path = backend_path(request, query);
     let endpoint = match request.info.resource.as_str() {
         "nodes" => return kubelet_target(request, name, path).await,

@@ -24,6 +24,11 @@ impl ContinueToken {
         Self { v: VERSION.into(), rv: revision, start: format!("{last}\0") }
     }
 
+    /// The token that continues at the same key, at the current revision.
+    pub fn inconsistent(self) -> Self {
+        Self { rv: -1, ..self }
+    }
+
     /// Revision of the list.
     pub fn revision(&self) -> i64 {
         self.rv

@@ -5,6 +5,7 @@ mod components;
 mod connect;
 mod continue_token;
 mod delete;
+mod list_body;
 mod patch;
 mod patch_body;
 mod pods;
@@ -17,6 +18,8 @@ mod token_request;
 mod update;
 mod watch;
 pub mod yaml;
+
+pub use tables::include_object;
 
 use crate::admission::{Freshness, Scope};
 use crate::app::App;
@@ -88,7 +91,10 @@ impl ResourceRequest {
             |name: &str| http_request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (accept, agent) = (text("accept"), text("user-agent"));
         let accepts_json = accept.contains("application/json") || accept.contains("*/*");
-        let mut wanted = negotiate_output(accept, query.get("pretty"), agent, true).map_err(negotiation_status)?;
+        // The Accept header of a proxied request is for the backend.
+        let accept = if info.is_connect() { "" } else { accept };
+        let has_table = tables::has_table(&served, &info.subresource);
+        let mut wanted = negotiate_output(accept, query.get("pretty"), agent, has_table).map_err(negotiation_status)?;
         let has_protobuf =
             served.descriptor.custom.is_none() || info.subresource == "scale" || wanted.transform != Transform::None;
         if wanted.media == MediaType::Protobuf && !has_protobuf {

@@ -1,10 +1,11 @@
 //! Get and list.
 
 use super::continue_token::ContinueToken;
-use super::{ResourceRequest, respond};
+use super::{ResourceRequest, list_body, respond};
 use crate::cache::{Entry, Snapshot};
-use crate::http::{Reply, expired};
-use crate::store::prefix_end;
+use crate::http::Reply;
+use crate::store::{Kv, prefix_end};
+use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
@@ -16,7 +17,15 @@ const CACHE_WAIT: Duration = Duration::from_millis(1000);
 /// Time a reader waits for a revision that is not there yet (upstream: 3 s).
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
 /// Objects read from the store at once.
-const STORE_PAGE_KEYS: i64 = 500;
+const STORE_PAGE_KEYS: usize = 500;
+/// Upstream's message for a continue token whose revision has been compacted.
+const CONTINUE_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a \
+    new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the \
+    results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or \
+    deleted between the time the first chunk was returned and now may show up in the list.";
+
+/// An object and its key behind the resource's prefix.
+type Keyed = (Arc<str>, Arc<Entry>);
 
 /// Part of a collection.
 pub struct Listed {
@@ -39,25 +48,88 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
         if cache.wait(1, CACHE_WAIT).await {
             let key = served.local_key(&request.info.namespace, name);
             let entry = cache.snapshot().0.get(key.as_str()).cloned().ok_or_else(not_found)?;
-            return respond::entry(request, &entry);
+            return respond_converted(request, entry).await;
         }
     }
     if let Some(wanted) = revision_of(request.query.get("resourceVersion").unwrap_or_default())? {
         has_arrived(request, wanted).await?;
     }
     let stored = request.app.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
-    respond::entry(request, &stored)
+    respond_converted(request, Arc::new(stored)).await
+}
+
+async fn respond_converted(request: &ResourceRequest, mut entry: Arc<Entry>) -> Result<Reply, Status> {
+    request.app.objects.convert_entries(&request.served, std::slice::from_mut(&mut entry)).await?;
+    respond::entry(request, &entry)
 }
 
 /// GET of a collection.
 pub async fn list(request: &ResourceRequest) -> Result<Reply, Status> {
     let options = ListOptions::parse(&request.query, false).map_err(super::options_status)?;
-    let listed = collect(request, &options).await?;
-    respond::list(request, &listed)
+    match collect(request, &options).await {
+        Ok(listed) => list_body::list(request, listed),
+        Err(status) if status.code == 410 && !options.continue_token.is_empty() => {
+            let mut status = Status::expired(CONTINUE_EXPIRED).to_value();
+            status["metadata"]["continue"] =
+                ContinueToken::decode(&options.continue_token)?.inconsistent().encode().into();
+            respond::value(request, StatusCode::GONE, &status)
+        }
+        Err(status) => Err(status),
+    }
 }
 
-/// The objects of a collection as the options want them.
+/// The objects of a collection that the options select, in the version served.
 pub async fn collect(request: &ResourceRequest, options: &ListOptions) -> Result<Listed, Status> {
+    let mut listed = select(request, options).await?;
+    request.app.objects.convert_entries(&request.served, &mut listed.entries).await?;
+    Ok(listed)
+}
+
+/// The keys that the request's namespace and name select.
+pub fn scope(request: &ResourceRequest) -> impl Fn(&str) -> bool + Send + Sync + use<> {
+    let (prefix, name) = (request.served.local_prefix(&request.info.namespace), request.info.name.clone());
+    move |key| key.starts_with(&prefix) && (name.is_empty() || key.rsplit('/').next() == Some(&name))
+}
+
+/// Converts `candidates` if a selector has to see them: a conversion webhook may change fields and labels. Without a selector
+/// only the page that is sent needs converting.
+async fn convert_for_selectors(request: &ResourceRequest, candidates: &mut [Keyed]) -> Result<(), Status> {
+    if !selects_converted(request) {
+        return Ok(());
+    }
+    let in_scope = scope(request);
+    let mut slots: Vec<&mut Arc<Entry>> = Vec::new();
+    for (key, entry) in candidates {
+        if in_scope(key) {
+            slots.push(entry);
+        }
+    }
+    let mut entries: Vec<Arc<Entry>> = slots.iter().map(|entry| Arc::clone(entry)).collect();
+    request.app.objects.convert_entries(&request.served, &mut entries).await?;
+    slots.into_iter().zip(entries).for_each(|(slot, entry)| *slot = entry);
+    Ok(())
+}
+
+fn selects_converted(request: &ResourceRequest) -> bool {
+    request.served.conversion_webhook().is_some() && request.has_selector()
+}
+
+/// The request's part of a snapshot, ready for its selectors.
+pub async fn selectable(request: &ResourceRequest, snapshot: Snapshot) -> Result<Snapshot, Status> {
+    if !selects_converted(request) {
+        return Ok(snapshot);
+    }
+    let in_scope = scope(request);
+    let mut candidates: Vec<_> = snapshot
+        .iter()
+        .filter(|(key, _)| in_scope(key))
+        .map(|(key, entry)| (Arc::clone(key), Arc::clone(entry)))
+        .collect();
+    convert_for_selectors(request, &mut candidates).await?;
+    Ok(candidates.into_iter().collect())
+}
+
+async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<Listed, Status> {
     let filter = request.filter(options)?;
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
     if !options.continue_token.is_empty() {
@@ -97,7 +169,7 @@ pub async fn collect(request: &ResourceRequest, options: &ListOptions) -> Result
         }
     }
     let (snapshot, revision) = cache.snapshot();
-    Ok(from_snapshot(request, &snapshot, revision, &filter, limit))
+    Ok(from_snapshot(request, &selectable(request, snapshot).await?, revision, &filter, limit))
 }
 
 /// Waits for a revision: whether the cache has it; if only the store has, it is `false`.
@@ -157,27 +229,24 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     let end = prefix_end(prefix.as_bytes());
     let mut start = format!("{prefix}{}", page.start).into_bytes();
     let mut listed = Listed { entries: Vec::new(), revision: page.revision, rest: String::new(), remaining: None };
+    let keys =
+        if page.limit == 0 || request.has_selector() { STORE_PAGE_KEYS } else { page.limit.min(STORE_PAGE_KEYS) };
     loop {
-        let read = objects.store.list(&start, &end, STORE_PAGE_KEYS, listed.revision).await;
-        let read = read.map_err(|error| match error {
-            crate::store::StoreError::Compacted => expired(),
-            error => error.into(),
-        })?;
+        let read = objects.store.list(&start, &end, keys as i64, listed.revision).await?;
         if listed.revision == 0 {
             listed.revision = read.revision;
         }
         let mut left = usize::try_from(read.count).unwrap_or(0);
-        for kv in &read.kvs {
+        let mut candidates = entries_of(request, &read.kvs)?;
+        convert_for_selectors(request, &mut candidates).await?;
+        for (key, entry) in candidates {
             left = left.saturating_sub(1);
-            let key = String::from_utf8_lossy(&kv.key);
-            let Some(key) = key.strip_prefix(&objects.prefix_of(&request.served)) else { continue };
-            let entry = objects.entry(&request.served, key, &kv.value, kv.mod_revision)?;
-            if !(page.filter)(key, &entry) {
+            if !(page.filter)(&key, &entry) {
                 continue;
             }
-            listed.entries.push(Arc::new(entry));
+            listed.entries.push(entry);
             if page.limit > 0 && listed.entries.len() == page.limit && left > 0 {
-                listed.rest = ContinueToken::after(listed.revision, key.strip_prefix(&local).unwrap_or(key)).encode();
+                listed.rest = ContinueToken::after(listed.revision, key.strip_prefix(&local).unwrap_or(&key)).encode();
                 listed.remaining = (!request.has_selector()).then_some(left);
                 return Ok(listed);
             }
@@ -190,6 +259,24 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
             _ => return Ok(listed),
         }
     }
+}
+
+/// Keys and entries of stored values. Where the cache has the same revision, its entry is shared instead of decoded and held twice.
+fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
+    let (objects, served) = (&request.app.objects, &request.served);
+    let (prefix, (cached, _)) = (objects.prefix_of(served), objects.cache(served).snapshot());
+    let mut entries = Vec::with_capacity(kvs.len());
+    for kv in kvs {
+        let key = String::from_utf8_lossy(&kv.key);
+        let Some(key) = key.strip_prefix(&prefix) else { continue };
+        let entry = match cached.get(key).filter(|entry| entry.revision == kv.mod_revision && entry.stored == kv.value)
+        {
+            Some(entry) => Arc::clone(entry),
+            None => Arc::new(objects.entry(served, key, &kv.value, kv.mod_revision)?),
+        };
+        entries.push((Arc::from(key), entry));
+    }
+    Ok(entries)
 }
 
 /// A resourceVersion as a revision; `None`: not given.

@@ -1,13 +1,12 @@
 //! Answers in the form the client accepts: JSON, YAML or protobuf; the object itself, a Table, or its metadata.
 
-use super::read::Listed;
 use super::{ResourceRequest, tables};
 use crate::cache::Entry;
-use crate::http::{Reply, bytes_reply, compressed, json_reply, status_reply, stream_body};
+use crate::http::{Reply, bytes_reply, chunked_reply, json_reply, status_reply, stream_body};
 use crate::registry::ServedResource;
 use crate::storage::Written;
 use crate::watch::{FrameEncoder, Framing};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -72,93 +71,19 @@ pub fn entry(request: &ResourceRequest, entry: &Entry) -> Result<Reply, Status> 
     if matches!(request.wanted, Wanted { transform: Transform::None, pretty: false, .. }) {
         match request.wanted.media {
             MediaType::Json => {
-                return Ok(compressed(
-                    &request.headers,
-                    "application/json",
-                    typed_json(&request.served.descriptor.gvk, &request.served.json(entry)),
-                ));
+                let pieces = typed_json(&request.served.descriptor.gvk)(request.served.json(entry));
+                return Ok(chunked_reply(&request.headers, "application/json", pieces.into_iter()));
             }
             MediaType::Protobuf => {
                 let is_same = !request.served.converts();
                 if let Some(bytes) = is_same.then(|| protobuf(&request.served, entry)).flatten() {
-                    return Ok(compressed(&request.headers, MediaType::Protobuf.as_str(), bytes));
+                    return Ok(chunked_reply(&request.headers, MediaType::Protobuf.as_str(), std::iter::once(bytes)));
                 }
             }
             MediaType::Yaml => {}
         }
     }
     object(request, StatusCode::OK, &request.served.typed(entry.value()))
-}
-
-/// A collection as a reply: a concatenation of what is encoded already.
-pub fn list(request: &ResourceRequest, listed: &Listed) -> Result<Reply, Status> {
-    let mut metadata = json!({"resourceVersion": listed.revision.to_string()});
-    if !listed.rest.is_empty() {
-        metadata["continue"] = Value::from(listed.rest.as_str());
-        if let Some(remaining) = listed.remaining {
-            metadata["remainingItemCount"] = Value::from(remaining);
-        }
-    }
-    let objects = || listed.entries.iter().map(|entry| request.served.typed(entry.value())).collect::<Vec<_>>();
-    match (request.wanted.transform, request.wanted.media) {
-        (Transform::Table { version }, _) => {
-            let table =
-                tables::table(request.served.descriptor.printer(), &objects(), metadata, version, &request.query, true);
-            value(request, StatusCode::OK, &table)
-        }
-        (Transform::PartialMetadata { version }, _) => {
-            let items: Vec<Value> = objects().iter().map(|object| partial(object, version)).collect();
-            let list = json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "PartialObjectMetadataList",
-                "metadata": metadata, "items": items});
-            value(request, StatusCode::OK, &list)
-        }
-        (Transform::None, MediaType::Json) if !request.wanted.pretty => {
-            Ok(compressed(&request.headers, "application/json", json_list(request, &metadata, listed)))
-        }
-        (Transform::None, MediaType::Protobuf) => protobuf_list(request, &metadata, listed),
-        (Transform::None, _) => {
-            let items = objects();
-            let gvk = list_gvk(request);
-            let list = json!({"apiVersion": gvk.api_version(), "kind": gvk.kind, "metadata": metadata, "items": items});
-            value(request, StatusCode::OK, &list)
-        }
-    }
-}
-
-fn json_list(request: &ResourceRequest, metadata: &Value, listed: &Listed) -> Bytes {
-    let gvk = list_gvk(request);
-    let bytes: usize = listed.entries.iter().map(|entry| entry.json.len() + 1).sum();
-    let mut out = BytesMut::with_capacity(bytes + 256);
-    let head = json!({"apiVersion": gvk.api_version(), "kind": gvk.kind, "metadata": metadata}).to_string();
-    out.put_slice(&head.as_bytes()[..head.len() - 1]);
-    out.put_slice(b",\"items\":[");
-    for (index, entry) in listed.entries.iter().enumerate() {
-        if index > 0 {
-            out.put_u8(b',');
-        }
-        let json = request.served.json(entry);
-        // Items of built-in lists do not say what they are, those of defined ones do, as upstream's.
-        if request.served.descriptor.custom.is_some() {
-            out.put_slice(&typed_json(&request.served.descriptor.gvk, &json));
-        } else {
-            out.put_slice(&json);
-        }
-    }
-    out.put_slice(b"]}\n");
-    out.freeze()
-}
-
-fn protobuf_list(request: &ResourceRequest, metadata: &Value, listed: &Listed) -> Result<Reply, Status> {
-    let encoded: Option<Vec<Bytes>> = listed.entries.iter().map(|entry| protobuf(&request.served, entry)).collect();
-    let encoded = encoded.ok_or_else(|| Status::not_acceptable(&["application/json", "application/yaml"]))?;
-    let bytes = codec::encode_list(&list_gvk(request), metadata, encoded.iter().map(AsRef::as_ref))
-        .map_err(|error| Status::internal_error(&error.to_string()))?;
-    Ok(compressed(&request.headers, MediaType::Protobuf.as_str(), Bytes::from(bytes)))
-}
-
-fn list_gvk(request: &ResourceRequest) -> GroupVersionKind {
-    let gvk = &request.served.descriptor.gvk;
-    GroupVersionKind { kind: request.served.list_kind.clone(), ..gvk.clone() }
 }
 
 /// The encoder of a watch, and its Content-Type.
@@ -177,28 +102,28 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                     let rows = if meta::name(&object).is_empty() { &[] } else { std::slice::from_ref(&object) };
                     let columns = first.swap(false, Ordering::Relaxed);
                     let table = tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
-                    Bytes::from(table.to_string())
+                    whole(table.to_string())
                 };
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
             (Transform::PartialMetadata { version }, MediaType::Json | MediaType::Yaml) => {
-                let render =
-                    move |entry: &Entry| Bytes::from(partial(&served.typed(entry.value()), version).to_string());
+                let render = move |entry: &Entry| whole(partial(&served.typed(entry.value()), version).to_string());
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
             (Transform::PartialMetadata { version }, MediaType::Protobuf) => {
                 let render = move |entry: &Entry| {
                     let object = partial(&served.typed(entry.value()), version);
-                    enveloped(&object)
+                    whole(enveloped(&object))
                 };
                 (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
             }
             (Transform::None, MediaType::Protobuf) if request.served.has_protobuf => {
-                let render = move |entry: &Entry| protobuf(&served, entry).unwrap_or_default();
+                let render = move |entry: &Entry| whole(protobuf(&served, entry).unwrap_or_default());
                 (PROTOBUF_WATCH, Framing::Protobuf, Arc::new(render))
             }
             (Transform::None, _) => {
-                let render = move |entry: &Entry| typed_json(&gvk, &served.json(entry));
+                let typed = typed_json(&gvk);
+                let render = move |entry: &Entry| typed(served.json(entry));
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
         };
@@ -207,6 +132,10 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
         Framing::Protobuf => Arc::new(|status: &Status| enveloped(&status.to_value())),
     };
     Ok((content_type, framing, FrameEncoder { framing, render, render_status }))
+}
+
+fn whole(bytes: impl Into<Bytes>) -> [Bytes; 2] {
+    [Bytes::new(), bytes.into()]
 }
 
 fn enveloped(value: &Value) -> Bytes {
@@ -220,7 +149,7 @@ pub fn gone_watch(request: &ResourceRequest, since: i64, oldest: i64) -> Reply {
     match watch_encoder(request) {
         Ok((content_type, _, encoder)) => {
             let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
-            let frame = encoder.error_frame(&status);
+            let frame = Bytes::from(encoder.error(&status).concat());
             *reply.body_mut() = stream_body(futures::stream::once(async move { frame }));
             reply
         }
@@ -228,20 +157,14 @@ pub fn gone_watch(request: &ResourceRequest, since: i64, oldest: i64) -> Reply {
     }
 }
 
-/// JSON of an object with its type in front.
-pub fn typed_json(gvk: &GroupVersionKind, body: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(body.len() + 96);
-    out.put_slice(b"{\"apiVersion\":\"");
-    out.put_slice(gvk.api_version().as_bytes());
-    out.put_slice(b"\",\"kind\":\"");
-    out.put_slice(gvk.kind.as_bytes());
-    out.put_slice(b"\",");
-    out.put_slice(body.strip_prefix(b"{").unwrap_or(body));
-    out.freeze()
+/// Puts `apiVersion` and `kind` in front of a cached object's JSON, without copying it.
+pub fn typed_json(gvk: &GroupVersionKind) -> impl Fn(Bytes) -> [Bytes; 2] + Send + Sync + use<> {
+    let prefix = Bytes::from(format!("{{\"apiVersion\":\"{}\",\"kind\":\"{}\",", gvk.api_version(), gvk.kind));
+    move |json| [prefix.clone(), json.slice(1..)]
 }
 
 /// An entry in its envelope, in the version of `served`.
-fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
+pub fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
     let gvk = &served.descriptor.gvk;
     if *gvk != served.storage {
         // Shared bytes are of the stored version; others are rare enough to be made anew.
@@ -254,7 +177,8 @@ fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
     })
 }
 
-fn partial(object: &Value, version: &str) -> Value {
+/// An object as PartialObjectMetadata.
+pub fn partial(object: &Value, version: &str) -> Value {
     json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "PartialObjectMetadata",
         "metadata": object.get("metadata").cloned().unwrap_or_else(|| json!({}))})
 }

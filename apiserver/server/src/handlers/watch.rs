@@ -1,10 +1,10 @@
 //! Watch.
 
-use super::read::{revision_of, too_large};
+use super::read::{revision_of, scope, selectable, too_large};
 use super::{ResourceRequest, respond};
 use crate::cache::{Cache, Entry, Snapshot};
-use crate::http::{Reply, bytes_reply, stream_body};
-use crate::watch::{Framing, WatchPlan, stream};
+use crate::http::{Reply, bytes_reply};
+use crate::watch::{Framing, WatchPlan, body};
 use bytes::Bytes;
 use http::StatusCode;
 use prometheus_client::metrics::gauge::Gauge;
@@ -41,7 +41,9 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let prefix = request.served.local_prefix(&request.info.namespace);
     let (cursor, initial, revision) = if synthetic {
         let (snapshot, revision, cursor) = cache.snapshot_and_cursor();
-        (cursor, initial(&snapshot, &prefix, &filter), revision)
+        let mut initial = initial(&selectable(request, snapshot).await?, &prefix, &filter);
+        request.app.objects.convert_entries(&request.served, &mut initial).await?;
+        (cursor, initial, revision)
     } else {
         let since = since.unwrap_or(0);
         // sendInitialEvents=false without a version begins now.
@@ -55,24 +57,22 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     };
     request.app.metrics.watches.inc();
     let guard = Counted(request.app.metrics.watches.clone());
-    let scoped = {
-        let filter = Arc::clone(&filter);
-        Arc::new(move |key: &str, entry: &Entry| key.starts_with(prefix.as_str()) && filter(key, entry))
-    };
     let plan = WatchPlan {
         cursor,
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
         lifetime: lifetime(request, &options),
-        filter: scoped,
+        scope: Box::new(scope(request)),
+        filter,
         encoder,
         stop,
-        retired: request.served.retired.clone(),
+        objects: Arc::clone(&request.app.objects),
+        served: Arc::clone(&request.served),
         _guard: Box::new(guard),
     };
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
-    *reply.body_mut() = stream_body(stream(plan));
+    *reply.body_mut() = body(plan);
     Ok(reply)
 }
 

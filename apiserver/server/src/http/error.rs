@@ -30,10 +30,8 @@ impl From<StoreError> for Status {
 }
 
 /// 410 of a revision that is not known any more, in upstream's words.
-pub fn expired() -> Status {
-    Status::expired(
-        "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter.",
-    )
+fn expired() -> Status {
+    Status::expired("The resourceVersion for the provided list is too old.")
 }
 
 /// The answer that says `status`, in JSON.

@@ -1,13 +1,15 @@
 //! HTTP: the TLS listener, replies, limits, and the mapping of failures to `Status`.
 
 mod body;
+mod chunked;
 mod error;
 mod listener;
 mod metrics;
 mod reply;
 
 pub use body::{BodyBudget, Reservation, read_body};
-pub use error::{expired, status_reply, status_reply_to};
+pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
+pub use error::{status_reply, status_reply_to};
 pub use listener::{Peer, serve};
 pub use metrics::Metrics;
-pub use reply::{Body, Reply, bytes_reply, compressed, empty_body, full_body, json_reply, stream_body, text_reply};
+pub use reply::{Body, Reply, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply};

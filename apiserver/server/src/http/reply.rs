@@ -1,15 +1,13 @@
 //! Replies and their bodies.
 
 use bytes::Bytes;
-use flate2::{Compression, write::GzEncoder};
 use futures::Stream;
-use http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, VARY};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use std::convert::Infallible;
-use std::io::Write as _;
 
 /// Body of a reply.
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
@@ -17,7 +15,7 @@ pub type Body = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 pub type Reply = Response<Body>;
 
 /// Bodies from this size on are compressed if the client likes (upstream's bound).
-const GZIP_BYTES_MIN: usize = 128 * 1024;
+pub(super) const GZIP_BYTES_MIN: usize = 128 * 1024;
 
 /// A body of these bytes.
 pub fn full_body(bytes: impl Into<Bytes>) -> Body {
@@ -56,23 +54,8 @@ pub fn text_reply(status: StatusCode, text: impl Into<Bytes>) -> Reply {
     bytes_reply(status, "text/plain; charset=utf-8", text)
 }
 
-/// A 200 with these bytes, compressed if they are many and the client accepts gzip.
-pub fn compressed(headers: &HeaderMap, content_type: &str, bytes: Bytes) -> Reply {
-    let accepts = headers
-        .get(http::header::ACCEPT_ENCODING)
-        .and_then(|value| value.to_str().ok())
-        .is_some_and(|value| value.split(',').any(|coding| coding.trim().starts_with("gzip")));
-    if !accepts || bytes.len() < GZIP_BYTES_MIN {
-        return bytes_reply(StatusCode::OK, content_type, bytes);
-    }
-    let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 8), Compression::fast());
-    match encoder.write_all(&bytes).and_then(|()| encoder.finish()) {
-        Ok(packed) => {
-            let mut reply = bytes_reply(StatusCode::OK, content_type, packed);
-            reply.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            reply.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-            reply
-        }
-        Err(_) => bytes_reply(StatusCode::OK, content_type, bytes),
-    }
+/// Whether the client accepts a compressed body.
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let codings = headers.get(http::header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    codings.is_some_and(|codings| codings.split(',').any(|coding| coding.trim().starts_with("gzip")))
 }

@@ -1,31 +1,45 @@
 //! Discovery: which groups, versions and resources there are, in the legacy and in the aggregated form (KEP-3352).
 
+use crate::aggregation::Backends;
 use crate::api_resource::{ApiResource, Subresource};
+use crate::app::App;
 use crate::handlers::negotiation_status;
 use crate::http::{Reply, bytes_reply, json_reply};
-use crate::objects::Objects;
+use crate::metrics_api;
 use crate::registry::ServedResource;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use xebec_api::resource::preference;
 use xebec_api::{GroupVersion, Status, codec, meta};
+use xebec_apiserver_core::aggregation::registration::Priority;
 use xebec_apiserver_core::request::{MediaType, negotiate_discovery};
 
-/// Everything that is served, built in or defined, when a client asked.
-pub struct Discovery(Vec<Arc<ServedResource>>);
+/// Everything that was served when a client asked.
+pub struct Discovery {
+    /// Built-in and custom resources.
+    local: Vec<Arc<ServedResource>>,
+    /// The built-in metrics API, unless something has replaced it.
+    metrics: Vec<ApiResource>,
+    /// Aggregated servers; they replace local resources of their group versions.
+    backends: Backends,
+}
 
 impl Discovery {
     /// What is served now.
-    pub async fn now(objects: &Objects) -> Self {
-        let defined = objects.current_crd_registry().await;
+    pub async fn now(app: &App) -> Result<Self, Status> {
+        let objects = &app.objects;
+        let crds = objects.current_crd_registry().await;
         // Where both are there, the built-in one is served.
         let own = |served: &&Arc<ServedResource>| {
             let api = &served.api;
             objects.registry.find(&api.group, &api.version, &api.plural).is_none()
         };
-        Self(objects.registry.all().chain(defined.all().filter(own)).cloned().collect())
+        let local = objects.registry.all().chain(crds.all().filter(own)).cloned().collect();
+        let metrics = if metrics_api::is_served(&crds) { metrics_api::resources().into() } else { Vec::new() };
+        Ok(Self { local, metrics, backends: app.aggregator.backends().await? })
     }
 
     /// `/api` and `/apis`.
@@ -59,12 +73,14 @@ impl Discovery {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let value = match parts.as_slice() {
             ["api", version] => self.resource_list(&GroupVersion::new("", *version)),
-            ["apis", group] => self.by_group().get(*group).filter(|_| !group.is_empty()).map(|versions| {
-                let mut value = api_group(group, versions);
-                value["kind"] = json!("APIGroup");
-                value["apiVersion"] = json!("v1");
-                value
-            }),
+            ["apis", group] => {
+                self.by_group().iter().find(|(name, _)| name == group && !name.is_empty()).map(|(_, versions)| {
+                    let mut value = api_group(group, versions);
+                    value["kind"] = json!("APIGroup");
+                    value["apiVersion"] = json!("v1");
+                    value
+                })
+            }
             ["apis", group, version] if !group.is_empty() => self.resource_list(&GroupVersion::new(*group, *version)),
             _ => None,
         };
@@ -84,22 +100,32 @@ impl Discovery {
         paths
     }
 
-    /// Versions by group, the preferred one first.
-    fn by_group(&self) -> BTreeMap<String, Vec<String>> {
-        let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for ApiResource { group, version, .. } in self.0.iter().map(|served| &served.api) {
-            let versions = groups.entry(group.clone()).or_default();
-            if !versions.contains(version) {
-                versions.push(version.clone());
-            }
+    /// Groups and their versions, both by priority; the first version is the preferred one.
+    fn by_group(&self) -> Vec<(String, Vec<String>)> {
+        let mut groups: BTreeMap<&str, BTreeMap<&str, Priority>> = BTreeMap::new();
+        for ApiResource { group, version, .. } in self.resources() {
+            groups.entry(group).or_default().entry(version).or_insert_with(|| Priority::local(group));
         }
-        groups.values_mut().for_each(|versions| versions.sort_by(|a, b| preference(a, b)));
-        groups
+        for backend in self.backends.values() {
+            groups.entry(&backend.served.group).or_default().insert(&backend.served.version, backend.priority());
+        }
+        let mut groups: Vec<_> = groups.into_iter().collect();
+        groups.sort_by_key(|(_, versions)| Reverse(versions.values().map(|priority| priority.group).max()));
+        let sorted = |versions: BTreeMap<&str, Priority>| {
+            let mut versions: Vec<_> = versions.into_iter().collect();
+            versions
+                .sort_by(|(a, first), (b, second)| second.version.cmp(&first.version).then_with(|| preference(a, b)));
+            versions.into_iter().map(|(version, _)| version.to_owned()).collect()
+        };
+        groups.into_iter().map(|(group, versions)| (group.to_owned(), sorted(versions))).collect()
+    }
+
+    fn resources(&self) -> impl Iterator<Item = &ApiResource> {
+        self.local.iter().map(|served| &served.api).chain(&self.metrics)
     }
 
     fn of_version<'a>(&'a self, version: &'a GroupVersion) -> impl Iterator<Item = &'a ApiResource> {
-        let offers = self.0.iter().map(|served| &served.api);
-        offers.filter(|api| api.group == version.group && api.version == version.version)
+        self.resources().filter(|api| api.group == version.group && api.version == version.version)
     }
 
     fn resource_list(&self, version: &GroupVersion) -> Option<Value> {
@@ -140,6 +166,10 @@ impl Discovery {
     }
 
     fn aggregated_version(&self, version: &GroupVersion) -> Value {
+        if let Some(observed) = self.backends.get(&version.to_string()).map(|backend| backend.observed()) {
+            let freshness = if observed.is_current { "Current" } else { "Stale" };
+            return json!({"version": version.version, "resources": *observed.resources, "freshness": freshness});
+        }
         let kind = |group: &str, version: &str, kind: &str| json!({"group": group, "version": version, "kind": kind});
         let list: Vec<Value> = self
             .of_version(version)

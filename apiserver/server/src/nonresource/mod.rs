@@ -7,6 +7,7 @@ mod openapi;
 
 pub use health::health;
 pub use leaderships::{election_of, leadership};
+pub use openapi::LastDocument;
 
 use crate::app::App;
 use crate::http::{Reply, json_reply, text_reply};
@@ -50,17 +51,17 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
         return Ok(reply);
     }
     match path {
-        "" => Ok(root(&Discovery::now(&app.objects).await)),
+        "" => Ok(root(&Discovery::now(app).await?)),
         "/version" => Ok(version()),
         "/metrics" => metrics(app),
-        "/api" | "/apis" => Discovery::now(&app.objects).await.groups(path, headers),
+        "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),
         "/openapi/v2" => openapi::v2(app, headers).await,
-        "/openapi/v3" => Ok(openapi::v3_index(app).await),
+        "/openapi/v3" => openapi::v3_index(app).await,
         _ => {
             if let Some(group_version) = path.strip_prefix("/openapi/v3/") {
-                return openapi::v3(app, headers, group_version).await;
+                return openapi::v3(app, headers, group_version, request.uri().query().unwrap_or_default()).await;
             }
-            Discovery::now(&app.objects).await.resources_of(path)
+            Discovery::now(app).await?.resources_of(path)
         }
     }
 }

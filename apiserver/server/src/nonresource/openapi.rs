@@ -1,52 +1,88 @@
-//! /openapi/v2 and /openapi/v3. Documents are made when asked for, since clients keep them and memory is dear.
+//! `/openapi/v2` and `/openapi/v3`. Documents are built on request and kept only briefly: they are megabytes, and clients cache them.
 
 use super::GIT_VERSION;
 use crate::app::App;
 use crate::cache::{Entry, Snapshot};
-use crate::http::{Reply, compressed, json_reply};
+use crate::http::{Reply, bytes_reply, chunked_reply, json_reply};
 use bytes::Bytes;
-use http::header::{ACCEPT, CACHE_CONTROL, ETAG, IF_NONE_MATCH};
+use http::header::{ACCEPT, CACHE_CONTROL, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
 use xebec_api::Status;
+use xebec_apiserver_core::aggregation::openapi::merge_v2;
 use xebec_apiserver_core::openapi;
 
-/// What a client may keep a document for: its URL names its hash.
+/// The `Cache-Control` of a document whose URL has its hash.
 const IMMUTABLE: &str = "public, immutable, max-age=31536000";
+const JSON: &str = "application/json";
+const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+/// What client-go asks for. It is no valid media type, so the response names [`PROTOBUF`].
+const PROTOBUF_DEPRECATED: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
+/// Time for which the last document is kept.
+const KEPT: Duration = Duration::from_secs(20);
 
-/// `/openapi/v2`, in JSON only.
+/// The last document that was built, and its ETag. Locked while one is built, which takes tens of megabytes.
+#[derive(Default)]
+pub struct LastDocument(Arc<Mutex<Option<(String, Bytes)>>>);
+
+/// `/openapi/v2`, in JSON or protobuf.
 pub async fn v2(app: &App, headers: &HeaderMap) -> Result<Reply, Status> {
-    accepts_json(headers)?;
-    let defined = Defined::now(app).await;
-    document(headers, &defined.hash("v2"), move || Some(openapi::v2_document(&defined.objects("v2")))).await
+    let media = negotiate(headers, &[JSON, PROTOBUF_DEPRECATED, PROTOBUF])?;
+    let media = if media == JSON { JSON } else { PROTOBUF };
+    let crds = Crds::now(app).await;
+    let shares: Vec<Bytes> =
+        app.aggregator.backends().await?.values().filter_map(|one| one.observed().openapi_v2).collect();
+    let mut digest = Sha256::new_with_prefix(crds.hash("v2") + media);
+    shares.iter().for_each(|share| digest.update(share));
+    let build = move || {
+        let mut document = openapi::v2_document(&crds.objects("v2"));
+        for share in shares.iter().filter_map(|share| serde_json::from_slice(share).ok()) {
+            merge_v2(&mut document, share);
+        }
+        Some(if media == JSON { document.to_string().into() } else { openapi::v2_protobuf(&document).into() })
+    };
+    document(app, headers, media, &hex(digest), build).await
 }
 
 /// `/openapi/v3`.
-pub async fn v3_index(app: &App) -> Reply {
-    let defined = Defined::now(app).await;
-    let crd_registry = app.objects.crd_registry();
-    let paths = openapi::v3_paths(crd_registry.all().map(|served| served.descriptor.gvk.group_version()));
-    let paths: Vec<(String, String)> = paths.into_iter().map(|path| (defined.hash(&path), path)).collect();
-    let index = openapi::v3_index(paths.iter().map(|(hash, path)| (path.as_str(), hash.as_str())));
-    json_reply(StatusCode::OK, &index)
+pub async fn v3_index(app: &App) -> Result<Reply, Status> {
+    let crds = Crds::now(app).await;
+    let paths = openapi::v3_paths(app.objects.crd_registry().all().map(|served| served.descriptor.gvk.group_version()));
+    let mut hashes: BTreeMap<String, String> = paths.into_iter().map(|path| (path.clone(), crds.hash(&path))).collect();
+    for (served, backend) in app.aggregator.backends().await?.iter() {
+        match backend.observed().openapi_v3_hash {
+            Some(hash) => hashes.insert(format!("apis/{served}"), hash),
+            None => hashes.remove(&format!("apis/{served}")),
+        };
+    }
+    let index = openapi::v3_index(hashes.iter().map(|(path, hash)| (path.as_str(), hash.as_str())));
+    Ok(json_reply(StatusCode::OK, &index))
 }
 
-/// `/openapi/v3/{path}`.
-pub async fn v3(app: &App, headers: &HeaderMap, path: &str) -> Result<Reply, Status> {
-    accepts_json(headers)?;
-    let defined = Defined::now(app).await;
-    let (wanted, hash) = (path.to_owned(), defined.hash(path));
-    document(headers, &hash, move || openapi::v3_document(&wanted, &defined.objects(&wanted))).await
+/// `/openapi/v3/{path}` of a group version that this server serves itself.
+pub async fn v3(app: &App, headers: &HeaderMap, path: &str, query: &str) -> Result<Reply, Status> {
+    negotiate(headers, &[JSON])?;
+    let crds = Crds::now(app).await;
+    let (wanted, hash) = (path.to_owned(), crds.hash(path));
+    let build = move || Some(openapi::v3_document(&wanted, &crds.objects(&wanted))?.to_string().into());
+    let mut reply = document(app, headers, JSON, &hash, build).await?;
+    if query.split('&').any(|pair| pair.strip_prefix("hash=") == Some(&hash)) {
+        reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
+    }
+    Ok(reply)
 }
 
-/// The definitions at one time, by name.
-struct Defined(Snapshot);
+/// The CRDs at one revision, by name.
+struct Crds(Snapshot);
 
-impl Defined {
+impl Crds {
     async fn now(app: &App) -> Self {
-        // Waits until the cache is as new as the store.
+        // Waits until the cache has caught up with the store.
         app.objects.current_crd_registry().await;
         Self(app.objects.cache(app.objects.definitions()).snapshot().0)
     }
@@ -65,41 +101,69 @@ impl Defined {
         self.of(path).map(|(_, entry)| entry.value()).collect()
     }
 
-    /// Documents change with the program and with the definitions that are in them.
+    /// Changes with the program and with the CRDs that are in the document.
     fn hash(&self, path: &str) -> String {
         let mut digest = Sha256::new_with_prefix(format!("{GIT_VERSION} {} {path}", env!("CARGO_PKG_VERSION")));
         for (name, entry) in self.of(path) {
             digest.update(format!(" {name} {}", entry.revision));
         }
-        digest.finalize().iter().take(16).map(|byte| format!("{byte:02X}")).collect()
+        hex(digest)
     }
+}
+
+fn hex(digest: Sha256) -> String {
+    digest.finalize().iter().take(16).map(|byte| format!("{byte:02X}")).collect()
 }
 
 async fn document(
+    app: &App,
     headers: &HeaderMap,
+    media: &str,
     hash: &str,
-    make: impl FnOnce() -> Option<Value> + Send + 'static,
+    build: impl FnOnce() -> Option<Bytes> + Send + 'static,
 ) -> Result<Reply, Status> {
     let tag = format!("\"{hash}\"");
-    if headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
-        let mut reply = json_reply(StatusCode::NOT_MODIFIED, &Value::Null);
-        *reply.body_mut() = crate::http::empty_body();
-        return Ok(reply);
-    }
-    let made = tokio::task::spawn_blocking(move || make().map(|value| Bytes::from(value.to_string()))).await;
-    let bytes = made.map_err(|error| Status::internal_error(&error.to_string()))?.ok_or_else(Status::path_not_found)?;
-    let mut reply = compressed(headers, "application/json", bytes);
-    reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
-    if let Ok(tag) = HeaderValue::from_str(&tag) {
-        reply.headers_mut().insert(ETAG, tag);
-    }
+    let mut reply = if headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes()) {
+        bytes_reply(StatusCode::NOT_MODIFIED, media, Bytes::new())
+    } else {
+        chunked_reply(headers, media, std::iter::once(app.openapi.get_or_build(&tag, build).await?))
+    };
+    reply.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
+    reply.headers_mut().extend(HeaderValue::from_str(&tag).ok().map(|tag| (ETAG, tag)));
     Ok(reply)
 }
 
-fn accepts_json(headers: &HeaderMap) -> Result<(), Status> {
-    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if accept.is_empty() || accept.contains("json") || accept.contains("*/*") {
-        return Ok(());
+impl LastDocument {
+    async fn get_or_build(
+        &self,
+        tag: &str,
+        build: impl FnOnce() -> Option<Bytes> + Send + 'static,
+    ) -> Result<Bytes, Status> {
+        let mut last = Arc::clone(&self.0).lock_owned().await;
+        if let Some((_, bytes)) = last.as_ref().filter(|(known, _)| known == tag) {
+            return Ok(bytes.clone());
+        }
+        let (slot, tag) = (Arc::clone(&self.0), tag.to_owned());
+        // The lock moves along, so that it is held even if the client goes away.
+        let built = tokio::task::spawn_blocking(move || {
+            let bytes = build()?;
+            *last = Some((tag.clone(), bytes.clone()));
+            tokio::spawn(async move {
+                tokio::time::sleep(KEPT).await;
+                slot.lock().await.take_if(|(known, _)| *known == tag);
+            });
+            Some(bytes)
+        });
+        built.await.map_err(|error| Status::internal_error(&error.to_string()))?.ok_or_else(Status::path_not_found)
     }
-    Err(Status::not_acceptable(&["application/json"]))
+}
+
+/// The first media type of the Accept header that is offered; a wildcard means the first offer.
+fn negotiate(headers: &HeaderMap, offered: &[&'static str]) -> Result<&'static str, Status> {
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let choose = |clause: &str| match clause.split(';').next().unwrap_or_default().trim() {
+        "" | "*/*" | "application/*" => offered.first().copied(),
+        name => offered.iter().copied().find(|offer| *offer == name),
+    };
+    accept.split(',').find_map(choose).ok_or_else(|| Status::not_acceptable(offered))
 }

@@ -1,29 +1,36 @@
-//! Compaction of the store's history, every five minutes, by one of the masters (apiserver `storage/etcd3/compact.go`).
+//! Compaction of the store's history, by one of the masters (apiserver `storage/etcd3/compact.go`).
 
 use crate::store::{Compare, Outcome, Store, Txn};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval of compactions, and so the age of the oldest revision that stays readable.
-const INTERVAL: Duration = Duration::from_secs(300);
+/// Interval of compactions.
+const INTERVAL: Duration = Duration::from_secs(150);
+/// Intervals that a revision stays readable: upstream's five minutes. It is gone one interval later, well before the ten
+/// minutes after which clients may count on that.
+const RETAINED_INTERVALS: usize = 2;
 /// Upstream's key: whoever advances it compacts, so that stock API servers take part in the rota.
 const KEY: &str = "compact_rev_key";
 
 /// Compacts for ever.
 pub async fn compact(store: Arc<Store>) {
     let mut turn = 0;
-    let mut revision = 0;
+    // The revision at each of the last rounds, the oldest first; 0 before the start.
+    let mut revisions = [0; RETAINED_INTERVALS];
     loop {
         tokio::time::sleep(INTERVAL).await;
-        match step(&store, turn, revision).await {
-            Ok((next_turn, next_revision)) => (turn, revision) = (next_turn, next_revision),
-            Err(error) => tracing::warn!(%error, "compaction"),
+        match step(&store, turn, revisions[0]).await {
+            Ok((next_turn, now)) => {
+                (turn, revisions[0]) = (next_turn, now);
+                revisions.rotate_left(1);
+            }
+            Err(error) => tracing::warn!(%error, "failed to compact the store"),
         }
     }
 }
 
-/// One round; `turn` is the key's revision as last seen, `revision` what was current an interval ago.
+/// One round; `turn` is the key's revision as last seen, `revision` the oldest one to keep.
 async fn step(store: &Store, turn: i64, revision: i64) -> Result<(i64, i64), crate::store::StoreError> {
     let txn = Txn {
         checks: vec![Compare::Unchanged { key: KEY.into(), mod_revision: turn }],
@@ -34,7 +41,7 @@ async fn step(store: &Store, turn: i64, revision: i64) -> Result<(i64, i64), cra
         Outcome::Committed(now) => {
             if revision > 0 {
                 store.compact(revision).await?;
-                tracing::debug!(revision, "compacted");
+                tracing::debug!(revision, "compacted the store");
             }
             Ok((now, now))
         }

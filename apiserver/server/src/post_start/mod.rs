@@ -1,18 +1,22 @@
 //! What a master does beside serving: bootstrap objects, the `kubernetes` Service and its endpoints, compaction, and the life of
 //! CustomResourceDefinitions.
 
+mod api_services;
 mod authentication_trust;
 mod bootstrap;
 mod compaction;
 mod crd;
 mod endpoints;
 mod flow_control;
+mod service_cidr;
 
+pub use api_services::register_api_services;
 pub use bootstrap::bootstrap;
 pub use compaction::compact;
 pub use crd::run_crd_controller;
 pub use endpoints::present;
 pub use flow_control::run_flow_control;
+pub use service_cidr::run_service_cidrs;
 
 use crate::app::App;
 use crate::handlers::ResourceRequest;
@@ -52,7 +56,7 @@ async fn reconcile(
 }
 
 /// Makes an object's status the way `wanted` makes it out of what is stored.
-async fn update_status(
+pub async fn update_status(
     app: &Arc<App>,
     group: &str,
     resource: &str,

@@ -66,7 +66,7 @@ async fn insert(
         let key = objects.key(served, namespace, name);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
-            puts: vec![(key, served.encode(&new)?)],
+            puts: vec![(key, objects.encode(served, &new).await?)],
             ..Txn::default()
         };
         allocations.join(&mut txn)?;

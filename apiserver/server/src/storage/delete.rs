@@ -64,7 +64,7 @@ async fn try_delete(
             (stored.object, true)
         }
         Deletion::MarkAndUpdate(marked) => {
-            txn.puts.push((stored.key.clone(), request.served.encode(&marked)?));
+            txn.puts.push((stored.key.clone(), request.app.objects.encode(&request.served, &marked).await?));
             (marked, false)
         }
     };

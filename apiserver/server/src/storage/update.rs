@@ -94,11 +94,13 @@ async fn try_update(
         Allocations::for_update(request, &mut new, old).await?
     };
     meta::metadata_mut(&mut new).insert("resourceVersion".into(), Value::from(meta::resource_version(old)));
+    let (objects, served) = (&request.app.objects, &request.served);
+    let encoded = objects.encode(served, &new).await?;
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
-    let encoded = request.served.encode(&new)?;
-    let is_unchanged = ResourceDescriptor::is_unchanged(&new, old) || encoded == request.served.encode(old)?;
-    // Key rotation relies on an update without changes rewriting the object under the current key.
-    if options.dry_run || (is_unchanged && !stored.is_stale) {
+    // Key rotation and storage migration rely on an update without changes rewriting a stale object.
+    let is_unchanged = !stored.is_stale
+        && (ResourceDescriptor::is_unchanged(&new, old) || encoded == objects.encode(served, old).await?);
+    if is_unchanged || options.dry_run {
         return Ok(Ok(Written { object: new, created: false }));
     }
     let key = stored.key.clone();

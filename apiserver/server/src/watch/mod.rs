@@ -4,4 +4,4 @@ mod frame;
 mod stream;
 
 pub use frame::{FrameEncoder, Framing, Render, RenderStatus};
-pub use stream::{WatchPlan, stream};
+pub use stream::{WatchPlan, body};

@@ -1,9 +1,14 @@
-//! From a cursor over the cache to the chunks of one client's watch.
+//! From a cursor over the cache to the body of one client's watch.
+//!
+//! Events are taken from the cache's window one bounded batch at a time, when the client has read the last. A watch that is not
+//! read therefore holds one batch, and ends with 410 once the window has moved past it.
 
-use super::frame::{EventType, FrameEncoder};
-use crate::cache::{Batch, Cursor, Entry, Event};
-use bytes::{Bytes, BytesMut};
-use futures::Stream;
+use super::frame::{EventType, Frame, FrameEncoder};
+use crate::cache::{Cursor, Entry, Event};
+use crate::http::{Body, coalesce, fallible_body, paced};
+use crate::objects::Objects;
+use crate::registry::ServedResource;
+use futures::{StreamExt as _, stream};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -11,129 +16,142 @@ use xebec_api::Status;
 
 /// Interval of bookmarks (upstream: about a minute).
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(55);
-/// Time before its end at which a watch gets a last bookmark, so that its successor begins as late as possible.
+/// Time before its end at which a watch gets a last bookmark, so that the next watch begins as late as possible.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 
-/// Which objects a client wants to see.
+/// The label and field selectors of a watch.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
 
 /// One client's watch.
 pub struct WatchPlan {
-    /// Where it continues.
+    /// The first event after `initial`.
     pub cursor: Cursor,
-    /// Objects shown as ADDED before anything else.
+    /// Objects sent as ADDED before anything else.
     pub initial: Vec<Arc<Entry>>,
-    /// Revision at which `initial` is true, if a bookmark is to mark its end (KEP-3157).
+    /// Revision of `initial`, if a bookmark is to mark its end (KEP-3157).
     pub initial_end: Option<i64>,
     /// Whether bookmarks are sent.
     pub bookmarks: bool,
     /// When the server ends the watch.
     pub lifetime: Duration,
-    /// What the client wants to see.
+    /// The keys that the request's namespace and name select.
+    pub scope: Box<dyn Fn(&str) -> bool + Send + Sync>,
+    /// The objects that its selectors select, in the version served.
     pub filter: Filter,
-    /// How it wants to see it.
+    /// Encodes events in the form that the client accepts.
     pub encoder: FrameEncoder,
-    /// Ends the watch early: the server stops, or is out of touch with the store.
+    /// Ends the watch early: the server stops, or has lost the store.
     pub stop: tokio_util::sync::CancellationToken,
-    /// Ends the watch because its objects look different from now on.
-    pub retired: tokio_util::sync::CancellationToken,
+    /// Converts objects to the version served.
+    pub objects: Arc<Objects>,
+    /// The resource; the watch ends when its CRD changes.
+    pub served: Arc<ServedResource>,
     /// Held as long as the watch lasts.
-    pub _guard: Box<dyn Send>,
+    pub _guard: Box<dyn Send + Sync>,
 }
 
 struct Watcher {
     plan: WatchPlan,
     bookmarks: Interval,
     deadline: Instant,
-    /// When the last bookmark is due, as long as it is.
+    /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
-    begun: bool,
     ended: bool,
 }
 
-/// The chunks of the watch; each holds whole frames.
-pub fn stream(plan: WatchPlan) -> impl Stream<Item = Bytes> + Send + 'static {
+/// The body of the watch.
+pub fn body(mut plan: WatchPlan) -> Body {
+    let (initial, encoder) = (std::mem::take(&mut plan.initial), plan.encoder.clone());
+    let initial_end = plan.initial_end;
+    let has_initial = !initial.is_empty() || initial_end.is_some();
+    let added = initial.into_iter().map({
+        let encoder = encoder.clone();
+        move |entry| encoder.event(EventType::Added, &entry)
+    });
+    let frames = added.chain(initial_end.into_iter().map(move |revision| encoder.bookmark(revision, true)));
+    let initial = stream::iter(has_initial.then(|| paced(coalesce(frames.flatten())))).flatten();
+
     let mut bookmarks = tokio::time::interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let deadline = Instant::now() + plan.lifetime;
     let last_bookmark =
         plan.lifetime.checked_sub(LAST_BOOKMARK).filter(|_| plan.bookmarks).map(|at| Instant::now() + at);
-    let watcher = Watcher { plan, bookmarks, deadline, last_bookmark, bookmarked: 0, begun: false, ended: false };
-    futures::stream::unfold(watcher, |mut watcher| async move {
-        let chunk = watcher.chunk().await?;
-        Some((chunk, watcher))
-    })
+    let watcher = Watcher { plan, bookmarks, deadline, last_bookmark, bookmarked: 0, ended: false };
+    let changes = stream::unfold(watcher, |mut watcher| async move {
+        let frames = watcher.next_frames().await?;
+        let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
+        Some((stream::iter(chunks), watcher))
+    });
+    fallible_body(initial.chain(changes.flatten()))
 }
 
 impl Watcher {
-    /// The next chunk; `None` at the end.
-    async fn chunk(&mut self) -> Option<Bytes> {
-        if self.ended {
-            return None;
-        }
-        let mut out = BytesMut::new();
-        if !self.begun {
-            self.begun = true;
-            self.begin(&mut out);
-            if !out.is_empty() {
-                return Some(out.freeze());
-            }
-        }
-        loop {
-            tokio::select! {
+    /// At least one frame; `None` at the end.
+    async fn next_frames(&mut self) -> Option<Vec<Frame>> {
+        while !self.ended {
+            let frames = tokio::select! {
                 biased;
                 () = self.plan.stop.cancelled() => return None,
-                () = self.plan.retired.cancelled() => return None,
+                () = self.plan.served.retired.cancelled() => return None,
                 () = tokio::time::sleep_until(self.deadline) => return None,
                 batch = self.plan.cursor.next() => match batch {
-                    Ok(batch) => self.show(&batch, &mut out),
+                    Ok(batch) => self.frames(batch.events).await,
                     Err(lost) => {
-                        self.ended = true;
-                        let status = Status::expired(format!("too old resource version: the watch fell behind ({})", lost.oldest));
-                        self.plan.encoder.error(&status, &mut out);
+                        Err(Status::expired(format!("too old resource version: the watch fell behind ({})", lost.oldest)))
                     }
                 },
-                _ = self.bookmarks.tick(), if self.plan.bookmarks => self.bookmark(&mut out),
+                _ = self.bookmarks.tick(), if self.plan.bookmarks => Ok(self.bookmark()),
                 () = at(self.last_bookmark) => {
                     self.last_bookmark = None;
-                    self.bookmark(&mut out);
+                    Ok(self.bookmark())
                 }
-            }
-            if !out.is_empty() {
-                return Some(out.freeze());
-            }
-        }
-    }
-
-    fn begin(&mut self, out: &mut BytesMut) {
-        for entry in std::mem::take(&mut self.plan.initial) {
-            self.plan.encoder.event(EventType::Added, &entry, out);
-        }
-        if let Some(revision) = self.plan.initial_end {
-            self.plan.encoder.bookmark(revision, true, out);
-        }
-    }
-
-    fn show(&mut self, batch: &Batch, out: &mut BytesMut) {
-        for event in &batch.events {
-            if let Some((kind, entry)) = seen(event, &self.plan.filter) {
-                self.plan.encoder.event(kind, &entry, out);
+            };
+            // An event that cannot be sent ends the watch: none is ever skipped.
+            self.ended = frames.is_err();
+            let frames = frames.unwrap_or_else(|status| vec![self.plan.encoder.error(&status)]);
+            if !frames.is_empty() {
+                return Some(frames);
             }
         }
+        None
     }
 
-    /// Says how far the watch is, and has the store asked so that the next bookmark is fresh even on a quiet resource.
-    fn bookmark(&mut self, out: &mut BytesMut) {
-        if let Some(revision) = self.plan.cursor.seen().filter(|revision| *revision > self.bookmarked) {
-            self.bookmarked = revision;
-            self.plan.encoder.bookmark(revision, false, out);
+    async fn frames(&self, mut events: Vec<Arc<Event>>) -> Result<Vec<Frame>, Status> {
+        events.retain(|event| (self.plan.scope)(&event.key));
+        if self.plan.served.conversion_webhook().is_some() {
+            events = self.converted(&events).await?;
         }
+        let seen = events.iter().filter_map(|event| seen(event, &self.plan.filter));
+        Ok(seen.map(|(kind, entry)| self.plan.encoder.event(kind, &entry)).collect())
+    }
+
+    /// The events with their objects in the version served; selectors apply to that version.
+    async fn converted(&self, events: &[Arc<Event>]) -> Result<Vec<Arc<Event>>, Status> {
+        let mut entries = Vec::new();
+        for event in events {
+            entries.extend(event.current.iter().chain(&event.previous).cloned());
+        }
+        self.plan.objects.convert_entries(&self.plan.served, &mut entries).await?;
+        let mut entries = entries.into_iter();
+        let mut next = |entry: &Option<Arc<Entry>>| entry.as_ref().and_then(|_| entries.next());
+        let rebuild = |event: &Arc<Event>| {
+            Arc::new(Event::new(event.revision, Arc::clone(&event.key), next(&event.current), next(&event.previous)))
+        };
+        Ok(events.iter().map(rebuild).collect())
+    }
+
+    /// A bookmark, if the watch has advanced. Also requests progress from the store, so that the next one is fresh even on a
+    /// quiet resource.
+    fn bookmark(&mut self) -> Vec<Frame> {
+        let revision = self.plan.cursor.seen().filter(|revision| *revision > self.bookmarked);
+        self.bookmarked = revision.unwrap_or(self.bookmarked);
         self.plan.cursor.request_progress();
+        revision.map(|revision| self.plan.encoder.bookmark(revision, false)).into_iter().collect()
     }
 }
 
-/// At that time, or never.
+/// Completes at that time, or never.
 async fn at(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
@@ -141,7 +159,7 @@ async fn at(time: Option<Instant>) {
     }
 }
 
-/// What a change is to somebody who sees only what `filter` passes (apiserver `cacher/cache_watcher.go`).
+/// The event as a watcher with these selectors sees it (apiserver `cacher/cache_watcher.go`).
 fn seen(event: &Event, filter: &Filter) -> Option<(EventType, Arc<Entry>)> {
     let passes = |entry: &Option<Arc<Entry>>| entry.as_ref().filter(|entry| filter(&event.key, entry)).cloned();
     match (passes(&event.previous), passes(&event.current)) {

@@ -1,6 +1,7 @@
 //! CustomResourceDefinitions and the resources that they define, as clients see them.
 
 mod changes;
+mod conversion;
 mod schemas;
 mod serving;
 
@@ -12,7 +13,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 
 /// The definition of Widgets, with this schema for `spec`.
-fn definition(spec: &Value) -> Value {
+pub fn definition(spec: &Value) -> Value {
     let schema = json!({"type": "object", "properties": {"spec": spec, "status": {"type": "object",
         "properties": {"replicas": {"type": "integer"}, "selector": {"type": "string"}}}}});
     json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",

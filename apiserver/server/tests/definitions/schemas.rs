@@ -115,17 +115,6 @@ async fn definitions_that_cannot_be_served_are_refused() {
         let causes = refusal["details"]["causes"].as_array().expect("causes");
         assert!(causes.iter().any(|cause| cause["field"] == field), "{at}: {refusal}");
     }
-    let mut converted = sound.clone();
-    converted["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {"clientConfig": {"url": "https://a"}, "conversionReviewVersions": ["v1"]}});
-    let (code, refusal) = api.post(DEFINITIONS, &converted).await;
-    assert_eq!(
-        (code, &refusal["details"]["causes"][0]["field"]),
-        (StatusCode::UNPROCESSABLE_ENTITY, &json!("spec.conversion.strategy"))
-    );
-    assert!(
-        refusal["message"].as_str().is_some_and(|text| text.contains("conversion by webhook is not supported")),
-        "{refusal}"
-    );
     establish(&api, &sound).await;
     let path = format!("{DEFINITIONS}/widgets.example.com");
     let (code, refusal) = api.merge(&path, &json!({"spec": {"scope": "Cluster"}})).await;

@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
-use xebec_proto::etcdserverpb::{PutRequest, RangeRequest};
+use xebec_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 
 const ETCD: [&str; 2] = ["/usr/bin/etcd", "/usr/local/bin/etcd"];
 /// Longest wait for anything.
@@ -161,6 +161,12 @@ impl World {
         answer.into_inner().kvs.pop().map(|kv| kv.value.to_vec())
     }
 
+    /// Compacts the store's history up to `revision`.
+    pub async fn compact(&self, revision: i64) {
+        let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
+        KvClient::new(channel).compact(CompactionRequest { revision, physical: true }).await.expect("a response");
+    }
+
     /// Puts a value into the store, as another release might have.
     pub async fn store(&self, key: &str, value: Bytes) {
         let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
@@ -242,6 +248,12 @@ impl Api {
             other.headers.append("impersonate-group", group.parse().expect("a header"));
         }
         other
+    }
+
+    /// Fills the watch cache of a collection. On an etcd without reliable progress notifications, a cache has no history from
+    /// before that, and the server's own writes would make an earlier resourceVersion too old.
+    pub async fn fill_cache(&self, collection: &str) {
+        assert_eq!(self.get(&format!("{collection}?resourceVersion=0")).await.0, StatusCode::OK);
     }
 
     /// Creates an object, which must succeed.

@@ -1,0 +1,143 @@
+//! Conversion of custom resources by their CRD's webhook.
+//!
+//! The store and the watch cache hold each object in the version it was written in. Readers convert on the way out, writers on
+//! the way in; an object that is in the desired version already costs no call.
+
+use crate::cache::{ConversionSender, Entry};
+use crate::egress::{Egress, WebhookClient};
+use crate::registry::ServedResource;
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::custom::{ConversionReview, ConversionWebhook};
+
+/// Time for one call, as upstream's.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Bytes of objects at which a ConversionReview is full; a larger list takes several, one after the other.
+const REVIEW_BYTES_MAX: usize = 1024 * 1024;
+
+/// Calls conversion webhooks.
+pub struct Converter {
+    egress: Egress,
+    /// A connection pool for each webhook that is still configured.
+    clients: Mutex<Vec<(Weak<ConversionWebhook>, WebhookClient)>>,
+}
+
+impl Converter {
+    /// A converter that connects through `egress`.
+    pub fn new(egress: Egress) -> Self {
+        Self { egress, clients: Mutex::default() }
+    }
+
+    fn client(&self, webhook: &Arc<ConversionWebhook>) -> Result<WebhookClient, String> {
+        let mut clients = self.clients.lock();
+        clients.retain(|(known, _)| known.strong_count() > 0);
+        if let Some((_, client)) = clients.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook)) {
+            return Ok(client.clone());
+        }
+        let client = WebhookClient::from_client_config(&self.egress, webhook.client_config())?;
+        clients.push((Arc::downgrade(webhook), client.clone()));
+        Ok(client)
+    }
+
+    /// Converts one object to `desired`.
+    ///
+    /// # Errors
+    /// 500 with upstream's message if the webhook fails.
+    pub async fn object(
+        &self,
+        webhook: &Arc<ConversionWebhook>,
+        object: Value,
+        desired: &GroupVersionKind,
+    ) -> Result<Value, Status> {
+        if meta::api_version(&object) == desired.api_version() {
+            return Ok(object);
+        }
+        let converted = self.review(webhook, vec![object], desired).await?;
+        Ok(converted.into_iter().next().expect("a response has as many objects as the request"))
+    }
+
+    /// Replaces cached objects by their conversions to the version of `served`.
+    ///
+    /// # Errors
+    /// As [`Self::object`].
+    pub async fn entries(
+        self: Arc<Self>,
+        served: &Arc<ServedResource>,
+        entries: &mut [Arc<Entry>],
+    ) -> Result<(), Status> {
+        let desired = served.descriptor.gvk.api_version();
+        let (mut waiting, mut claimed) = (Vec::new(), Vec::new());
+        for entry in
+            entries.iter_mut().filter(|entry| entry.api_version.as_deref().is_some_and(|stored| stored != desired))
+        {
+            let (pending, sender) = entry.conversions.claim(served.number());
+            claimed.extend(sender.map(|sender| (Arc::clone(entry), sender)));
+            waiting.push((entry, pending));
+        }
+        if !claimed.is_empty() {
+            // A task of its own: other readers must not depend on this one's client staying, or reading.
+            tokio::spawn(self.complete(Arc::clone(served), claimed));
+        }
+        for (entry, pending) in waiting {
+            *entry = pending.await.map_err(|_| Status::internal_error("the conversion was aborted"))??;
+        }
+        Ok(())
+    }
+
+    async fn complete(self: Arc<Self>, served: Arc<ServedResource>, claimed: Vec<(Arc<Entry>, ConversionSender)>) {
+        let Some(webhook) = served.conversion_webhook() else { return };
+        let mut claimed = claimed.into_iter();
+        while claimed.len() > 0 {
+            let (mut objects, mut senders, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while bytes < REVIEW_BYTES_MAX
+                && let Some((entry, sender)) = claimed.next()
+            {
+                let mut object = entry.value();
+                object["apiVersion"] = entry.api_version.as_deref().into();
+                object["kind"] = served.descriptor.gvk.kind.as_str().into();
+                webhook.default_stored(&mut object);
+                bytes += entry.json.len();
+                objects.push(object);
+                senders.push((entry.revision, sender));
+            }
+            // A send fails only if no reader is left.
+            match self.review(webhook, objects, &served.descriptor.gvk).await {
+                Ok(converted) => {
+                    for (object, (revision, sender)) in converted.into_iter().zip(senders) {
+                        drop(sender.send(Ok(Arc::new(served.entry(object, revision)))));
+                    }
+                }
+                Err(status) => {
+                    let all = senders.into_iter().map(|(_, sender)| sender).chain(claimed.map(|(_, sender)| sender));
+                    return all.for_each(|sender| drop(sender.send(Err(status.clone()))));
+                }
+            }
+        }
+    }
+
+    async fn review(
+        &self,
+        webhook: &Arc<ConversionWebhook>,
+        objects: Vec<Value>,
+        desired: &GroupVersionKind,
+    ) -> Result<Vec<Value>, Status> {
+        let review = ConversionReview { webhook, uid: uuid::Uuid::new_v4().to_string(), objects, desired };
+        let converted = async {
+            let request = review.request()?;
+            let response = self.client(webhook).map_err(|error| review.failed(&error))?.post(&request, TIMEOUT).await;
+            review.converted(response.map_err(|error| review.failed(&error.to_string()))?)
+        };
+        converted.await.map_err(|message| {
+            tracing::warn!(
+                group = desired.group,
+                kind = desired.kind,
+                error = message,
+                "failed to convert custom resources"
+            );
+            Status::failure(500, "", message)
+        })
+    }
+}

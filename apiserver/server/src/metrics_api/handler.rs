@@ -1,0 +1,147 @@
+//! GET and LIST of NodeMetrics and PodMetrics.
+
+use crate::api_resource::ApiResource;
+use crate::app::App;
+use crate::cache::Entry;
+use crate::crd_registry::CrdRegistry;
+use crate::filters::Exchange;
+use crate::handlers::{include_object, negotiation_status, options_status};
+use crate::http::{Reply, chunked_reply};
+use bytes::Bytes;
+use http::HeaderMap;
+use http::header::ACCEPT;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_api::selector::{FieldSelector, LabelSelector};
+use xebec_api::{GroupResource, Status, meta};
+use xebec_apiserver_core::fields;
+use xebec_apiserver_core::request::{ListOptions, MediaType, RequestInfo, Transform, Verb, negotiate_output};
+use xebec_apiserver_core::resource_metrics::{GROUP, Metrics, VERSION, column_definitions};
+use xebec_apiserver_core::table::{IncludeObject, partial_metadata};
+
+/// Longest wait for the cache of nodes or pods to fill.
+const FILL_WAIT: Duration = Duration::from_secs(3);
+
+/// The API's resources. Controllers that delete or watch every resource skip them, for lack of these verbs.
+pub fn resources() -> [ApiResource; 2] {
+    [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)].map(|(plural, kind, namespaced)| ApiResource {
+        group: GROUP.into(),
+        version: VERSION.into(),
+        kind: kind.into(),
+        plural: plural.into(),
+        singular: String::new(),
+        short_names: Vec::new(),
+        categories: Vec::new(),
+        namespaced,
+        verbs: vec!["get", "list"],
+        is_terminating: false,
+        subresources: Vec::new(),
+    })
+}
+
+/// Whether no CRD has taken the API's place. An APIService that has is found earlier, by the router.
+pub fn is_served(crds: &CrdRegistry) -> bool {
+    !crds.all().any(|custom| custom.api.group == GROUP && custom.api.version == VERSION)
+}
+
+/// Whether a resource request is for the built-in API.
+pub fn serves(app: &App, info: &RequestInfo) -> bool {
+    info.api_group == GROUP && info.api_version == VERSION && is_served(&app.objects.crd_registry())
+}
+
+/// Serves an authorized request for one of the API's resources.
+pub async fn serve(exchange: &Exchange, headers: &HeaderMap) -> Result<Reply, Status> {
+    let Exchange { app, info, .. } = exchange;
+    let found = resources().into_iter().find(|api| api.plural == info.resource && info.subresource.is_empty());
+    let api = found.ok_or_else(Status::path_not_found)?;
+    info.check_route(api.namespaced)?;
+    let resource = GroupResource::new(GROUP, &*api.plural);
+    if !matches!(info.verb, Verb::Get | Verb::List) {
+        return Err(Status::method_not_supported(&resource, info.verb.as_str()));
+    }
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let wanted = negotiate_output(accept, None, "", true).map_err(negotiation_status)?;
+    if wanted.media == MediaType::Protobuf && !accept.contains("application/json") && !accept.contains("*/*") {
+        return Err(Status::not_acceptable(&["application/json", "application/yaml"]));
+    }
+    let metrics = measure(app, &select(exchange, &api).await?, api.namespaced).await;
+    if info.verb == Verb::Get && metrics.is_empty() {
+        let name = if api.namespaced { format!("{}/{}", info.namespace, info.name) } else { info.name.clone() };
+        return Err(Status::not_found(&resource, &name));
+    }
+    let body = render(exchange, &api, wanted.transform, metrics);
+    let (media, text) = match wanted.media {
+        MediaType::Yaml => (
+            MediaType::Yaml,
+            serde_saphyr::to_string(&body).map_err(|error| Status::internal_error(&error.to_string()))?,
+        ),
+        _ => (MediaType::Json, body.to_string()),
+    };
+    Ok(chunked_reply(headers, media.as_str(), std::iter::once(Bytes::from(text))))
+}
+
+/// The nodes or pods that the request selects.
+async fn select(exchange: &Exchange, api: &ApiResource) -> Result<Vec<Arc<Entry>>, Status> {
+    let Exchange { app, info, query, .. } = exchange;
+    let options = ListOptions::parse(query, false).map_err(options_status)?;
+    let labels =
+        LabelSelector::parse(&options.label_selector).map_err(|error| Status::bad_request(error.to_string()))?;
+    let selector =
+        FieldSelector::parse(&options.field_selector).map_err(|error| Status::bad_request(error.to_string()))?;
+    fields::check(&selector, GROUP, VERSION, &api.kind, None).map_err(Status::bad_request)?;
+    let served = app.objects.registry.preferred("", &api.plural).ok_or_else(Status::path_not_found)?;
+    let cache = app.objects.cache(served);
+    if !cache.wait(1, FILL_WAIT).await {
+        return Err(Status::service_unavailable("the cache is not filled yet").with_retry_after_seconds(1));
+    }
+    let (prefix, (snapshot, _)) = (served.local_prefix(&info.namespace), cache.snapshot());
+    let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
+    let is_selected = |entry: &&Arc<Entry>| {
+        let field = |name: &str| entry.fields.get(name).map(String::as_str);
+        (info.name.is_empty() || field("metadata.name") == Some(&info.name))
+            && labels.matches(Some(&entry.labels))
+            && selector.matches(field)
+    };
+    Ok(range.map(|(_, entry)| entry).filter(is_selected).cloned().collect())
+}
+
+/// The metrics of those that have any. A pod's come only from its own node, so that no kubelet speaks for another.
+async fn measure(app: &App, subjects: &[Arc<Entry>], are_pods: bool) -> Vec<Metrics> {
+    let field = if are_pods { "spec.nodeName" } else { "metadata.name" };
+    let node_of = |entry: &Arc<Entry>| entry.fields.get(field).filter(|node| !node.is_empty()).cloned();
+    let nodes = subjects.iter().filter_map(node_of).collect();
+    let summaries = app.summaries.of(&app.egress, nodes).await;
+    let one = |entry: &Arc<Entry>| {
+        let summary = summaries.get(&node_of(entry)?)?;
+        if are_pods { summary.pod(&entry.value()) } else { summary.node(&entry.value()) }
+    };
+    subjects.iter().filter_map(one).collect()
+}
+
+fn render(exchange: &Exchange, api: &ApiResource, transform: Transform, metrics: Vec<Metrics>) -> Value {
+    let (api_version, kind, mut items): (String, &str, Vec<Value>) = match transform {
+        Transform::None => {
+            (format!("{GROUP}/{VERSION}"), &api.kind, metrics.into_iter().map(|one| one.object).collect())
+        }
+        Transform::PartialMetadata { version } => {
+            let items = metrics.iter().map(|one| partial_metadata(&one.object, version));
+            (format!("meta.k8s.io/{version}"), "PartialObjectMetadata", items.collect())
+        }
+        Transform::Table { version } => {
+            let row = |Metrics { object, cells }| match include_object(&exchange.query) {
+                IncludeObject::None => json!({"cells": cells}),
+                IncludeObject::Metadata => json!({"cells": cells, "object": partial_metadata(&object, version)}),
+                IncludeObject::Object => json!({"cells": cells, "object": object}),
+            };
+            return json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "Table", "metadata": {},
+                "columnDefinitions": column_definitions(), "rows": metrics.into_iter().map(row).collect::<Value>()});
+        }
+    };
+    if exchange.info.verb == Verb::Get {
+        return items.pop().unwrap_or_default();
+    }
+    let mut list = json!({"apiVersion": api_version, "kind": format!("{kind}List"), "metadata": {}});
+    meta::set(&mut list, &["items"], items.into());
+    list
+}

@@ -1,0 +1,85 @@
+//! Registers a Local APIService for every built-in group version and every one that a CRD serves.
+
+use super::{ensure, update, update_status};
+use crate::aggregation::API_SERVICES;
+use crate::app::App;
+use crate::crd_registry::CrdRegistry;
+use crate::handlers::ResourceRequest;
+use crate::registry::ServedResource;
+use crate::storage::delete_object;
+use futures::{StreamExt as _, stream};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_api::{Status, meta, time};
+use xebec_apiserver_core::aggregation::availability::Availability;
+use xebec_apiserver_core::aggregation::registration::{Change, plan};
+use xebec_apiserver_core::request::{DeleteOptions, Verb};
+
+/// Pause after a failure, and the time of one wait for the server to start or a cache to fill.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Writes in flight at once.
+const WRITES_MAX: usize = 8;
+
+/// Follows the CRDs and the APIServices for ever.
+pub async fn register_api_services(app: Arc<App>) {
+    let Some(served) = app.objects.registry.preferred(API_SERVICES.0, API_SERVICES.1) else { return };
+    let (api_services, crds) = (app.objects.cache(served), app.objects.cache(app.objects.definitions()));
+    while !(app.until_bootstrapped(RETRY_PAUSE).await
+        && api_services.wait(1, RETRY_PAUSE).await
+        && crds.wait(1, RETRY_PAUSE).await)
+    {}
+    loop {
+        let ((snapshot, _, mut api_service_events), (_, _, mut crd_events)) =
+            (api_services.snapshot_and_cursor(), crds.snapshot_and_cursor());
+        let existing = snapshot.values().map(|entry| served.typed(entry.value())).collect();
+        if let Err(status) = sync(&app, served, existing).await {
+            tracing::warn!(code = status.code, error = status.message, "failed to register local APIServices");
+            tokio::time::sleep(RETRY_PAUSE).await;
+            continue;
+        }
+        tokio::select! {
+            () = api_service_events.changed() => {}
+            () = crd_events.changed() => {}
+        }
+    }
+}
+
+async fn sync(app: &Arc<App>, served: &Arc<ServedResource>, existing: Vec<Value>) -> Result<(), Status> {
+    let changes =
+        |crds: Arc<CrdRegistry>| plan(crds.all().map(|custom| custom.descriptor.gvk.group_version()), &existing);
+    if changes(app.objects.crd_registry()).is_empty() {
+        return Ok(());
+    }
+    // Another master may have registered a CRD that this one's cache does not have yet.
+    let writes: Vec<_> = changes(app.objects.current_crd_registry().await)
+        .into_iter()
+        .map(|change| apply(app, served, change))
+        .collect();
+    let results: Vec<_> = stream::iter(writes).buffer_unordered(WRITES_MAX).collect().await;
+    // Somebody else wrote first, which the watch reports.
+    results.into_iter().filter_map(Result::err).find(|status| !matches!(status.code, 404 | 409)).map_or(Ok(()), Err)
+}
+
+async fn apply(app: &Arc<App>, served: &Arc<ServedResource>, change: Change) -> Result<(), Status> {
+    let (group, resource) = API_SERVICES;
+    let unless_changed = |stored: &Value, new: &Value| {
+        (meta::resource_version(stored) == meta::resource_version(new)).then(|| new.clone())
+    };
+    match change {
+        Change::Create(object) => ensure(app, group, resource, &object).await,
+        Change::Update(object) => {
+            update(app, (group, resource, ""), &object, |stored| unless_changed(stored, &object)).await
+        }
+        Change::MarkLocal(mut object) => {
+            Availability::local().record(&mut object, &time::format_time(jiff::Timestamp::now()));
+            update_status(app, group, resource, &object, |stored| unless_changed(stored, &object)).await
+        }
+        Change::Delete(object) => {
+            let request = ResourceRequest::internal(app, served, Verb::Delete, "", meta::name(&object));
+            let resource_version = Some(meta::resource_version(&object).to_owned());
+            let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
+            delete_object(&request, meta::name(&object), &options).await.map(drop)
+        }
+    }
+}

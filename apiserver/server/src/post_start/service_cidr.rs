@@ -1,0 +1,67 @@
+//! The default ServiceCIDR, which publishes `--service-cluster-ip-range` (kubernetes
+//! `pkg/controlplane/controller/defaultservicecidr`), and the `Ready` condition of all ServiceCIDRs.
+
+use super::{ensure, update_status};
+use crate::app::App;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use xebec_api::{Status, meta, time};
+use xebec_apiserver_core::subresource::set_condition;
+
+const GROUP: &str = "networking.k8s.io";
+const RESOURCE: &str = "servicecidrs";
+const DEFAULT_NAME: &str = "kubernetes";
+/// Pause after a failure, and the time of one wait for the server to start or the cache to fill.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Follows the ServiceCIDRs for ever.
+pub async fn run_service_cidrs(app: Arc<App>) {
+    let Some(served) = app.objects.registry.preferred(GROUP, RESOURCE) else { return };
+    let cache = app.objects.cache(served);
+    while !(app.until_bootstrapped(RETRY_PAUSE).await && cache.wait(1, RETRY_PAUSE).await) {}
+    loop {
+        let (snapshot, _, mut cursor) = cache.snapshot_and_cursor();
+        match sync(&app, snapshot.values().map(|entry| entry.value()).collect()).await {
+            Ok(()) => cursor.changed().await,
+            Err(status) => {
+                tracing::warn!(code = status.code, error = status.message, "failed to sync the ServiceCIDRs");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn sync(app: &Arc<App>, existing: Vec<Value>) -> Result<(), Status> {
+    let range = app.settings.service_range.trunc().to_string();
+    if !existing.iter().any(|cidr| meta::name(cidr) == DEFAULT_NAME) {
+        ensure(app, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": [range]}})).await?;
+    }
+    for cidr in existing {
+        if with_ready(&cidr, &range).is_some() {
+            update_status(app, GROUP, RESOURCE, &cidr, |stored| with_ready(stored, &range)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The ServiceCIDR with a `Ready` condition; `None` if it has one, perhaps from a stock controller manager.
+fn with_ready(cidr: &Value, range: &str) -> Option<Value> {
+    if meta::list_at(cidr, &["status", "conditions"]).iter().any(|condition| condition["type"] == "Ready") {
+        return None;
+    }
+    let (status, reason, message) = match meta::list_at(cidr, &["spec", "cidrs"]).iter().any(|one| one == range) {
+        true => ("True", "Allocatable", "Kubernetes default Service CIDR is ready".to_owned()),
+        false => (
+            "False",
+            "NotSupported",
+            format!("ClusterIPs are allocated only from --service-cluster-ip-range ({range})"),
+        ),
+    };
+    let (mut new, now) = (cidr.clone(), time::format_time(jiff::Timestamp::now()));
+    set_condition(
+        &mut new,
+        json!({"type": "Ready", "status": status, "reason": reason, "message": message, "lastTransitionTime": now}),
+    );
+    Some(new)
+}

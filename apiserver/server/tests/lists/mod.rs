@@ -1,0 +1,106 @@
+//! The forms of list responses, and expired continue tokens.
+
+use crate::world::{Api, World};
+use crate::{MAPS, map};
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use std::io::Read as _;
+use xebec_api::codec;
+
+const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+
+async fn body(api: &Api, accept: &str, path: &str) -> Bytes {
+    let response = api.with("accept", accept).send(Method::GET, path, "", Bytes::new()).await;
+    assert_eq!(response.status(), StatusCode::OK, "{accept}");
+    response.into_body().collect().await.expect("a whole body").to_bytes()
+}
+
+/// Names and data sizes of a list's items or a Table's objects.
+fn contents(list: &Value) -> Vec<(String, usize)> {
+    let rows = list["rows"].as_array().into_iter().flatten().map(|row| &row["object"]);
+    let one = |item: &Value| (item["metadata"]["name"].to_string(), item["data"]["a"].as_str().map_or(0, str::len));
+    rows.chain(list["items"].as_array().into_iter().flatten()).map(one).collect()
+}
+
+#[tokio::test]
+async fn a_list_is_the_same_in_every_form_however_large() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let mut expected = Vec::new();
+    for sizes in [&[][..], &[1, 2], &[400_000, 3, 400_000, 400_000]] {
+        for size in sizes {
+            let mut object = map(&format!("m{}", expected.len()));
+            object["data"]["a"] = json!("a: b\n".repeat(*size)[..*size]);
+            expected.push((api.create(MAPS, &object).await["metadata"]["name"].to_string(), *size));
+        }
+        let names: Vec<_> = expected.iter().map(|(name, _)| (name.clone(), 0)).collect();
+        let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+        for (accept, query, expected) in [
+            ("application/json", "", &expected),
+            ("application/json", "?pretty=true", &expected),
+            (PROTOBUF, "", &expected),
+            (table, "?includeObject=Object", &expected),
+            ("application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", "", &names),
+            ("application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", "", &names),
+        ] {
+            let list = codec::decode_any(&body(&api, accept, &format!("{MAPS}{query}")).await).expect(accept);
+            assert_eq!(&contents(&list), expected, "{accept}{query}");
+            assert!(list["metadata"]["resourceVersion"].is_string(), "{accept}{query}");
+        }
+        let yaml = body(&api, "application/yaml", &format!("{MAPS}?limit=2")).await;
+        let list: Value = serde_saphyr::from_str(std::str::from_utf8(&yaml).expect("text")).expect("YAML");
+        assert_eq!(contents(&list), expected[..expected.len().min(2)]);
+    }
+    let packed = body(&api.with("accept-encoding", "gzip"), "application/json", MAPS).await;
+    let mut unpacked = Vec::new();
+    flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut unpacked).expect("gzip");
+    assert_eq!(contents(&serde_json::from_slice(&unpacked).expect("JSON")), expected);
+    let mut watch = api.lines(Method::GET, &format!("{MAPS}?watch=1")).await;
+    for object in expected {
+        assert_eq!(contents(&json!({"items": [watch.next().await.expect("an event")["object"]]})), [object]);
+    }
+}
+
+#[tokio::test]
+async fn an_expired_continue_token_is_answered_with_one_that_goes_on_at_the_present() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    for name in ["a", "b"] {
+        api.create(MAPS, &map(name)).await;
+    }
+    let next =
+        |page: &Value| format!("{MAPS}?limit=1&continue={}", page["metadata"]["continue"].as_str().expect("a token"));
+    let (_, first) = api.get(&format!("{MAPS}?limit=1")).await;
+    let created = api.create(MAPS, &map("c")).await;
+    world
+        .compact(created["metadata"]["resourceVersion"].as_str().expect("a version").parse().expect("a revision"))
+        .await;
+    let expired = api.with("accept", PROTOBUF).send(Method::GET, &next(&first), "", Bytes::new()).await;
+    assert_eq!(expired.status(), StatusCode::GONE);
+    let status = codec::decode_any(&expired.into_body().collect().await.expect("a body").to_bytes()).expect("a Status");
+    assert_eq!(status["reason"], "Expired");
+    let (_, second) = api.get(&next(&status)).await;
+    assert_eq!(
+        (&second["items"][0]["metadata"]["name"], &second["metadata"]["remainingItemCount"]),
+        (&json!("b"), &json!(1))
+    );
+    let (_, third) = api.get(&next(&second)).await;
+    assert_eq!(third["metadata"], json!({"resourceVersion": second["metadata"]["resourceVersion"]}));
+}
+
+#[tokio::test]
+async fn a_review_has_no_table_and_openapi_v2_has_a_protobuf_form() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let review = json!({"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}});
+    let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    for (accept, code) in [(table.to_owned(), 406), (format!("{table},application/json"), 201)] {
+        let response =
+            api.with("accept", &accept).post("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await;
+        assert_eq!(response.0, code, "{accept}");
+    }
+    let document = body(&api, "application/com.github.proto-openapi.spec.v2@v1.0+protobuf", "/openapi/v2").await;
+    assert!(document.windows(5).any(|field| field == b"\x0a\x032.0"), "field 1 is the Swagger version");
+}
