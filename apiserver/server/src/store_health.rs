@@ -1,8 +1,8 @@
-//! Whether this API server is in touch with the store.
+//! Store health: whether this API server can reach a store member that has a quorum.
 //!
-//! A master that is cut off from the others keeps the connections of its clients, but has no news for them, and nothing tells a
-//! watcher that it waits in vain. So a server out of touch ends its watches, begins none, and asks its clients to connect
-//! anew: behind a balancer they find another master.
+//! A partitioned master keeps its clients' connections but has no events for them, and a watcher cannot tell that from a quiet
+//! resource. So while the store is unreachable the server ends its watches, rejects new ones and sends GOAWAY; behind a load
+//! balancer its clients then reach another master.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Between two questions to the store.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time that the store may take to answer one.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// Without an answer for so long, the server is out of touch. The election of a new leader takes less.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Interval of probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of one probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time without a successful probe after which the store counts as unreachable. A Raft election takes less.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 
-/// What is known of the way to the store.
+/// Whether the store is reachable.
 pub struct StoreHealth {
     stop: CancellationToken,
-    /// Cancelled when the server gets out of touch; another one takes its place when it is back.
+    /// Cancelled when the store becomes unreachable, and replaced when it is reachable again.
     watches: Mutex<CancellationToken>,
-    /// Tells that clients should connect anew; again at every look at which the store is silent.
+    /// Notified at every failed probe while the store is unreachable: clients should reconnect.
     goaway_wanted: Notify,
 }
 
 impl StoreHealth {
-    /// In touch until shown otherwise, for a server that ends with `stop`.
+    /// Healthy until probes fail, for a server that exits at `stop`.
     pub fn new(stop: CancellationToken) -> Self {
         Self { watches: Mutex::new(stop.child_token()), stop, goaway_wanted: Notify::new() }
     }
@@ -37,23 +37,23 @@ impl StoreHealth {
         Some(self.watches.lock().clone()).filter(|watches| !watches.is_cancelled())
     }
 
-    /// Waits until clients should be asked to connect anew.
+    /// Waits until clients should be sent GOAWAY.
     pub async fn goaway_wanted(&self) {
         self.goaway_wanted.notified().await;
     }
 
-    /// Asks the store for ever. `answers` is a question that only a store with a leader and a majority answers.
+    /// Probes the store for ever, with a request that succeeds only if it has a leader and a quorum.
     pub async fn follow<Answer: Future<Output = bool>>(&self, answers: impl Fn() -> Answer) {
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        let mut looks = tokio::time::interval(PROBE_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heard = Instant::now();
         loop {
             looks.tick().await;
             let asked = Instant::now();
-            if timeout(ANSWER_MAX, answers()).await == Ok(true) {
+            if timeout(PROBE_TIMEOUT, answers()).await == Ok(true) {
                 heard = asked;
                 self.regain();
-            } else if heard.elapsed() >= SILENCE_MAX {
+            } else if heard.elapsed() >= UNREACHABLE_AFTER {
                 self.lose();
             }
         }
@@ -62,7 +62,7 @@ impl StoreHealth {
     fn regain(&self) {
         let mut watches = self.watches.lock();
         if watches.is_cancelled() && !self.stop.is_cancelled() {
-            tracing::info!("the store answers again");
+            tracing::info!("store is reachable again");
             *watches = self.stop.child_token();
         }
     }
@@ -70,7 +70,7 @@ impl StoreHealth {
     fn lose(&self) {
         let watches = self.watches.lock();
         if !watches.is_cancelled() {
-            tracing::warn!("the store does not answer: watches end, clients are asked to turn to other API servers");
+            tracing::warn!("store is unreachable; ending watches and sending GOAWAY to clients");
             watches.cancel();
         }
         self.goaway_wanted.notify_one();
@@ -99,25 +99,27 @@ mod tests {
         };
         let following = tokio::spawn(async move { followed.follow(answer).await });
         let watch = store_health.watches().expect("in touch");
-        assert!(timeout(SILENCE_MAX * 10, watch.cancelled()).await.is_err(), "the store answers");
+        assert!(timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.is_err(), "the store answers");
         answers.store(false, Ordering::Relaxed);
         let silent = Instant::now();
-        timeout(SILENCE_MAX * 10, watch.cancelled()).await.expect("the watch ends");
-        assert!(silent.elapsed() >= SILENCE_MAX - LOOK_INTERVAL);
-        assert!(silent.elapsed() <= SILENCE_MAX + LOOK_INTERVAL + ANSWER_MAX);
+        timeout(UNREACHABLE_AFTER * 10, watch.cancelled()).await.expect("the watch ends");
+        assert!(silent.elapsed() >= UNREACHABLE_AFTER - PROBE_INTERVAL);
+        assert!(silent.elapsed() <= UNREACHABLE_AFTER + PROBE_INTERVAL + PROBE_TIMEOUT);
         assert!(store_health.watches().is_none());
-        // Who comes while it lasts is turned away, too.
+        // Clients that connect meanwhile get GOAWAY too.
         for _ in 0..3 {
-            timeout(LOOK_INTERVAL + ANSWER_MAX, store_health.goaway_wanted()).await.expect("clients are turned away");
+            timeout(PROBE_INTERVAL + PROBE_TIMEOUT, store_health.goaway_wanted())
+                .await
+                .expect("clients are turned away");
         }
         answers.store(true, Ordering::Relaxed);
-        let mut looks = tokio::time::interval(LOOK_INTERVAL);
+        let mut looks = tokio::time::interval(PROBE_INTERVAL);
         let back = async {
             while store_health.watches().is_none() {
                 looks.tick().await;
             }
         };
-        timeout(SILENCE_MAX, back).await.expect("watches begin again");
+        timeout(UNREACHABLE_AFTER, back).await.expect("watches begin again");
         following.abort();
     }
 }

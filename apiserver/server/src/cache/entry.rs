@@ -1,4 +1,4 @@
-//! What the cache knows of an object, and of a change.
+//! A cached object, and a change of one.
 
 use super::conversion::Conversions;
 use bytes::Bytes;
@@ -29,7 +29,7 @@ pub struct Entry {
     pub conversions: Conversions,
     /// The object in its protobuf envelope, made when first asked for; `None` inside: it has none.
     protobuf: OnceLock<Option<Bytes>>,
-    /// The object in the form of another version or schema, and the number of that form: the last one that was asked for.
+    /// The encoding for the served version that was last asked for, with that version's number.
     form: Mutex<Option<(u64, Bytes)>>,
 }
 
@@ -65,7 +65,7 @@ impl Entry {
         self.protobuf.get_or_init(|| encode(self)).clone()
     }
 
-    /// The object in the form of this number, encoded by `encode` unless it was the last one, too.
+    /// The encoding for the served version with this number; `encode` runs unless it was also the last one asked for.
     pub fn form(&self, number: u64, encode: impl FnOnce(&Self) -> Bytes) -> Bytes {
         if let Some((known, bytes)) = &*self.form.lock()
             && *known == number
@@ -73,13 +73,13 @@ impl Entry {
             return bytes.clone();
         }
         let encoded = encode(self);
-        // Most objects look as they are stored: then nothing is held twice.
+        // Most objects are served as they are stored, and then share those bytes.
         let bytes = if encoded == self.json { self.json.clone() } else { encoded };
         *self.form.lock() = Some((number, bytes.clone()));
         bytes
     }
 
-    /// The same object as it was when it went, with the revision at which it went (as upstream's DELETED events).
+    /// The object with the revision of its deletion as resourceVersion, as in upstream's DELETED events.
     fn at_revision(&self, revision: i64) -> Self {
         let mut value = self.value();
         if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {

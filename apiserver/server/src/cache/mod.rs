@@ -23,7 +23,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use window::Window;
 
-/// Interval at which a waiting reader asks the store how far the watch is.
+/// Interval of progress requests while a reader waits.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Keys (behind the resource's prefix) to entries, in key order.
@@ -58,20 +58,20 @@ impl Cache {
         }
     }
 
-    /// The objects and the revision at which they are true; 0: not filled yet.
+    /// The objects and their revision; 0 until the cache is filled.
     pub fn snapshot(&self) -> (Snapshot, i64) {
         let state = self.state.lock();
         (state.snapshot.clone(), state.revision)
     }
 
-    /// The objects, and the number of this state, if it is another than the one with number `known`.
+    /// The objects and the sequence number of this state, unless that is `known`.
     pub fn changed_since(&self, known: Option<u64>) -> Option<(Snapshot, u64)> {
         let state = self.state.lock();
         let number = state.end();
         (known != Some(number)).then(|| (state.snapshot.clone(), number))
     }
 
-    /// Forgets everything and ends all watches: what it held is no more.
+    /// Drops all objects and ends all watches.
     fn end(&self) {
         let mut state = self.state.lock();
         let revision = state.revision;
@@ -104,13 +104,13 @@ impl Cache {
         *self.revision.borrow() >= revision.max(1)
     }
 
-    /// Whether a reader can wait for any revision, changes of other resources included. Where the store cannot say how
-    /// far a watch is, consistent reads have to go to the store.
+    /// Whether the store's progress notifications are reliable, so that a reader can wait for any revision. Otherwise
+    /// consistent reads go to the store.
     pub fn is_exact(&self) -> bool {
         self.exact.load(Ordering::Acquire)
     }
 
-    /// Asks the store how far the watch is; the answer arrives as a new revision.
+    /// Sends a progress request; the response advances the cache's revision.
     pub fn request_progress(&self) {
         if self.is_exact() {
             self.progress_wanted.notify_one();
@@ -138,7 +138,7 @@ pub struct Caches {
     running: Mutex<HashMap<String, Running>>,
 }
 
-/// A cache and what ends its feed.
+/// A cache and the token that stops its feed.
 struct Running {
     cache: Arc<Cache>,
     stop: CancellationToken,

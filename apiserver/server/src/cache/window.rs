@@ -28,7 +28,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Starts anew with `snapshot`; all cursors are lost, since what happened between is unknown.
+    /// Restarts from `snapshot`. All cursors are lost, since the events in between are unknown.
     pub(super) fn reset(&mut self, snapshot: Snapshot, revision: i64) {
         self.first = self.end() + 1;
         self.events.clear();

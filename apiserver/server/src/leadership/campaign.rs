@@ -13,15 +13,15 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time to live of a candidate's lease, in seconds.
+/// TTL of a candidate's lease, in seconds.
 pub(super) const LEASE_SECONDS: i64 = 2;
 /// Interval of `alive` lines; clients tolerate three missing ones.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(400);
-/// A lease is renewed with the first line after this, which leaves two attempts before it runs out.
+/// Age at which a lease is renewed; leaves two attempts before it expires.
 const RENEW_AFTER: Duration = Duration::from_millis(600);
 /// Time a renewal may take.
 const RENEW_TIMEOUT: Duration = Duration::from_millis(700);
-/// A candidate that waits is told of changes by its watch. Should that be silent for no reason, it looks for itself.
+/// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
@@ -37,20 +37,20 @@ pub enum Line {
         /// Token for `X-Xebec-Fence`.
         fence: String,
     },
-    /// Nothing changed.
+    /// Heartbeat: nothing has changed.
     Alive,
-    /// Not leading any more; the stream ends.
+    /// Leadership is lost; the stream ends.
     Lost,
 }
 
-/// Who stands for what, and where.
+/// A candidate in an election, and the API server that holds its lease.
 #[derive(Clone, Debug)]
 pub struct Candidacy {
     /// The election's name.
     pub name: String,
-    /// The candidate's.
+    /// The candidate's identity.
     pub identity: String,
-    /// Where this API server is reached: the others watch over it while the candidate leads.
+    /// This API server's address, which the other servers' failure detectors probe while the candidate leads.
     pub server: SocketAddr,
 }
 
@@ -67,7 +67,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
     if lines.send(Line::Campaigning).await.is_err() {
         return;
     }
-    // The lease runs from before it was asked for: our clock must not be behind the store's.
+    // Counted from before the request, so that the lease never expires in the store earlier than here.
     let asked = Instant::now();
     let lease = tokio::select! {
         () = lines.closed() => return,
@@ -76,7 +76,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
     let lease = match lease {
         Ok(lease) => lease,
         Err(error) => {
-            tracing::warn!(election = name, identity, %error, "leadership: no lease");
+            tracing::warn!(election = name, identity, %error, "failed to grant an election lease");
             finish(&lines);
             return;
         }
@@ -95,20 +95,20 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         ended = candidate.run(&lines) => ended,
     };
     match ended {
-        Ok(()) => tracing::debug!(election = name, identity, "leadership: candidate left"),
-        Err(error) => tracing::warn!(election = name, identity, %error, "leadership: lost"),
+        Ok(()) => tracing::debug!(election = name, identity, "candidate left the election"),
+        Err(error) => tracing::warn!(election = name, identity, %error, "leadership lost"),
     }
-    // Lost first: the client must stop its work before another can be elected.
+    // `lost` is sent before the lease is revoked: the client must stop its work before another can be elected.
     finish(&lines);
     if let Err(error) = store.lease_revoke(lease.id).await {
-        tracing::debug!(election = name, %error, "leadership: lease not revoked, it will expire");
+        tracing::debug!(election = name, %error, "failed to revoke an election lease; it will expire");
     }
 }
 
 fn finish(lines: &mpsc::Sender<Line>) {
     // A client that does not read has lost by its own clock, and must not keep the lease alive.
     if lines.try_send(Line::Lost).is_err() {
-        tracing::trace!("leadership: the client has gone");
+        tracing::trace!("election client disconnected");
     }
 }
 
@@ -119,7 +119,7 @@ struct Candidate<'a> {
     renewed: Instant,
     looked: Instant,
     fence: Option<Fence>,
-    /// Over the API server of whoever leads, while that is another one.
+    /// The failure detector for the leader's API server, if that is another one.
     failure_detector: Option<(Holder, AbortOnDropHandle<()>)>,
 }
 
@@ -129,7 +129,7 @@ fn ticks() -> Interval {
     let since = BEGINNING.elapsed().as_micros() % ALIVE_INTERVAL.as_micros();
     let since = Duration::from_micros(u64::try_from(since).unwrap_or_default());
     let mut ticks = tokio::time::interval_at(Instant::now() + (ALIVE_INTERVAL - since), ALIVE_INTERVAL);
-    // After a delay they go on where they would have been.
+    // After a delay the ticks keep their phase.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
 }
@@ -184,7 +184,7 @@ impl Candidate<'_> {
         }
     }
 
-    /// Renews the lease if it is time, and says that the connection lives; `false`: the client has gone.
+    /// Renews the lease if that is due, and sends a heartbeat; `false` if the client has disconnected.
     async fn tick(&mut self, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
         if self.renewed.elapsed() >= RENEW_AFTER {
             self.renew().await?;
@@ -205,7 +205,7 @@ impl Candidate<'_> {
         Ok(())
     }
 
-    /// Looks who leads; `false`: the client has gone.
+    /// Reads who leads; `false` if the client has disconnected.
     async fn look(&mut self, ours: &Fence, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
@@ -227,11 +227,11 @@ impl Candidate<'_> {
             return Ok(true);
         }
         self.fence = Some(ours.clone());
-        tracing::info!(election = self.candidacy.name, fence = ours.token(), "leadership: elected");
+        tracing::info!(election = self.candidacy.name, fence = ours.token(), "leader elected");
         Ok(lines.send(Line::Leading { fence: ours.token() }).await.is_ok())
     }
 
-    /// Begins a vigil over the leader's API server, unless there is one. Campaigns through this very server need none.
+    /// Starts a failure detector for the leader's API server, unless one runs or the leader campaigns through this server.
     fn watch_over(&mut self, leader: &Kv) {
         let holder = Holder::of(leader).filter(|holder| holder.server != self.candidacy.server);
         if self.failure_detector.as_ref().map(|(watched, _)| *watched) == holder {

@@ -1,5 +1,4 @@
-//! Watching over the API server that holds another candidate's leadership, so that its death is noticed before its
-//! lease tells (ADR 0019).
+//! Failure detector: notices that the API server holding the leader's lease has exited, before that lease expires (ADR 0019).
 
 use super::campaign::LEASE_SECONDS;
 use super::fence::Holder;
@@ -13,20 +12,20 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use xebec_apiserver_core::failure_detector::{FailureDetector, ProbeResult, Step};
 
-/// Time that the server watched over may take to accept a connection.
+/// Time that the probed server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two attempts to revoke, while the store has no leader.
 const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Waits for the death of the process that holds this leadership, and ends the leadership then. Only its own lease is
-/// revoked, which nobody can hold again; if its holder lives after all, it has lost its leadership, no more.
+/// Waits until the API server that holds this lease has exited, then revokes the lease. Lease IDs are not reused, so a false
+/// positive costs that leader its leadership and nothing else.
 pub(super) async fn end_with_its_server(store: Arc<Store>, holder: Holder) {
     death_of(holder.server).await;
-    tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), "leadership: its server has died");
-    // After that it has run out by itself.
+    tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), "the leader's API server has exited; revoking its lease");
+    // After that the lease has expired anyway.
     let until = Instant::now() + Duration::from_secs(LEASE_SECONDS.unsigned_abs());
     while let Err(error) = store.lease_revoke(holder.lease).await {
-        tracing::debug!(%error, "leadership: a dead server's lease is not revoked yet");
+        tracing::debug!(%error, "failed to revoke an exited API server's lease; retrying");
         if Instant::now() >= until {
             return;
         }
@@ -41,8 +40,8 @@ async fn death_of(server: SocketAddr) {
     }
 }
 
-/// Holds a connection for as long as it lasts. Nothing is said on it: the server hangs up after a while, which shows
-/// only that it lives, and the next connection takes its place.
+/// Holds an idle connection until it closes. A live server closes it after its handshake timeout; the next probe then connects
+/// again.
 async fn look(server: SocketAddr) -> ProbeResult {
     let mut stream = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await {
         Ok(Ok(stream)) => stream,
@@ -51,7 +50,7 @@ async fn look(server: SocketAddr) -> ProbeResult {
     };
     let accepted = Instant::now();
     let mut heard = [0; 64];
-    // Whatever it says, it is alive; an error is an end like any other.
+    // Any data means that the server is alive; an error counts as a close.
     while stream.read(&mut heard).await.is_ok_and(|bytes| bytes > 0) {}
     ProbeResult::Ended { after: accepted.elapsed() }
 }
@@ -66,7 +65,7 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", xebec_machine::free_ports(1)[0])).await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let mut death = tokio::spawn(death_of(address));
-        // One that hangs up now and then is alive.
+        // A server that closes idle connections is alive.
         for _ in 0..2 {
             drop(listener.accept().await.expect("a connection"));
         }

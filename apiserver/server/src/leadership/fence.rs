@@ -1,4 +1,4 @@
-//! The fencing token, and what a candidate's key tells.
+//! The fencing token, and the value of a candidate's key.
 
 use crate::store::{Compare, Kv};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 const PREFIX: &str = "/xebec.io/leadership/";
 
-/// A leadership: its key, and since when it stands.
+/// A leadership: the leader's key and its create revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// Key in the store.
@@ -31,7 +31,7 @@ impl Fence {
         format!("{}@{}", self.key.strip_prefix(PREFIX).unwrap_or(&self.key), self.create_revision)
     }
 
-    /// Reads a token back; `None`: not one of ours.
+    /// Parses a token; `None` if it is malformed.
     pub fn parse(token: &str) -> Option<Self> {
         let (key, revision) = token.rsplit_once('@')?;
         let create_revision = revision.parse().ok().filter(|revision| *revision > 0)?;
@@ -40,13 +40,13 @@ impl Fence {
         (is_lease && valid_name(name)).then(|| Self { key: format!("{PREFIX}{key}"), create_revision })
     }
 
-    /// The condition that a write adds to its transaction.
+    /// The compare that a fenced write adds to its transaction.
     pub fn check(&self) -> Compare {
         Compare::Standing { key: self.key.clone(), create_revision: self.create_revision }
     }
 }
 
-/// Where a candidate's lease is held: with an API server, whose death ends it.
+/// A candidate's lease, and the API server that renews it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The lease.
@@ -56,13 +56,13 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// What stands under a candidate's key: its identity, which has no control characters, and on a line of its own the
-    /// API server through which it campaigns.
+    /// The value of a candidate's key: its identity, which has no control characters, and on a second line the address of its
+    /// API server.
     pub fn value(identity: &str, server: SocketAddr) -> Bytes {
         format!("{identity}\n{server}").into()
     }
 
-    /// Reads a candidate's key back; `None` if it does not say where its lease is held.
+    /// Parses a candidate's key and value; `None` if the value names no API server.
     pub fn of(kv: &Kv) -> Option<Self> {
         let lease = std::str::from_utf8(&kv.key).ok()?.rsplit_once('/')?.1;
         let server = std::str::from_utf8(&kv.value).ok()?.split_once('\n')?.1;

@@ -24,7 +24,7 @@ fn enter(store: &Arc<Store>, identity: &str, server: SocketAddr, stop: &Cancella
     receiver
 }
 
-/// Where nobody is watched over.
+/// An API server address that no failure detector probes.
 const SERVER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 6443);
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
     stop.cancel();
 }
 
-/// The leader renews its lease all the time, so that only its server's end can have ended its leadership.
+/// The leader keeps renewing its lease, so only the failure detector can have ended its leadership.
 #[tokio::test]
 async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_leader_is_told() {
     let (_etcd, store) = Etcd::start().await;
@@ -60,7 +60,7 @@ async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_
     let mut first = enter(&store, "a", server, &stop);
     let fence = until_leading(&mut first).await;
     let mut second = enter(&store, "b", SERVER, &stop);
-    let held = listener.accept().await.expect("the waiting candidate's server watches over it");
+    let held = listener.accept().await.expect("the waiting candidate's server probes it");
     drop((listener, held));
     assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     while first.recv().await.expect("it is told") != Line::Lost {}

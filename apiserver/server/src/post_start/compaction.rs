@@ -10,7 +10,7 @@ const INTERVAL: Duration = Duration::from_secs(150);
 /// Intervals that a revision stays readable: upstream's five minutes. It is gone one interval later, well before the ten
 /// minutes after which clients may count on that.
 const RETAINED_INTERVALS: usize = 2;
-/// Upstream's key: whoever advances it compacts, so that stock API servers take part in the rota.
+/// Upstream's key: the server that advances it compacts, so that stock API servers on the same store take turns with ours.
 const KEY: &str = "compact_rev_key";
 
 /// Compacts for ever.

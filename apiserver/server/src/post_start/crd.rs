@@ -1,5 +1,5 @@
-//! The life of CustomResourceDefinitions: their names are accepted, which is when they are served, and their objects go before
-//! they do. Every master does this; what one has decided is committed only if nothing has changed since.
+//! The CRD controller: accepts names, establishes CRDs, and deletes a CRD's objects before the CRD itself. Every master runs
+//! it; a decision commits only if no CRD has changed since it was made.
 
 use crate::app::App;
 use crate::cache::Snapshot;
@@ -22,44 +22,44 @@ use xebec_apiserver_core::request::{DeleteOptions, Verb};
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Time to wait for the cache before asking again.
 const FILL_WAIT: Duration = Duration::from_secs(5);
-/// Definitions settled in one transaction; etcd takes 128 operations.
+/// CRD statuses written in one transaction; etcd allows 128 operations.
 const SETTLED_MAX: usize = 50;
-/// An ending definition's objects are looked at again after this time even if none of them has changed: another master may not
-/// have known yet that nothing is to be created any more.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// Interval at which a terminating CRD's objects are listed again without an event: another master may have created one before
+/// it saw the deletion.
+const RELIST_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Looks after all definitions, for ever.
+/// Reconciles all CRDs, for ever.
 pub async fn run_crd_controller(app: Arc<App>) {
     let cache = app.objects.cache(app.objects.definitions());
     while !cache.wait(1, FILL_WAIT).await {}
-    let (mut ending, mut claims) = (Ending::default(), Claims::default());
+    let (mut finalizers, mut names) = (Finalizers::default(), CrdNames::default());
     loop {
         let (snapshot, revision, mut cursor) = cache.snapshot_and_cursor();
-        for gone in claims.follow(&app, &snapshot) {
+        for gone in names.follow(&app, &snapshot) {
             if let Some(prefix) = prefix_of_objects(&app, &gone) {
                 app.objects.caches.end(&prefix);
             }
         }
-        // Ends the watches of what is defined anew.
+        // Rebuilding the registry ends the watches of CRDs that have changed.
         app.objects.crd_registry();
-        ending.follow(&app, &claims);
-        match settle(&app, &snapshot, &claims, revision).await {
+        finalizers.follow(&app, &names);
+        match settle(&app, &snapshot, &names, revision).await {
             // The next change, perhaps the one just made, says when to look again.
             Ok(()) => {
                 if cursor.next().await.is_err() {
-                    tracing::debug!("definitions are read anew");
+                    tracing::debug!("the CRD controller's watch fell behind");
                 }
             }
             Err(status) => {
-                tracing::warn!(code = status.code, message = status.message, "definitions: trying again");
+                tracing::warn!(code = status.code, message = status.message, "failed to update CRD statuses; retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-/// Where the objects of a definition are: `widgets.example.com` has `/registry/example.com/widgets/`. `None`: that is where built-in
-/// objects are, which are not its own (apiextensions-apiserver `pkg/apiserver/helpers.go`, `OverlappingBuiltInResources`).
+/// The key prefix of a CRD's objects: `/registry/example.com/widgets/` for `widgets.example.com`. `None` if that is the prefix
+/// of a built-in resource (apiextensions-apiserver `pkg/apiserver/helpers.go`, `OverlappingBuiltInResources`).
 fn prefix_of_objects(app: &App, definition: &str) -> Option<String> {
     let (plural, group) = definition.split_once('.').unwrap_or((definition, ""));
     let prefix = app.objects.path(&format!("{group}/{plural}/"));
@@ -67,12 +67,12 @@ fn prefix_of_objects(app: &App, definition: &str) -> Option<String> {
     (!is_built_in).then_some(prefix)
 }
 
-/// The definitions by name, each with its revision, without what is large and of no concern here: schemas, and who owns which field.
+/// The CRDs by name, with their revisions, without their schemas and managed fields.
 #[derive(Default)]
-struct Claims(BTreeMap<Arc<str>, (i64, Value)>);
+struct CrdNames(BTreeMap<Arc<str>, (i64, Value)>);
 
-impl Claims {
-    /// Takes note of all changes; the names of definitions that are gone.
+impl CrdNames {
+    /// Applies a new snapshot; returns the names of deleted CRDs.
     fn follow(&mut self, app: &App, snapshot: &Snapshot) -> Vec<Arc<str>> {
         let gone: Vec<Arc<str>> = self.0.keys().filter(|name| !snapshot.contains_key(*name)).cloned().collect();
         self.0.retain(|name, _| snapshot.contains_key(name));
@@ -88,10 +88,10 @@ impl Claims {
     }
 }
 
-/// Accepts names, in one transaction that holds only if no definition has changed since `revision`.
-async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: i64) -> Result<(), Status> {
+/// Writes accepted names and conditions in one transaction, which commits only if no CRD has changed since `revision`.
+async fn settle(app: &Arc<App>, snapshot: &Snapshot, names: &CrdNames, revision: i64) -> Result<(), Status> {
     let definitions = app.objects.definitions();
-    let all: Vec<Value> = claims.0.values().map(|(_, definition)| definition.clone()).collect();
+    let all: Vec<Value> = names.0.values().map(|(_, definition)| definition.clone()).collect();
     let ctx = context(app, definitions);
     let changed = naming::settle(&all, &ctx.now_text());
     if changed.is_empty() {
@@ -110,9 +110,9 @@ async fn settle(app: &Arc<App>, snapshot: &Snapshot, claims: &Claims, revision: 
         let key = app.objects.key(definitions, "", name);
         txn.checks.push(Compare::Unchanged { key: key.clone(), mod_revision: entry.revision });
         txn.puts.push((key, definitions.encode(&new)?));
-        tracing::debug!(name, established = is_true(&new, "Established"), "definition");
+        tracing::debug!(name, established = is_true(&new, "Established"), "updating a CRD's status");
     }
-    // Refused: something has changed, which the cursor will tell.
+    // If a compare fails, a CRD has changed, and the watch triggers the next round.
     commit::commit(app, txn, None).await.map(drop)
 }
 
@@ -120,54 +120,59 @@ fn context(app: &Arc<App>, served: &Arc<ServedResource>) -> RequestContext {
     ResourceRequest::internal(app, served, Verb::Update, "", "").ctx
 }
 
-/// Definitions whose objects are being deleted, by uid.
+/// The finalizer tasks of terminating CRDs, by UID.
 #[derive(Default)]
-struct Ending {
+struct Finalizers {
     tasks: JoinSet<()>,
-    under_way: BTreeMap<String, tokio::task::AbortHandle>,
+    in_flight: BTreeMap<String, tokio::task::AbortHandle>,
 }
 
-impl Ending {
-    fn follow(&mut self, app: &Arc<App>, claims: &Claims) {
+impl Finalizers {
+    fn follow(&mut self, app: &Arc<App>, names: &CrdNames) {
         while self.tasks.try_join_next().is_some() {}
-        self.under_way.retain(|_, task| !task.is_finished());
-        for (name, (_, definition)) in &claims.0 {
+        self.in_flight.retain(|_, task| !task.is_finished());
+        for (name, (_, definition)) in &names.0 {
             let waits = meta::finalizers(definition).contains(&CLEANUP);
             let uid = meta::uid(definition).to_owned();
-            if meta::deletion_timestamp(definition).is_none() || !waits || self.under_way.contains_key(&uid) {
+            if meta::deletion_timestamp(definition).is_none() || !waits || self.in_flight.contains_key(&uid) {
                 continue;
             }
-            let task = self.tasks.spawn(end(Arc::clone(app), name.to_string(), uid.clone()));
-            self.under_way.insert(uid, task);
+            let task = self.tasks.spawn(finalize(Arc::clone(app), name.to_string(), uid.clone()));
+            self.in_flight.insert(uid, task);
         }
     }
 }
 
-/// Deletes a definition's objects and then lets it go.
-async fn end(app: Arc<App>, name: String, uid: String) {
+/// Deletes a CRD's objects, then removes its finalizer.
+async fn finalize(app: Arc<App>, name: String, uid: String) {
     loop {
-        match try_end(&app, &name, &uid).await {
+        match try_finalize(&app, &name, &uid).await {
             Ok(true) => return,
             // Objects with finalizers of their own are still there: their cache tells when they change.
             Ok(false) => {
                 if let Some(stored) = app.objects.crd_registry().stored(&name) {
                     let (_, _, mut cursor) = app.objects.cache(stored).snapshot_and_cursor();
-                    let change = tokio::time::timeout(LOOK_AGAIN, cursor.next()).await;
-                    tracing::trace!(name, changed = change.is_ok(), "a definition waits for its objects");
+                    let change = tokio::time::timeout(RELIST_INTERVAL, cursor.next()).await;
+                    tracing::trace!(name, changed = change.is_ok(), "CRD is waiting for its objects' finalizers");
                 } else {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
             Err(status) => {
-                tracing::warn!(name, code = status.code, message = status.message, "a definition cannot end yet");
+                tracing::warn!(
+                    name,
+                    code = status.code,
+                    message = status.message,
+                    "failed to finalize a CRD; retrying"
+                );
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
 }
 
-/// Whether the definition does not wait for its objects any more.
-async fn try_end(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Status> {
+/// One attempt; `true` once the finalizer is gone.
+async fn try_finalize(app: &Arc<App>, name: &str, uid: &str) -> Result<bool, Status> {
     let definitions = app.objects.definitions();
     let Some(stored) = app.objects.get(definitions, "", name).await? else { return Ok(true) };
     let waits = meta::finalizers(&stored.object).contains(&CLEANUP);

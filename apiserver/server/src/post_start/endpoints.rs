@@ -1,8 +1,8 @@
 //! The `kubernetes` Service and the endpoints behind it: the masters that are alive.
 //!
-//! Each master holds a key under `masterleases/` on a lease of a few seconds (the same keys as upstream's lease
-//! reconciler, kubernetes `pkg/controlplane/reconcilers/lease.go`); whoever renews its own also brings Endpoints and
-//! EndpointSlice in line with the keys that are left, so that a dead master disappears.
+//! Each master holds a key under `masterleases/` on a lease of a few seconds, as upstream's lease reconciler does (kubernetes
+//! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
+//! remaining keys, so that a failed master is removed.
 
 use super::{ensure, reconcile};
 use crate::app::App;
@@ -18,7 +18,7 @@ use xebec_api::{GroupVersionKind, Status, codec, meta};
 const LEASE_SECONDS: i64 = 10;
 /// Interval of renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
-/// Renewals after which the objects are looked at even though the masters are the same.
+/// Renewals after which the objects are reconciled even if the set of masters is unchanged.
 const REPAIR_ROUNDS: u32 = 5;
 /// Time a renewal may take.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,21 +40,25 @@ pub async fn present(app: Arc<App>) {
         }
         rounds += 1;
         if rounds.is_multiple_of(REPAIR_ROUNDS) {
-            // Somebody may have deleted or changed them.
+            // A client may have deleted or changed them.
             published = None;
         }
         match step(&app, &mut lease, published.as_ref()).await {
-            Ok(post_start) => published = Some(post_start),
+            Ok(masters) => published = Some(masters),
             Err(status) => {
                 published = None;
-                tracing::warn!(code = status.code, message = status.message, "kubernetes endpoints");
+                tracing::warn!(
+                    code = status.code,
+                    message = status.message,
+                    "failed to reconcile the kubernetes Service's endpoints"
+                );
             }
         }
     }
     if let Some(id) = lease
         && let Err(error) = app.objects.store.lease_revoke(id).await
     {
-        tracing::debug!(%error, "master lease not revoked, it will expire");
+        tracing::debug!(%error, "failed to revoke the master lease; it will expire");
     }
 }
 
@@ -68,18 +72,18 @@ async fn step(
         None => false,
     };
     if !renewed {
-        *lease = Some(enter(app).await?);
+        *lease = Some(register(app).await?);
     }
-    let post_start = living(app).await?;
-    if published != Some(&post_start) {
-        publish(app, &post_start).await?;
-        tracing::debug!(?post_start, "kubernetes endpoints");
+    let masters = live_masters(app).await?;
+    if published != Some(&masters) {
+        publish(app, &masters).await?;
+        tracing::debug!(?masters, "published the kubernetes Service's endpoints");
     }
-    Ok(post_start)
+    Ok(masters)
 }
 
 /// Writes this master's key on a new lease.
-async fn enter(app: &App) -> Result<i64, StoreError> {
+async fn register(app: &App) -> Result<i64, StoreError> {
     let lease = app.objects.store.lease_grant(LEASE_SECONDS).await?;
     let address = app.settings.advertise_address.to_string();
     let key = app.objects.path(&format!("{LEASES}{address}"));
@@ -99,17 +103,17 @@ async fn enter(app: &App) -> Result<i64, StoreError> {
     }
 }
 
-async fn living(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
+async fn live_masters(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
     let prefix = app.objects.path(LEASES);
     let page = app.objects.store.list(prefix.as_bytes(), &prefix_end(prefix.as_bytes()), MASTERS_MAX, 0).await?;
     let address = |key: &[u8]| std::str::from_utf8(key).ok()?.strip_prefix(&prefix)?.parse::<IpAddr>().ok();
     Ok(page.kvs.iter().filter_map(|kv| address(&kv.key)).collect())
 }
 
-async fn publish(app: &Arc<App>, post_start: &BTreeSet<IpAddr>) -> Result<(), Status> {
+async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
     ensure(app, "", "services", &service(app)?).await?;
     let port = app.settings.port;
-    let addresses: Vec<Value> = post_start.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
+    let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
     let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
     let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
     let endpoints =
@@ -122,7 +126,7 @@ async fn publish(app: &Arc<App>, post_start: &BTreeSet<IpAddr>) -> Result<(), St
     })
     .await?;
     let ready = |ip: &IpAddr| json!({"addresses": [ip.to_string()], "conditions": {"ready": true}});
-    let slices: Vec<Value> = post_start.iter().map(ready).collect();
+    let slices: Vec<Value> = masters.iter().map(ready).collect();
     let family = if app.settings.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" };
     let slice = json!({
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"kubernetes.io/service-name": "kubernetes"}},
