@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A watch that does not answer a progress request within this time counts as broken.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A watch that has said nothing for so long is asked whether it is still there.
+/// Time without a response after which a watch is sent a progress request.
 const QUIET_MAX: Duration = Duration::from_secs(10);
 
 /// Why a watch is over.
@@ -40,7 +40,7 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
                 continue;
             }
             Err(error) => {
-                tracing::warn!(prefix = cache.source.prefix, %error, "cache: cannot read the store");
+                tracing::warn!(prefix = cache.source.prefix, %error, "failed to fill the watch cache; retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }
@@ -57,21 +57,24 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
                     break;
                 }
                 Ended::Broken(error) => {
-                    tracing::debug!(prefix = cache.source.prefix, %error, "cache: watch ended, resuming");
+                    tracing::debug!(prefix = cache.source.prefix, %error, "watch cache's store watch ended; resuming");
                     tokio::time::sleep(RETRY_PAUSE).await;
-                    if is_forgotten(&cache, &store).await {
+                    if was_restored(&cache, &store).await {
                         break;
                     }
                 }
             }
         }
-        tracing::info!(prefix = cache.source.prefix, "cache: the store has lost history, reading everything anew");
+        tracing::info!(
+            prefix = cache.source.prefix,
+            "store history was compacted or restored; refilling the watch cache"
+        );
     }
 }
 
-/// Whether the store is not as far as the cache, which means that it was restored from a snapshot. Its next revisions are other
-/// changes than those that the cache has seen under these numbers.
-async fn is_forgotten(cache: &Cache, store: &Store) -> bool {
+/// Whether the store's revision is behind the cache's, which means that it was restored from a snapshot and will reuse
+/// revisions for other changes.
+async fn was_restored(cache: &Cache, store: &Store) -> bool {
     let seen = cache.state.lock().revision;
     let now = tokio::time::timeout(SILENCE_MAX, store.current_revision()).await;
     matches!(now, Ok(Ok(now)) if now < seen)
@@ -90,7 +93,7 @@ pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(
     let now = store.current_revision().await?;
     let exact = store.has_exact_progress().await?;
     cache.exact.store(exact, Ordering::Release);
-    // Without exact progress nobody could tell when the replay of the history is over.
+    // Without reliable progress notifications the end of the replay could not be detected.
     let past = if exact { (now - history).max(1) } else { now };
     let (snapshot, revision) = match read_all(cache, store, past).await {
         Err(StoreError::Compacted | StoreError::Encryption(_)) => read_all(cache, store, now).await?,
@@ -125,8 +128,8 @@ async fn read_all(cache: &Cache, store: &Store, revision: i64) -> Result<(Snapsh
 }
 
 pub(super) async fn follow(cache: &Cache, store: &Store) -> Ended {
-    // From what is known already: a watch that begins in the future does not say how far it is, and while nothing is written
-    // it could not be told from a broken one.
+    // Starts at a revision that exists: a watch from a future one sends no progress notifications, and on an idle store would
+    // look stalled.
     let start = cache.state.lock().revision;
     let mut watch = match store.watch(&cache.source.prefix, start).await {
         Ok(watch) => watch,
@@ -160,10 +163,10 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
             () = cache.progress_wanted.notified() => {}
             () = tokio::time::sleep_until(due) => {
                 if is_asked {
-                    return Ended::Broken(StoreError::Unavailable("the watch fell silent".into()));
+                    return Ended::Broken(StoreError::Unavailable("no response to a watch progress request".into()));
                 }
                 if !cache.is_exact() {
-                    // Nobody could tell an answer from an old one; the store speaks up by itself now and then.
+                    // A response would be unreliable; the store's periodic progress notifications have to do.
                     due = Instant::now() + QUIET_MAX;
                     continue;
                 }
@@ -201,8 +204,8 @@ fn apply(cache: &Cache, events: Vec<StoreEvent>) {
     cache.revision.send_replace(revision);
 }
 
-/// The planted bug: a change of a ConfigMap in twenty is passed over. Other objects are spared, or the cluster under test might
-/// never come up: a node whose change to ready is lost stays unready for everybody.
+/// Failpoint: drops one in twenty ConfigMap updates. Only ConfigMaps, or the cluster under test might never come up: a node
+/// whose Ready update is lost stays unready.
 fn is_lost(cache: &Cache, event: &StoreEvent) -> bool {
     let is_change = !event.deleted && event.kv.create_revision < event.kv.mod_revision;
     is_planted(PlantedBug::DropCacheEvent)
@@ -231,7 +234,7 @@ fn decode(cache: &Cache, key: &str, value: &Bytes, revision: i64) -> Option<Arc<
     match (cache.source.decode)(key, value, revision) {
         Ok(entry) => Some(Arc::new(entry)),
         Err(error) => {
-            tracing::error!(prefix = cache.source.prefix, key, revision, error, "cache: stored object cannot be read");
+            tracing::error!(prefix = cache.source.prefix, key, revision, error, "failed to decode a stored object");
             None
         }
     }

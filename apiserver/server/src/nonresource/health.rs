@@ -9,13 +9,13 @@ use xebec_apiserver_core::request::Query;
 /// Time the store may take to answer a probe.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers a probe. Ready means: the store answers, the bootstrap policy is there, and the server is not stopping.
+/// Responds to a probe. Ready means that the store responds, the bootstrap policy exists, and the server is not shutting down.
 pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
     let mut checks = vec![("ping", Ok(()))];
     let probe = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     if probe != "livez" {
         let answer = tokio::time::timeout(STORE_TIMEOUT, app.objects.store.current_revision()).await;
-        checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store does not answer") }));
+        checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store is unreachable") }));
     }
     if let Some(is_healthy) = app.objects.store.encryption.kms_health().filter(|_| probe != "livez") {
         checks.push(("kms-providers", if is_healthy { Ok(()) } else { Err("a KMS plugin is unhealthy") }));

@@ -1,5 +1,5 @@
-//! What a master does beside serving: bootstrap objects, the `kubernetes` Service and its endpoints, compaction, and the life of
-//! CustomResourceDefinitions.
+//! Post-start hooks and the API server's own controllers: bootstrap objects, the `kubernetes` Service and its endpoints,
+//! compaction, CRDs, local APIServices, ServiceCIDRs and the flow control configuration.
 
 mod api_services;
 mod authentication_trust;
@@ -42,8 +42,8 @@ async fn ensure(app: &Arc<App>, group: &str, resource: &str, object: &Value) -> 
     }
 }
 
-/// Makes an object the way `wanted` makes it out of what is stored, creating it if need be; `wanted` answers `None`
-/// where nothing is to be done.
+/// Creates an object if it is missing, then updates it to what `wanted` returns for the stored one; `None` leaves it
+/// unchanged.
 async fn reconcile(
     app: &Arc<App>,
     group: &str,
@@ -55,7 +55,7 @@ async fn reconcile(
     update(app, (group, resource, ""), object, wanted).await
 }
 
-/// Makes an object's status the way `wanted` makes it out of what is stored.
+/// Updates an object's status to what `wanted` returns for the stored object.
 pub async fn update_status(
     app: &Arc<App>,
     group: &str,

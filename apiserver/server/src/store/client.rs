@@ -1,4 +1,4 @@
-//! Endpoints, reads, and the loop that fails over.
+//! The store's endpoints, reads, and failover.
 
 use super::StoreError;
 use super::epoch::Epoch;
@@ -33,14 +33,13 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct StoreConfig {
     /// URLs, `http://` or `https://`.
     pub servers: Vec<String>,
-    /// Authority of the store's certificates.
+    /// CA of the store's certificates.
     pub ca: Option<PathBuf>,
     /// Client certificate and key.
     pub cert: Option<PathBuf>,
     /// Key of the client certificate.
     pub key: Option<PathBuf>,
-    /// What tells this API server from the others of the cluster: its address. It names the server's
-    /// [epoch](super::epoch).
+    /// This API server's address, unique in the cluster. It names the server's [epoch](super::epoch) key.
     pub identity: String,
 }
 
@@ -73,7 +72,7 @@ impl Kv {
 pub struct Page {
     /// Values in key order.
     pub kvs: Vec<Kv>,
-    /// Revision at which the page is true.
+    /// Revision at which the page was read.
     pub revision: i64,
     /// Whether keys remain behind the page.
     pub more: bool,
@@ -139,23 +138,23 @@ impl Store {
         Self { encryption: Arc::new(encryption), ..self }
     }
 
-    /// The endpoint that answered last, and its number.
+    /// The current endpoint, and its index.
     pub(super) fn channel(&self) -> (usize, Channel) {
         let index = self.preferred.load(Ordering::Relaxed) % self.endpoints.len();
         (index, self.endpoints[index].clone())
     }
 
-    /// Turns away from an endpoint that failed, unless somebody did already.
+    /// Fails over from an endpoint, unless another request already has.
     pub(super) fn turn_from(&self, index: usize) {
         let next = (index + 1) % self.endpoints.len();
         if self.preferred.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
             && self.endpoints.len() > 1
         {
-            tracing::info!(from = index, to = next, "store: turning to the next endpoint");
+            tracing::info!(from = index, to = next, "failing over to the next store endpoint");
         }
     }
 
-    /// Reads one key, linearizably; also the revision of the answer.
+    /// Reads one key, linearizably; also returns the response's revision.
     pub async fn get(&self, key: &str) -> Result<(Option<Kv>, i64), StoreError> {
         let request = RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..Default::default() };
         let page = self.range(request).await?;
@@ -177,7 +176,7 @@ impl Store {
     /// The store's revision now, linearizably: every write acknowledged before this call is at or below it.
     pub async fn current_revision(&self) -> Result<i64, StoreError> {
         let request = RangeRequest {
-            // A key that is never written: the answer is only its header.
+            // A key that is never written: only the response header matters.
             key: Bytes::from_static(b"compact_rev_key/xebec-revision"),
             count_only: true,
             ..Default::default()
@@ -185,7 +184,7 @@ impl Store {
         Ok(self.range(request).await?.revision)
     }
 
-    /// Forgets history before `revision`; already forgotten is fine.
+    /// Compacts history before `revision`; succeeds if it is compacted already.
     pub async fn compact(&self, revision: i64) -> Result<(), StoreError> {
         let (index, channel) = self.channel();
         let mut client = KvClient::new(channel);
@@ -197,12 +196,12 @@ impl Store {
                 self.turn_from(index);
                 Err(StoreError::Unavailable(status.message().to_owned()))
             }
-            Err(_) => Err(StoreError::Unavailable("no answer in time".into())),
+            Err(_) => Err(StoreError::Unavailable("request timed out".into())),
         }
     }
 
-    /// Whether the answer to a progress request means that all events up to it have been sent. etcd before 3.4.25 and
-    /// 3.5.8 answers too early (etcd issue 15220), and upstream does not use its progress either.
+    /// Whether a progress notification means that all events up to it have been sent. etcd before 3.4.25 and 3.5.8 sends it
+    /// too early (etcd issue 15220), and upstream does not rely on those versions' either.
     pub async fn has_exact_progress(&self) -> Result<bool, StoreError> {
         let ask = async {
             let (index, channel) = self.channel();
@@ -216,7 +215,7 @@ impl Store {
                 }
                 Err(_) => {
                     self.turn_from(index);
-                    Err(StoreError::Unavailable("no answer in time".into()))
+                    Err(StoreError::Unavailable("request timed out".into()))
                 }
             }
         };
@@ -235,7 +234,7 @@ impl Store {
         Ok(page)
     }
 
-    /// Asks one endpoint after the other until one answers; for requests that change nothing.
+    /// Sends a read-only request to one endpoint after another until one responds.
     pub(super) async fn ask<Message: Clone, Answer, Call>(
         &self,
         message: &Message,
@@ -255,7 +254,7 @@ impl Store {
             let status = match tokio::time::timeout(ATTEMPT_TIMEOUT, call(client, request)).await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("request timed out"),
             };
             if let Some(error) = refusal(&status) {
                 return Err(error);
@@ -270,13 +269,13 @@ impl Store {
         }
     }
 
-    /// A revision that the store had reached when it last answered; what is asked for from now on is done at later ones.
+    /// The revision of the last response; any later request is applied after it.
     pub(super) fn seen(&self) -> i64 {
         self.seen.load(Ordering::Acquire)
     }
 
-    /// Takes over the revision of an answer. The last one counts, not the highest: they all serve, and after the store
-    /// was restored from a snapshot, the highest would be one of a lost history.
+    /// Records a response's revision. The last one is kept, not the highest: after a restore from a snapshot, the highest
+    /// would belong to the lost history.
     pub(super) fn saw(&self, revision: i64) {
         self.seen.store(revision, Ordering::Release);
     }
@@ -313,11 +312,11 @@ impl From<xebec_proto::mvccpb::KeyValue> for Kv {
     }
 }
 
-/// The error of a status that another endpoint would answer likewise; `None` if another may do better.
+/// The error for a status that every endpoint would return; `None` if another endpoint may succeed.
 pub(super) fn refusal(status: &Status) -> Option<StoreError> {
     let message = || status.message().to_owned();
     match status.code() {
-        // etcd answers OutOfRange for compacted and for future revisions; ours are never of the future.
+        // etcd returns OutOfRange for compacted and for future revisions; we never ask for a future one.
         Code::OutOfRange => Some(StoreError::Compacted),
         Code::InvalidArgument => Some(StoreError::TooLarge(message())),
         // gRPC's own size limit has no code of its own, and no other endpoint would take the request.

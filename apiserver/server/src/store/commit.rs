@@ -1,4 +1,4 @@
-//! Committing a transaction: attempts at one endpoint after the other, and what to do when the answer of one is lost.
+//! Committing a transaction: failover between endpoints, and safe retries when a response is lost.
 
 use super::StoreError;
 use super::client::{ATTEMPT_TIMEOUT, Kv, MESSAGE_BYTES_MAX, REQUEST_TIMEOUT, ROUND_PAUSE, Store, refusal};
@@ -12,13 +12,13 @@ use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::{TxnRequest, TxnResponse};
 use xebec_proto::was_not_sent;
 
-/// What one attempt came to.
+/// The result of one attempt.
 enum Attempt {
-    /// Answered.
+    /// The store responded.
     Answered(TxnResponse),
-    /// Not answered, but surely not applied.
+    /// The request failed and was certainly not applied.
     Untouched(Status),
-    /// Nobody knows, or the next endpoint may do better.
+    /// The outcome is unknown, or another endpoint may succeed.
     Lost(Status),
 }
 
@@ -47,9 +47,9 @@ impl Tries {
 }
 
 impl Store {
-    /// Commits `txn`. An attempt whose fate is unknown is repeated where that is safe: because a check fails for ever once
-    /// the first attempt has been committed, or under a later [epoch](super::epoch) of this server, which cuts the first
-    /// attempt off, if the [history](super::write_outcome) says that it was not committed before.
+    /// Commits `txn`. An attempt with an unknown outcome is retried where that is safe: if a compare fails for ever once the
+    /// first attempt has committed, or under a later [epoch](super::epoch) of this server, which fences the first attempt, if
+    /// the [history](super::write_outcome) shows that it did not commit.
     ///
     /// # Errors
     /// [`StoreError::Ambiguous`] if it may have been committed.
@@ -109,7 +109,7 @@ impl Store {
 
     async fn commit_under_epoch(&self, txn: &Txn, witness: Witness<'_>) -> Result<Outcome, StoreError> {
         let mut tries = Tries::begin();
-        // Whenever an attempt begins, the fates of all before it are settled.
+        // When an attempt begins, the outcomes of all earlier ones are known.
         loop {
             let epoch = self.epoch.current(self).await?;
             let since = self.seen();
@@ -128,12 +128,16 @@ impl Store {
                     if standing == Standing::Same || !txn.checks.iter().zip(&current).all(holds) {
                         return Ok(Outcome::Failed(current));
                     }
-                    // Only the epoch was another one: nothing was written.
+                    // Only the epoch's compare failed: nothing was written.
                     if tries.are_over() {
                         return Err(StoreError::Unavailable("this server's epoch changes all the time".into()));
                     }
                     if standing == Standing::Forgotten {
-                        tracing::warn!(epoch, now, "the store has forgotten this server's epoch: was it restored?");
+                        tracing::warn!(
+                            epoch,
+                            now,
+                            "this server's epoch went backwards; the store may have been restored"
+                        );
                         self.epoch.move_on(self, epoch, tries.deadline).await?;
                     }
                     continue;
@@ -154,7 +158,13 @@ impl Store {
                     .write_outcome(witness, since, until, tries.deadline)
                     .await
                     .map_err(|error| unsettled(&error))?;
-                tracing::debug!(key = witness.key, since, until, ?write_outcome, "an attempt was cut off");
+                tracing::debug!(
+                    key = witness.key,
+                    since,
+                    until,
+                    ?write_outcome,
+                    "fenced a write with an unknown outcome"
+                );
                 match write_outcome {
                     WriteOutcome::Committed(revision) => return Ok(Outcome::Committed(revision)),
                     WriteOutcome::Never => {}
@@ -180,7 +190,7 @@ async fn attempt(channel: Channel, request: TxnRequest) -> Attempt {
         Ok(Ok(response)) => Attempt::Answered(response.into_inner()),
         Ok(Err(status)) if was_not_sent(&status) => Attempt::Untouched(status),
         Ok(Err(status)) => Attempt::Lost(status),
-        Err(_) => Attempt::Lost(Status::deadline_exceeded("no answer in time")),
+        Err(_) => Attempt::Lost(Status::deadline_exceeded("request timed out")),
     }
 }
 
@@ -189,7 +199,7 @@ fn given_up(lost: bool, status: &Status) -> StoreError {
     if lost { StoreError::Ambiguous(message) } else { StoreError::Unavailable(message) }
 }
 
-/// The fate of a lost attempt could not be settled, for whatever reason.
+/// The outcome of a lost attempt could not be determined.
 fn unsettled(error: &StoreError) -> StoreError {
     StoreError::Ambiguous(error.to_string())
 }

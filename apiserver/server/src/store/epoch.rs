@@ -1,12 +1,11 @@
-//! The epoch of an API server: what makes it safe to repeat a transaction whose fate is unknown.
+//! The epoch of an API server: a fencing key that makes it safe to retry a transaction whose outcome is unknown.
 //!
-//! A transaction that creates is guarded by "the key does not exist", which becomes true again once somebody deletes what
-//! was created. An attempt that hangs in a stopped member or a cut connection could so be applied after its repetition
-//! was acknowledged and the object deleted, and bring it back. Such transactions therefore also compare the revision of a
-//! key that belongs to this API server. Before one is repeated, that key is written: the lost attempt was applied before
-//! that, or never will be; which of the two, the history of what it creates [tells](super::write_outcome). Stock API servers do
-//! not repeat at all (etcd's client, `client/v3/retry_interceptor.go`, repeats only what surely was not sent) and answer
-//! with an error instead.
+//! A create is guarded by "the key does not exist", which becomes true again when the object is deleted. An attempt that is
+//! stuck in a paused member or a partitioned connection could therefore be applied after its retry was acknowledged and the
+//! object deleted, and resurrect it. So creates also compare the revision of a key that belongs to this API server, and that
+//! key is written before a retry: the lost attempt was applied before that write, or never will be, and the object's
+//! [history](super::write_outcome) shows which. Stock API servers return an error instead: etcd's client
+//! (`client/v3/retry_interceptor.go`) retries only what was certainly not sent.
 
 use super::StoreError;
 use super::client::{ATTEMPT_TIMEOUT, MESSAGE_BYTES_MAX, ROUND_PAUSE, Store, refusal};
@@ -19,19 +18,19 @@ use tonic::{Request, Status};
 use xebec_proto::etcdserverpb::PutRequest;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 
-/// Where the keys lie; one for each address that an API server has, so that they stay few.
+/// Prefix of the epoch keys; there is one for each API server address.
 const PREFIX: &str = "/xebec.io/apiservers/";
 /// Not read from the store yet.
 const UNKNOWN: i64 = -1;
 
-/// How the epoch that an attempt was made under stands to the store's.
+/// How an attempt's epoch compares with the store's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// It is the same.
     Same,
-    /// The store's is later: attempts were cut off meanwhile.
+    /// The store's is later: attempts were fenced meanwhile.
     Moved,
-    /// The store's is earlier, which no history brings about: the store was restored from a snapshot, or the key deleted.
+    /// The store's is earlier: the store was restored from a snapshot, or the key deleted.
     Forgotten,
 }
 
@@ -43,7 +42,7 @@ fn compare(made_under: i64, now: i64) -> Standing {
     }
 }
 
-/// The revision at which this API server last cut off lost attempts; 0: never.
+/// The revision at which this API server last fenced lost attempts; 0 if it never has.
 pub(super) struct Epoch {
     key: String,
     revision: AtomicI64,
@@ -69,9 +68,8 @@ impl Epoch {
         Ok(self.revision.load(Ordering::Acquire))
     }
 
-    /// Compares with what the store says to an attempt, and takes that over if it is later. If the store has forgotten
-    /// the epoch, what it says must not be used: what was lost under it may have been repeated in the history that is
-    /// gone. A new one is written instead, by [`Self::move_on`].
+    /// Compares with the epoch in an attempt's response, and adopts that if it is later. An earlier one must not be adopted:
+    /// attempts under it may have been retried in the history that was lost. [`Self::move_on`] writes a new one instead.
     pub(super) fn compare(&self, made_under: i64, now: i64) -> Standing {
         self.rise(now);
         compare(made_under, now)
@@ -81,24 +79,24 @@ impl Epoch {
         self.revision.fetch_max(revision, Ordering::AcqRel);
     }
 
-    /// Cuts off every attempt that was made under `lost`: when this returns, each of them was applied before the revision
-    /// that it returns, or never will be. Many that were lost together share one write.
+    /// Fences every attempt made under `lost`: each was applied before the returned revision, or never will be. Attempts that
+    /// were lost together share one write.
     ///
-    /// What the store says to the write is the new epoch, whether it is later or not: after a restore it is not. It is
-    /// another one in any case, and no revision of one history comes twice.
+    /// The write's revision is the new epoch, even if it is lower, as after a restore. It differs from the old one in any
+    /// case, and within one history no revision occurs twice.
     pub(super) async fn move_on(&self, store: &Store, lost: i64, deadline: Instant) -> Result<i64, StoreError> {
-        let late = |_| StoreError::Ambiguous("an attempt could not be cut off in time".into());
+        let late = |_| StoreError::Ambiguous("timed out fencing a write with an unknown outcome".into());
         let _moving = tokio::time::timeout_at(deadline, self.moving.lock()).await.map_err(late)?;
         let mut attempts = 0usize;
         loop {
             let now = self.revision.load(Ordering::Acquire);
-            // Somebody else may have moved it while this one waited.
+            // Another request may have advanced it while this one waited.
             if now != lost {
                 return Ok(now);
             }
             let (index, channel) = store.channel();
             attempts += 1;
-            // It carries no condition: one that comes late only makes others ask for the epoch again.
+            // Unconditional: if it is applied late, other writes merely read the epoch again.
             let put = PutRequest { key: Bytes::copy_from_slice(self.key.as_bytes()), ..Default::default() };
             let mut attempt = Request::new(put);
             attempt.set_timeout(ATTEMPT_TIMEOUT);
@@ -111,7 +109,7 @@ impl Epoch {
                     return Ok(revision);
                 }
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("request timed out"),
             };
             if let Some(error) = refusal(&status) {
                 return Err(error);

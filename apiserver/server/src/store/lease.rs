@@ -12,9 +12,9 @@ use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseR
 /// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseHold {
-    /// Its number.
+    /// Its ID.
     pub id: i64,
-    /// Its time to live as granted, in seconds.
+    /// Its granted TTL, in seconds.
     pub ttl_seconds: i64,
 }
 
@@ -60,7 +60,7 @@ impl Store {
         let status = match tokio::time::timeout(timeout, renewal).await {
             Ok(Ok(alive)) => return Ok(alive),
             Ok(Err(status)) => status,
-            Err(_) => Status::deadline_exceeded("no answer in time"),
+            Err(_) => Status::deadline_exceeded("request timed out"),
         };
         self.turn_from(index);
         Err(StoreError::Unavailable(status.message().to_owned()))
@@ -83,5 +83,5 @@ impl Store {
 async fn within<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(ATTEMPT_TIMEOUT, call)
         .await
-        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")))
 }

@@ -16,7 +16,7 @@ pub use watch::{StoreEvent, StoreWatch, WatchItem};
 /// Failure of a store request, by what the caller may do next.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// No endpoint answered; nothing was changed by this request.
+    /// No endpoint responded; the request changed nothing.
     #[error("the store is not available: {0}")]
     Unavailable(String),
     /// The request may or may not have been committed.
@@ -28,8 +28,8 @@ pub enum StoreError {
     /// The request is larger than the store accepts.
     #[error("the request is too large for the store: {0}")]
     TooLarge(String),
-    /// The store refused the request for a reason that a retry does not cure.
-    #[error("the store refused the request: {0}")]
+    /// The store rejected the request, and would reject a retry.
+    #[error("the store rejected the request: {0}")]
     Refused(String),
     /// A value could not be encrypted or decrypted. Nothing was changed.
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! Transactions: every write of the API server is one, guarded by compares. How they can be made again, and their wire form.
+//! Transactions: every write of the API server is one, guarded by compares. Their retry strategies and wire form.
 
 use super::client::Kv;
 use super::{StoreError, prefix_end};
@@ -22,7 +22,7 @@ pub enum Compare {
         /// Expected revision of the last change.
         mod_revision: i64,
     },
-    /// The key has existed since this revision (a leadership that still stands).
+    /// The key was created at this revision: a leadership is still held.
     Standing {
         /// Full key.
         key: String,
@@ -76,7 +76,7 @@ pub struct Txn {
     pub lease: i64,
 }
 
-/// The store's answer.
+/// The store's response.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// Everything was written at this revision.
@@ -85,19 +85,19 @@ pub enum Outcome {
     Failed(Vec<Option<Kv>>),
 }
 
-/// How a transaction may be made again when nobody knows what became of an attempt.
+/// How a transaction may be retried when an attempt's outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetryStrategy<'a> {
-    /// Not at all: nothing would tell whether the attempt had been applied.
+    /// Never: nothing would show whether the attempt was applied.
     Never,
-    /// At once: whichever attempt is applied first refuses all others for ever.
+    /// At once: whichever attempt is applied first makes the others' compares fail for ever.
     Guarded,
     /// Under a later [epoch](super::epoch), if the [history](super::write_outcome) of a key says that the attempt was not applied.
     UnderEpoch(Witness<'a>),
 }
 
-/// A key and what a transaction puts there: whether that was ever there tells whether the transaction was committed. Nobody
-/// else may put the same: a new object has its uid, and an updated one is signed (`xebec_api::codec::sign`).
+/// A key and the value that a transaction puts there; the transaction committed if the key ever had that value. No other write
+/// puts the same: a new object has its UID, and an updated one a nonce (`xebec_api::codec::append_write_nonce`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Witness<'a> {
     pub(super) key: &'a str,
@@ -105,8 +105,8 @@ pub(super) struct Witness<'a> {
 }
 
 impl Compare {
-    /// Whether it fails for ever once it has failed: no key ever has the same revision twice. "It does not exist" is none
-    /// of those: a deletion makes it true again.
+    /// Whether it fails for ever once it has failed, since a key never has the same revision twice. "Does not exist" does not:
+    /// a deletion makes it true again.
     fn is_lasting(&self) -> bool {
         match self {
             Self::Unchanged { mod_revision, .. } => *mod_revision > 0,
@@ -157,8 +157,8 @@ impl Txn {
         self.puts.iter().find(|(put, _)| put == key).map(|(_, value)| value)
     }
 
-    /// What became of the attempts before one that was refused, if the transaction is [guarded](RetryStrategy::Guarded): what
-    /// refuses it does so for ever, so each of them was applied before that, or never will be.
+    /// The outcome of earlier attempts when a [guarded](RetryStrategy::Guarded) transaction's compare has failed. That compare
+    /// fails for ever, so each of them was applied before, or never will be.
     pub(super) fn settle(&self, current: Vec<Option<Kv>>, revision: i64) -> Result<Outcome, StoreError> {
         let guards = || self.checks.iter().zip(&current).filter(|(check, _)| self.is_guard(check));
         if guards().any(|(check, kv)| check.holds(kv.as_ref())) {
@@ -167,8 +167,8 @@ impl Txn {
         }
         let is_ours = |(check, kv): (&Compare, &Option<Kv>)| match (self.value_of(check.key()), kv) {
             (Some(put), Some(kv)) => kv.value == *put,
-            // Gone, as was asked. If somebody else deleted the same version, nothing tells whose deletion it was: both may be
-            // told that the object is gone, which is true.
+            // Deleted, as requested. If another client deleted the same version, both are told that the object is gone, which
+            // is true.
             (None, None) => true,
             _ => false,
         };
@@ -176,8 +176,10 @@ impl Txn {
             let committed_at = guards().find_map(|(_, kv)| kv.as_ref()).map_or(revision, |kv| kv.mod_revision);
             return Ok(Outcome::Committed(committed_at));
         }
-        // Somebody changed it: perhaps we, and then somebody else. Only the client can find out.
-        Err(StoreError::Ambiguous("the object changed while an attempt was not acknowledged".into()))
+        // The key has changed: perhaps by this write and then by another. Only the client can find out.
+        Err(StoreError::Ambiguous(
+            "write outcome unknown: the object changed while an attempt was unacknowledged".into(),
+        ))
     }
 }
 
@@ -247,7 +249,7 @@ fn compare(check: &Compare) -> WireCompare {
 pub(super) fn found(response: TxnResponse) -> Result<Vec<Option<Kv>>, StoreError> {
     let value = |answer: ResponseOp| match answer.response {
         Some(Answer::ResponseRange(range)) => Ok(range.kvs.into_iter().next().map(Kv::from)),
-        _ => Err(StoreError::Refused("the store answered a read with something else".into())),
+        _ => Err(StoreError::Refused("unexpected response type for a range request".into())),
     };
     response.responses.into_iter().map(value).collect()
 }
@@ -300,10 +302,10 @@ mod tests {
     #[test]
     fn what_creates_anything_is_repeated_under_a_later_epoch_only() {
         assert_eq!(witness(&txn(vec![unchanged("/a", 0)], &["/a"], &[])), Some("/a"));
-        // A Service with an address and a node port: the object itself tells its fate.
+        // A Service with a ClusterIP and a node port: the object's own history shows the outcome.
         let service = txn(vec![unchanged("/a", 0), unchanged("/b", 0), unchanged("/c", 7)], &["/a", "/b", "/c"], &[]);
         assert_eq!(witness(&service), Some("/a"));
-        // It is guarded, but what refuses it may be gone later, and let a late attempt in.
+        // It is guarded, but the compare that fails now may hold later and admit a late attempt.
         assert_eq!(witness(&txn(vec![unchanged("/a", 5), unchanged("/b", 0)], &["/a", "/b"], &[])), Some("/a"));
     }
 

@@ -18,7 +18,7 @@ use xebec_proto::mvccpb::event::EventType;
 
 /// Requests waiting to be sent on one watch stream; progress requests beyond it are pointless.
 const REQUESTS_QUEUED_MAX: usize = 8;
-/// Time the store may take to answer the creation of a watch.
+/// Time the store may take to confirm a new watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One change in the store.
@@ -37,7 +37,7 @@ pub enum WatchItem {
     Events(Vec<StoreEvent>),
     /// All changes up to this revision have been delivered.
     Progress(i64),
-    /// Changes that the watch still needs have been compacted: read everything anew.
+    /// Changes that the watch still needs have been compacted: list again.
     Compacted,
 }
 
@@ -71,7 +71,7 @@ impl Store {
             .map_err(|_| unavailable("watch stream closed"))?;
         let mut client = WatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let mut request = Request::new(ReceiverStream::new(receiver));
-        // etcd ends watches with this mark when the member has no leader, instead of leaving them silent.
+        // With this metadata etcd ends the watch when its member has no leader, instead of leaving it idle.
         request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
         let opened = tokio::time::timeout(CREATE_TIMEOUT, client.watch(request)).await;
         let responses = match opened {
@@ -82,7 +82,7 @@ impl Store {
             }
             Err(_) => {
                 self.turn_from(endpoint);
-                return Err(unavailable("no answer to a watch"));
+                return Err(unavailable("timed out creating a watch"));
             }
         };
         Ok(StoreWatch {
@@ -94,18 +94,18 @@ impl Store {
         })
     }
 
-    /// Marks the endpoint of a watch that fell silent or failed.
+    /// Fails over from the endpoint of a watch that stalled or failed.
     pub fn watch_failed(&self, watch: &StoreWatch) {
         self.turn_from(watch.endpoint);
     }
 }
 
 impl StoreWatch {
-    /// Asks the store to say how far this watch is; a request too many is dropped.
+    /// Sends a progress request, unless enough are queued.
     pub fn request_progress(&self) {
         let request = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
         if self.requests.try_send(request).is_err() {
-            tracing::trace!("watch: progress requests are queued already");
+            tracing::trace!("watch progress requests are already queued");
         }
     }
 

@@ -1,12 +1,12 @@
-//! What became of an attempt that was cut off: settled history, and read as such.
+//! The outcome of a fenced write attempt, read from the key's history.
 //!
-//! Once the [epoch](super::epoch) has moved, an attempt under the one before was applied between two known revisions, or
-//! never will be. What is there now does not tell which: what it created may have been deleted since, and creating it
-//! again would bring it back, with the same uid. So the key is read as of every revision in between.
+//! Once the [epoch](super::epoch) has advanced, an attempt under the previous one was applied between two known revisions, or
+//! never will be. The current value does not show which: the object may have been created and deleted since, and creating it
+//! again would resurrect its UID. So the key is read at every revision in between.
 //!
-//! A watch of the key would tell the same in one stream. But where it ends only a progress notification says, and etcd
-//! before 3.4.25 and 3.5.8 sends those too early (etcd issue 15220), so that "never" could be wrong. There are few
-//! revisions to look at: a store that loses answers writes little meanwhile.
+//! A watch would deliver the same in one stream, but only a progress notification marks its end, and etcd before 3.4.25 and
+//! 3.5.8 sends those too early (etcd issue 15220), so "never" could be wrong. The revisions are few: a store that loses
+//! responses writes little meanwhile.
 
 use super::StoreError;
 use super::client::{Kv, Store};
@@ -17,35 +17,35 @@ use xebec_proto::etcdserverpb::RangeRequest;
 
 /// Revisions read with one request: what etcd accepts in a transaction unless it is told otherwise (`--max-txn-ops`).
 const REVISIONS_READ_AT_ONCE: usize = 128;
-/// Revisions that are looked at for one attempt.
+/// Revisions read for one attempt.
 const REVISIONS_READ_MAX: i64 = 8192;
 
-/// What became of an attempt.
+/// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     /// Committed at this revision.
     Committed(i64),
     /// Not committed; it never will be.
     Never,
-    /// Nobody can tell any more.
+    /// It can no longer be determined.
     Unknown(Gap),
 }
 
-/// Why the history does not tell.
+/// Why the outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Gap {
-    /// Somebody compacted it meanwhile.
-    #[error("the history that would tell has been compacted")]
+    /// The history was compacted meanwhile.
+    #[error("write outcome unknown: the required revisions have been compacted")]
     Compacted,
     /// More than [`REVISIONS_READ_MAX`].
-    #[error("too much was written since the attempt was made")]
+    #[error("write outcome unknown: too many revisions since the attempt")]
     Long,
     /// The store is behind where it was before the attempt.
-    #[error("the store has lost the history that the attempt belongs to")]
+    #[error("write outcome unknown: the store was restored to an earlier revision")]
     Rewound,
 }
 
-/// A key's past.
+/// A key's history.
 #[derive(Clone, Debug)]
 struct Past {
     /// Revision before which nothing counts: it was known before the attempt was made.
@@ -65,7 +65,7 @@ fn decide(witness: Witness<'_>, past: &Past) -> WriteOutcome {
     }
 }
 
-/// The revisions to look at.
+/// The revisions to read.
 fn window(since: i64, until: i64) -> Result<RangeInclusive<i64>, Gap> {
     match until - since {
         ..=0 => Err(Gap::Rewound),
@@ -75,7 +75,7 @@ fn window(since: i64, until: i64) -> Result<RangeInclusive<i64>, Gap> {
 }
 
 impl Store {
-    /// What became of an attempt that was made after revision `since` and cut off at `until`.
+    /// The outcome of an attempt that was made after revision `since` and fenced at `until`.
     pub(super) async fn write_outcome(
         &self,
         witness: Witness<'_>,
@@ -157,9 +157,9 @@ mod tests {
             write_outcome(&[version("theirs", 6), version("ours", 8), version("theirs", 9)], None),
             WriteOutcome::Committed(8)
         );
-        // Somebody wrote the same once more.
+        // The same value was written again.
         assert_eq!(write_outcome(&[version("ours", 7), version("ours", 9)], None), WriteOutcome::Committed(7));
-        // What is there now tells even where the history does not.
+        // The current value can prove a commit even without the history.
         assert_eq!(write_outcome(&[version("ours", 7)], Some(Gap::Compacted)), WriteOutcome::Committed(7));
     }
 
