@@ -39,7 +39,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// Every node.
     pub nodes: Vec<Arc<Node>>,
-    /// Its ControllerRevisions.
+    /// ControllerRevisions of its namespace that it controls or that have no controller.
     pub revisions: Vec<Arc<ControllerRevision>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
@@ -68,7 +68,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         claimed.owned.iter().any(|pod| meta::label(&**pod, REVISION_LABEL) == hash)
     };
     let limit = spec.revision_history_limit.unwrap_or(10);
-    let revisions = set_revision::settle(set, &spec.template, labels, &observed.revisions, limit, in_use);
+    let history = claim(set, &spec.selector, observed.revisions.iter().cloned());
+    actions.extend(history.actions);
+    let revisions = set_revision::settle(set, &spec.template, labels, &history.owned, limit, in_use);
     actions.extend(revisions.actions);
 
     let mut by_node = ByNode::new();
@@ -214,7 +216,7 @@ fn surge(spec: &DaemonSetSpec) -> usize {
     usize::from(surge.is_some_and(|surge| resolve_percent(surge, 100, true) > 0))
 }
 
-/// Replaces pods of older templates, as many at a time as may be unavailable.
+/// Replaces pods of older templates, within `maxUnavailable` and `maxSurge`.
 fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str) -> Vec<Action> {
     let strategy = spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
     if strategy == Some("OnDelete") {
@@ -233,6 +235,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     let is_new = |pod: &Arc<Pod>| meta::label(&**pod, REVISION_LABEL) == Some(hash);
     let none = Vec::new();
     let (mut unavailable, mut actions, mut candidates) = (0, Vec::new(), Vec::new());
+    let (mut surging, mut surge_candidates) = (0, Vec::new());
     for node in nodes {
         let here = by_node.get(meta::name(&**node)).unwrap_or(&none);
         let old = here.iter().find(|pod| !is_new(pod) && !meta::is_deleting(&***pod));
@@ -240,10 +243,8 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
         match (old, new) {
             // Made before its node's old pod was told to go: that one goes once this one serves.
             (Some(old), Some(new)) if is_available(new) => actions.push(Action::delete(&**old)),
-            (Some(_), Some(_)) => {}
-            (Some(old), None) if surge(spec) > 0 && is_available(old) => {
-                actions.push(make(observed, spec, meta::name(&**node), hash));
-            }
+            (Some(_), Some(_)) => surging += 1,
+            (Some(old), None) if surge(spec) > 0 && is_available(old) => surge_candidates.push(meta::name(&**node)),
             (Some(old), None) if is_available(old) => candidates.push(old),
             // An old pod that does not serve costs nothing to replace.
             (Some(old), None) => {
@@ -255,6 +256,10 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     }
     let room = usize::try_from(allowed - unavailable).unwrap_or(0);
     actions.extend(candidates.into_iter().take(room).map(|pod| Action::delete(&**pod)));
+    let max_surge = rolling(spec).and_then(|rolling| rolling.max_surge.as_ref());
+    let max_surge = max_surge.map_or(0, |value| resolve_percent(value, total, true));
+    let room = usize::try_from(max_surge - surging).unwrap_or(0);
+    actions.extend(surge_candidates.into_iter().take(room).map(|node| make(observed, spec, node, hash)));
     actions
 }
 

@@ -49,3 +49,6 @@ pub struct Failure {
     /// The API server's message.
     pub message: String,
 }
+
+#[cfg(test)]
+mod sets_tests;

@@ -65,6 +65,8 @@ pub fn settle<O: Object>(
                     name: Some(name.clone()),
                     namespace: owner.metadata().namespace.clone(),
                     labels: Some(labels),
+                    // `kubectl rollout history` reads the change cause from these.
+                    annotations: owner.metadata().annotations.clone(),
                     owner_references: Some(vec![meta::controller_reference(owner)]),
                     ..ObjectMeta::default()
                 },

@@ -32,7 +32,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// The PersistentVolumeClaims of its namespace.
     pub volume_claims: Vec<Arc<PersistentVolumeClaim>>,
-    /// Its ControllerRevisions.
+    /// ControllerRevisions of its namespace that it controls or that have no controller.
     pub revisions: Vec<Arc<ControllerRevision>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
@@ -69,7 +69,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let present = set.status.as_ref().and_then(|status| status.current_revision.clone());
     let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone());
     let limit = spec.revision_history_limit.unwrap_or(10);
-    let revisions = set_revision::settle(set, &spec.template, labels, &observed.revisions, limit, |revision| {
+    let history = claim(set, &spec.selector, observed.revisions.iter().cloned());
+    actions.extend(history.actions);
+    let revisions = set_revision::settle(set, &spec.template, labels, &history.owned, limit, |revision| {
         let name = Some(meta::name(revision));
         name == present.as_deref() || claimed.owned.iter().any(|pod| meta::label(&**pod, REVISION_LABEL) == name)
     });
@@ -114,9 +116,10 @@ impl Plan<'_> {
         !meta::is_deleting(pod) && pods::phase(pod) == "Running" && self.availability(pod) == Availability::Available
     }
 
+    /// The lowest ordinal that a rolling update replaces. The partition counts from the first ordinal.
     fn partition(&self) -> i32 {
         let strategy = self.spec.update_strategy.as_ref();
-        strategy.and_then(|s| s.rolling_update.as_ref()?.partition).unwrap_or(0)
+        self.start.saturating_add(strategy.and_then(|s| s.rolling_update.as_ref()?.partition).unwrap_or(0))
     }
 
     fn steps(&self) -> Vec<Action> {
@@ -164,7 +167,7 @@ impl Plan<'_> {
     }
 
     fn is_old(&self, ordinal: i32, pod: &Pod) -> bool {
-        ordinal >= self.partition().max(self.start) && meta::label(pod, REVISION_LABEL) != Some(&self.update)
+        ordinal >= self.partition() && meta::label(pod, REVISION_LABEL) != Some(&self.update)
     }
 
     fn rolls(&self) -> bool {

@@ -216,7 +216,7 @@ impl Informers {
             deployments: open.all(),
             daemon_sets: open.all(),
             stateful_sets: open.all(),
-            revisions: owned(&mut open),
+            revisions: open.all(),
             claims: open.all(),
             volumes: open.all(),
             classes: open.all(),

@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::ControllerRevision;
 use xebec_client::{ObjectKey, Queue};
 use xebec_controllers_core::{cron_job, daemonset, job, meta, node, statefulset};
 
@@ -9,7 +8,7 @@ use super::{apps::owned_or_free, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    informers::{Informers, OWNER, owner_key},
+    informers::{OWNER, owner_key},
 };
 
 /// DaemonSets.
@@ -42,7 +41,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         daemonset::reconcile(&daemonset::Observed {
             pods: owned_or_free(&informers.pods, &*set),
             nodes: informers.nodes.list(),
-            revisions: revisions(informers, meta::uid(&*set)),
+            revisions: owned_or_free(&informers.revisions, &*set),
             set,
             failure,
             now: Timestamp::now(),
@@ -66,7 +65,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
         statefulset::reconcile(&statefulset::Observed {
             pods: owned_or_free(&informers.pods, &*set),
             volume_claims: informers.claims.namespace(&key.namespace),
-            revisions: revisions(informers, meta::uid(&*set)),
+            revisions: owned_or_free(&informers.revisions, &*set),
             set,
             failure,
             now: Timestamp::now(),
@@ -116,10 +115,6 @@ pub(crate) static CRON_JOB: Controller = Controller {
     }),
     concurrent: true,
 };
-
-fn revisions(informers: &Informers, uid: &str) -> Vec<Arc<ControllerRevision>> {
-    informers.revisions.indexed(OWNER, uid)
-}
 
 /// A pod wakes its owner. One that nobody owns is found when its adopter is looked at next.
 fn wake_by_pods(context: &Arc<Context>, queue: &Queue<ObjectKey>, kind: &'static str) {
