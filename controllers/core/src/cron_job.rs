@@ -75,10 +75,20 @@ fn scheduled(job: &Job) -> Option<Timestamp> {
     meta::annotation(job, SCHEDULED)?.parse().ok()
 }
 
+/// The unfinished Jobs that the schedule started. One from `kubectl create job --from` has the same owner, but does not
+/// count for the concurrency policy.
+fn active_jobs(observed: &Observed) -> impl Iterator<Item = &Arc<Job>> {
+    let is_listed = |job: &Job| {
+        let mut active = observed.cron_job.status.iter().flat_map(|status| status.active.iter().flatten());
+        active.any(|reference| reference.uid == job.metadata.uid)
+    };
+    observed.jobs.iter().filter(move |job| job::ended(job).is_none() && (scheduled(job).is_some() || is_listed(job)))
+}
+
 /// Which Jobs run, when the last one was due, and when one succeeded last.
 fn status(observed: &Observed, actions: &mut Vec<Action>) -> CronJobStatus {
     let before = observed.cron_job.status.clone().unwrap_or_default();
-    let running = observed.jobs.iter().filter(|job| job::ended(job).is_none());
+    let running = active_jobs(observed);
     let known = |job: &Job| before.active.iter().flatten().find(|known| known.uid == job.metadata.uid).cloned();
     let active: Vec<ObjectReference> = running.map(|job| known(job).unwrap_or_else(|| reference(job))).collect();
     for known in before.active.iter().flatten() {
@@ -163,9 +173,9 @@ fn start(
         );
         actions.push(Action::event(cron_job, true, "TooManyMissedTimes", message));
     }
-    let running = || observed.jobs.iter().filter(|job| job::ended(job).is_none() && !meta::is_deleting(&***job));
+    let running = || active_jobs(observed).filter(|job| !meta::is_deleting(&***job));
     match spec.concurrency_policy.as_deref() {
-        Some("Forbid") if observed.jobs.iter().any(|job| job::ended(job).is_none()) => {
+        Some("Forbid") if active_jobs(observed).next().is_some() => {
             let message =
                 "Not starting job because prior execution is running and concurrency policy is Forbid".to_owned();
             actions.push(Action::event(cron_job, false, "JobAlreadyActive", message));
@@ -300,5 +310,23 @@ mod tests {
             "2026-01-01T00:16:00Z",
             &["delete jobs.batch a/c-5", "delete jobs.batch a/c-10", STATUS, "wake after 240s"],
         );
+    }
+
+    #[test]
+    fn a_manual_job_is_not_replaced_and_forbids_nothing() {
+        for policy in ["Forbid", "Replace"] {
+            let cron_job = json!({
+                "metadata": { "name": "c", "namespace": "a", "uid": "c", "creationTimestamp": "2026-01-01T00:00:00Z" },
+                "spec": { "schedule": "*/5 * * * *", "concurrencyPolicy": policy, "jobTemplate": {} },
+            });
+            let manual = json!({ "metadata": { "name": "manual", "namespace": "a", "uid": "manual" } });
+            let actions = reconcile(&Observed {
+                cron_job: Arc::new(serde_json::from_value(cron_job).unwrap()),
+                jobs: vec![Arc::new(serde_json::from_value(manual).unwrap())],
+                now: "2026-01-01T00:05:00Z".parse().unwrap(),
+            });
+            let shown: Vec<String> = actions.iter().map(ToString::to_string).collect();
+            assert_eq!(shown, ["create jobs.batch a/c-29453765", STATUS, "wake after 300s"]);
+        }
     }
 }

@@ -140,8 +140,10 @@ impl<'a> Rollout<'a> {
         if let Some(index) = self.new {
             let set = &mut self.members[index].set;
             revision::annotate(deployment, set, next);
-            if let Some(spec) = &mut set.spec {
-                spec.min_ready_seconds = self.spec.min_ready_seconds.or(spec.min_ready_seconds);
+            if let Some(spec) = &mut set.spec
+                && spec.min_ready_seconds.unwrap_or(0) != self.spec.min_ready_seconds.unwrap_or(0)
+            {
+                spec.min_ready_seconds = self.spec.min_ready_seconds;
             }
             self.revision = Some(revision::revision_of(&self.members[index].set));
             self.conditions.found_new(self.spec, meta::name(&self.members[index].set));

@@ -230,6 +230,17 @@ fn rolling_back_reuses_the_old_set_under_a_new_revision() {
 }
 
 #[test]
+fn min_ready_seconds_can_be_unset_again() {
+    let mut world = World::new(1, rolling(1, 0));
+    for seconds in [Some(30), None] {
+        world.change(|spec| spec.min_ready_seconds = seconds);
+        world.step_deployment();
+        let set = world.sets.values().next().unwrap();
+        assert_eq!(set.spec.as_ref().unwrap().min_ready_seconds, seconds);
+    }
+}
+
+#[test]
 fn history_is_kept_to_its_limit() {
     let mut world = World::new(1, rolling(1, 0));
     for image in ["a", "b", "c", "d", "e"] {

@@ -235,4 +235,27 @@ mod tests {
         assert_eq!((made, status.failed, status.start_time), (0, None, None));
         assert_eq!(status.conditions.unwrap()[0].type_, "Suspended");
     }
+
+    #[test]
+    fn scaling_an_indexed_job_down_deletes_the_highest_indexes() {
+        let job = json!({
+            "metadata": { "name": "j", "namespace": "a", "uid": "j" },
+            "spec": { "selector": { "matchLabels": { "job": "j" } }, "template": {},
+                "completionMode": "Indexed", "completions": 1, "parallelism": 1 },
+        });
+        let pod = |index: &str, phase: &str| {
+            let metadata = json!({ "name": index, "namespace": "a", "uid": index, "labels": { "job": "j" },
+                "annotations": { INDEX: index } });
+            Arc::new(serde_json::from_value(json!({ "metadata": metadata, "status": { "phase": phase } })).unwrap())
+        };
+        let actions = reconcile(&Observed {
+            job: Arc::new(serde_json::from_value(job).unwrap()),
+            pods: vec![pod("0", "Pending"), pod("1", "Running")],
+            failure: None,
+            now: Timestamp::UNIX_EPOCH,
+        });
+        let deleted: Vec<_> =
+            actions.iter().map(ToString::to_string).filter(|text| text.starts_with("delete")).collect();
+        assert_eq!(deleted, ["delete pods a/1"]);
+    }
 }

@@ -34,6 +34,15 @@ impl PodCounts<'_> {
         };
         let want = usize::try_from(parallelism.min(remaining)).unwrap_or(0);
         let mut actions: Vec<Action> = self.deadline(observed).into_iter().collect();
+        // Lowering `completions` of an Indexed Job removes its highest indexes, whichever pods are ready.
+        let is_out_of_range = |pod: &&Arc<Pod>| {
+            self.is_indexed() && index_of(pod).is_some_and(|index| index >= self.spec.completions.unwrap_or(0))
+        };
+        let out_of_range: Vec<Arc<Pod>> = active.iter().filter(is_out_of_range).cloned().collect();
+        if !out_of_range.is_empty() {
+            actions.extend(delete_excess(&out_of_range));
+            return actions;
+        }
         if active.len() > want {
             let mut surplus = active.to_vec();
             pods::rank_for_deletion(&mut surplus, observed.now, |_| 0);
