@@ -1,5 +1,7 @@
 //! Nodes that fall silent: conditions, taints, and the pods on them.
 
+mod zones;
+
 use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
@@ -7,6 +9,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, 
 use serde_json::json;
 pub use xebec_api::typed::taint::tolerates;
 
+pub use self::zones::allows_eviction;
 use crate::{action::Action, meta, pods};
 
 /// Taint of a node that reports it is not ready.
@@ -35,8 +38,7 @@ pub struct Observed {
     pub heard: Timestamp,
     /// Silence after which a node counts as lost.
     pub grace: Duration,
-    /// Whether any node is ready. When none is, the fault is more likely ours than theirs, and no pod is evicted
-    /// (upstream's full disruption mode).
+    /// Whether enough nodes are ready for `NoExecute` taints to be added; see [`allows_eviction`].
     pub any_ready: bool,
     /// Pods bound to the node.
     pub pods: Vec<Arc<Pod>>,

@@ -2,6 +2,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{autoscaler::ScaleHistory, csr};
 
@@ -15,6 +16,8 @@ pub(crate) struct Context {
     pub(crate) pod_metrics: PodMetricsClient,
     /// What autoscalers did lately.
     pub(crate) scale_history: Mutex<HashMap<ObjectKey, ScaleHistory>>,
+    /// When this process last became the leader.
+    pub(crate) leading_since: Mutex<Option<Instant>>,
     pub(crate) settings: Settings,
 }
 

@@ -37,6 +37,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
         discovery: Arc::default(),
         pod_metrics: PodMetricsClient::default(),
         scale_history: Mutex::default(),
+        leading_since: Mutex::default(),
         settings: Settings {
             root_ca: Some("PEM".into()),
             fills_tokens: true,

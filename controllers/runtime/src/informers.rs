@@ -377,12 +377,13 @@ impl Informers {
         signs.map(|(_, since)| since).max().unwrap_or(now)
     }
 
-    /// Whether any node is ready and was heard of within `grace`.
-    pub(crate) fn any_node_ready(&self, grace: Duration, now: Timestamp) -> bool {
-        self.nodes.list().iter().any(|node| {
-            let silence = now.duration_since(self.last_heartbeat(meta::name(&**node), now));
-            node::readiness(node) == "True" && silence.unsigned_abs() < grace
-        })
+    /// Every node with its last heartbeat.
+    pub(crate) fn heartbeats(&self, now: Timestamp) -> Vec<(Arc<Node>, Timestamp)> {
+        let with_heartbeat = |node: Arc<Node>| {
+            let heartbeat = self.last_heartbeat(meta::name(&*node), now);
+            (node, heartbeat)
+        };
+        self.nodes.list().into_iter().map(with_heartbeat).collect()
     }
 }
 

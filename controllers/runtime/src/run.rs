@@ -88,6 +88,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         discovery: Arc::default(),
         pod_metrics: PodMetricsClient::default(),
         scale_history: Mutex::default(),
+        leading_since: Mutex::default(),
         settings,
     });
     let (garbage, discovery): (Arc<GraphBuilder>, Arc<Discovery>) =
@@ -154,6 +155,7 @@ impl LeaderTask {
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
         // The previous leader's last writes must be in the caches before anything is decided.
         self.context.informers.catch_up_with_store(&client).await;
+        *self.context.leading_since.lock() = Some(tokio::time::Instant::now());
         let mut runs = Vec::new();
         for each in &self.loops {
             let client_as = |account: Option<&str>| self.credentials.client(account, fence);

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
@@ -46,21 +46,31 @@ pub(crate) static LIFECYCLE: Controller = Controller {
         });
     },
     keys: |context| context.informers.nodes.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(node) = informers.nodes.get(key) else { return Vec::new() };
-        let (now, grace) = (Timestamp::now(), context.settings.node_grace);
-        node::reconcile(&node::Observed {
-            heard: informers.last_heartbeat(&key.name, now),
-            any_ready: informers.any_node_ready(grace, now),
-            pods: informers.pods.indexed(NODE, &key.name),
-            node,
-            grace,
-            now,
-        })
-    }),
+    decide: Decide::Cached(|context, key, _| monitor_node(context, key)),
     concurrent: true,
 };
+
+fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
+    let informers = &context.informers;
+    let Some(node) = informers.nodes.get(key) else { return Vec::new() };
+    let (now, grace) = (Timestamp::now(), context.settings.node_grace);
+    let before = |duration: Duration| now.checked_sub(duration).unwrap_or(Timestamp::MIN);
+    let mut heard = informers.last_heartbeat(&key.name, now);
+    // A new term may follow an outage in which no node could report, so each gets half a grace period from its start.
+    // A whole one would delay failover when the previous leader was lost together with a node.
+    if let Some(since) = *context.leading_since.lock() {
+        heard = heard.max(before(since.elapsed() + grace / 2));
+    }
+    let is_healthy = node::readiness(&node) == "True" && heard > before(grace);
+    let may_evict = is_healthy || node::allows_eviction(&node, &informers.heartbeats(now), grace, now);
+    let pods = informers.pods.indexed(NODE, &key.name);
+    let mut actions = node::reconcile(&node::Observed { heard, any_ready: may_evict, pods, node, grace, now });
+    if !may_evict {
+        // Other nodes' heartbeats can end the disruption, and they trigger no reconcile.
+        actions.push(Action::Wake { after: grace / 4 });
+    }
+    actions
+}
 
 /// Pods on nodes with `NoExecute` taints.
 pub(crate) static EVICTION: Controller = Controller {
