@@ -27,6 +27,13 @@ pub struct ScaleHistory {
 }
 
 impl ScaleHistory {
+    /// The history of an autoscaler that is seen for the first time. The current size counts as a recommendation, as
+    /// upstream, so that a new leader does not scale down before the stabilization window has passed.
+    #[must_use]
+    pub fn starting_at(now: Timestamp, replicas: i32) -> Self {
+        Self { recommendations: vec![(now, replicas)], changes: Vec::new() }
+    }
+
     pub(super) fn note_change(&mut self, now: Timestamp, by: i32) {
         self.changes.push((now, by));
     }

@@ -65,7 +65,11 @@ async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     let readings =
         stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;
-    let past = context.scale_history.lock().get(key).cloned().unwrap_or_default();
+    let mut past = context.scale_history.lock().get(key).cloned().unwrap_or_default();
+    let replicas = scale.as_ref().ok().and_then(|scale| i32::try_from(scale.body["spec"]["replicas"].as_i64()?).ok());
+    if let Some(replicas) = replicas.filter(|_| past == autoscaler::ScaleHistory::default()) {
+        past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
+    }
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
     let (actions, past) = autoscaler::reconcile(&observed);
     context.scale_history.lock().insert(key.clone(), past);
