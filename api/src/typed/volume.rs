@@ -14,7 +14,8 @@ use crate::Quantity;
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Annotation: the control plane, not a user, bound this volume or claim.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
+/// Annotation: the class of a volume or claim, from before `storageClassName`.
+pub const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
 /// Provisioner of classes whose volumes are created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
@@ -55,16 +56,31 @@ fn storage(list: Option<&BTreeMap<String, WireQuantity>>) -> Quantity {
 pub fn fits(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return false };
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
-    let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
-    let modes: &[String] = has.access_modes.as_deref().unwrap_or_default();
     has.claim_ref.is_none()
         && matches!(phase, "" | "Pending" | "Available")
-        && volume.metadata.deletion_timestamp.is_none()
-        && has.storage_class_name.as_deref().unwrap_or_default() == class_of(claim)
-        && mode(&has.volume_mode) == mode(&wants.volume_mode)
-        && wants.access_modes.iter().flatten().all(|wanted| modes.contains(wanted))
         && wants.selector.as_ref().is_none_or(|wanted| selector::matches(wanted, volume.metadata.labels.as_ref()))
-        && storage(has.capacity.as_ref()) >= storage(wants.resources.as_ref().and_then(|r| r.requests.as_ref()))
+        && mismatch(volume, claim).is_none()
+}
+
+/// Why a volume cannot serve a claim, even one that names it (upstream `checkVolumeSatisfyClaim`).
+pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let (has, wants) = (volume.spec.as_ref()?, claim.spec.as_ref()?);
+    let mode = |mode: &Option<String>| mode.clone().unwrap_or_else(|| "Filesystem".to_owned());
+    let modes: &[String] = has.access_modes.as_deref().unwrap_or_default();
+    let beta_class = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_BETA));
+    if volume.metadata.deletion_timestamp.is_some() {
+        Some("the volume is marked for deletion")
+    } else if storage(has.capacity.as_ref()) < storage(wants.resources.as_ref().and_then(|r| r.requests.as_ref())) {
+        Some("requested PV is too small")
+    } else if beta_class.map_or(text(&has.storage_class_name), String::as_str) != class_of(claim) {
+        Some("storageClassName does not match")
+    } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
+        Some("incompatible volumeMode")
+    } else if !wants.access_modes.iter().flatten().all(|wanted| modes.contains(wanted)) {
+        Some("incompatible accessMode")
+    } else {
+        None
+    }
 }
 
 /// The smallest of the volumes that fit, then the first by name.

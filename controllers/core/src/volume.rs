@@ -11,7 +11,7 @@ use k8s_openapi::api::{
     storage::v1::StorageClass,
 };
 use serde_json::json;
-use xebec_api::typed::volume::BOUND_BY_CONTROLLER;
+use xebec_api::typed::volume::{BOUND_BY_CONTROLLER, CLASS_BETA, mismatch};
 pub use xebec_api::typed::volume::{
     SELECTED_NODE, class_of, fits, is_for, provisioner, reserve, smallest, waits_for_consumer,
 };
@@ -19,6 +19,8 @@ pub use xebec_api::typed::volume::{
 use crate::{action::Action, meta};
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+const IS_DEFAULT_CLASS: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 
@@ -46,12 +48,35 @@ pub fn reconcile_claim(observed: &ClaimObserved) -> Vec<Action> {
         _ if completed => lose(claim),
         _ if meta::is_deleting(claim) => Vec::new(),
         Some(volume) if volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none()) => {
-            vec![Action::patch(&**volume, reserve(volume, claim))]
+            match mismatch(volume, claim) {
+                Some(why) => wait(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
+                None => vec![Action::patch(&**volume, reserve(volume, claim))],
+            }
         }
         Some(_) => wait(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim.")),
         None if !name.is_empty() => set_phase(claim, "Pending"),
         None => find(observed),
     }
+}
+
+/// Gives the default StorageClass to a pending claim that was created before there was one, unless a volume fits it as
+/// it is. Of several defaults the newest counts.
+#[must_use]
+pub fn assign_default_class(observed: &ClaimObserved, classes: &[Arc<StorageClass>]) -> Option<Action> {
+    let claim = &*observed.claim;
+    let spec = claim.spec.as_ref()?;
+    let has_class = spec.storage_class_name.is_some() || meta::annotation(claim, CLASS_BETA).is_some();
+    if has_class
+        || spec.volume_name.as_ref().is_some_and(|name| !name.is_empty())
+        || observed.volumes.iter().any(|volume| is_for(volume, claim) || fits(volume, claim))
+    {
+        return None;
+    }
+    let defaults = classes.iter().map(|class| &**class);
+    let defaults =
+        defaults.filter(|class| IS_DEFAULT_CLASS.iter().any(|key| meta::annotation(*class, key) == Some("true")));
+    let class = defaults.max_by_key(|class| (meta::created(*class), std::cmp::Reverse(meta::name(*class))))?;
+    Some(Action::patch(claim, json!({ "spec": { "storageClassName": meta::name(class) } })))
 }
 
 fn find(observed: &ClaimObserved) -> Vec<Action> {
@@ -138,7 +163,8 @@ fn lose(claim: &PersistentVolumeClaim) -> Vec<Action> {
 }
 
 fn wait(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    let mut actions = vec![Action::event(claim, reason == "ProvisioningFailed", reason, message)];
+    let mut actions =
+        vec![Action::event(claim, matches!(reason, "ProvisioningFailed" | "VolumeMismatch"), reason, message)];
     actions.extend(set_phase(claim, "Pending"));
     actions
 }
@@ -274,5 +300,26 @@ mod tests {
         assert!(shown(&wanted, waiting.clone(), &[volume("v", "2Gi")])[0].starts_with("event WaitForFirstConsumer"));
         wanted.metadata.annotations = Some([(SELECTED_NODE.to_owned(), "n1".to_owned())].into());
         assert_eq!(shown(&wanted, waiting, &[volume("v", "2Gi")])[1], "patch persistentvolumeclaims a/c");
+    }
+
+    #[test]
+    fn a_named_volume_must_satisfy_the_claim() {
+        let named = claim(json!({ "volumeName": "v" }));
+        let steps = shown(&named, class("Immediate", "x"), &[volume("v", "500Mi")]);
+        assert!(steps.len() == 1 && steps[0].starts_with("event VolumeMismatch"), "{steps:?}");
+    }
+
+    #[test]
+    fn a_claim_without_a_class_gets_a_later_default() {
+        let mut default = class("Immediate", "x");
+        default.metadata.annotations = Some([(IS_DEFAULT_CLASS[0].to_owned(), "true".to_owned())].into());
+        let assigns = |name: Value, class: &StorageClass| {
+            let claim = Arc::new(claim(json!({ "storageClassName": name })));
+            let observed = ClaimObserved { claim, class: None, volumes: Vec::new() };
+            assign_default_class(&observed, &[Arc::new(class.clone())]).is_some()
+        };
+        assert!(assigns(Value::Null, &default));
+        assert!(!assigns(json!(""), &default));
+        assert!(!assigns(Value::Null, &class("Immediate", "x")));
     }
 }

@@ -50,7 +50,11 @@ pub(crate) static BINDER: Controller = Controller {
         }
         let Some(claim) = informers.claims.get(key) else { return Vec::new() };
         let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
-        volume::reconcile_claim(&ClaimObserved { claim, class, volumes: informers.volumes.list() })
+        let observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
+        match volume::assign_default_class(&observed, &informers.classes.list()) {
+            Some(action) => vec![action],
+            None => volume::reconcile_claim(&observed),
+        }
     }),
     // Two claims at once would be after the same volume.
     concurrent: false,
