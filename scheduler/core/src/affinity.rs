@@ -1,6 +1,7 @@
 //! Affinity and anti-affinity between pods (upstream `interpodaffinity`).
 
 use std::collections::{HashMap, HashSet};
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use crate::filter::Reason;
@@ -28,8 +29,11 @@ pub(crate) struct Required {
 
 impl Required {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
-        let domains = |term: &Arc<Term>| domains_of(snapshot, &term.topology_key, &matching(snapshot, term));
-        let wanted: Vec<_> = pod.affinity.iter().map(|term| (term.clone(), domains(term))).collect();
+        let domains = |term: &Arc<Term>| domains_of(snapshot, &term.topology_key, &matching(snapshot, from_ref(term)));
+        // One and the same pod must match all affinity terms (upstream `podMatchesAllAffinityTerms`).
+        let near = matching(snapshot, &pod.affinity);
+        let wanted: Vec<_> =
+            pod.affinity.iter().map(|term| (term.clone(), domains_of(snapshot, &term.topology_key, &near))).collect();
         let unwanted = pod.anti_affinity.iter().flat_map(domains).collect();
         let own_namespace = snapshot.namespace_labels(&pod.namespace);
         let mut repelling = HashSet::new();
@@ -79,7 +83,7 @@ pub(crate) fn preferences(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<Node
         }
     };
     for term in &pod.preferred {
-        add(&term.topology_key, &matching(snapshot, term), term.weight);
+        add(&term.topology_key, &matching(snapshot, from_ref(term)), term.weight);
     }
     let own_namespace = snapshot.namespace_labels(&pod.namespace);
     let mut towards_this = |terms: &PlacedTerms, factor: i64| {
@@ -101,9 +105,12 @@ pub(crate) fn preferences(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<Node
     Some(nodes.iter().map(score).collect())
 }
 
-/// Where pods are that a term speaks of: visits label sets, not pods.
-fn matching(snapshot: &Snapshot, term: &Term) -> Placement {
+/// Where the pods are that match all of `terms`; nowhere for no terms. Visits label sets, not pods.
+fn matching(snapshot: &Snapshot, terms: &[Arc<Term>]) -> Placement {
     let mut found = Placement::new();
+    if terms.is_empty() {
+        return found;
+    }
     let mut namespace: Option<(&String, Arc<crate::selector::Labels>)> = None;
     for (pod_group, placement) in &snapshot.pod_group {
         let labels = match &namespace {
@@ -114,7 +121,7 @@ fn matching(snapshot: &Snapshot, term: &Term) -> Placement {
                 labels
             }
         };
-        if term.matches(&pod_group.namespace, &labels, &pod_group.labels) {
+        if terms.iter().all(|term| term.matches(&pod_group.namespace, &labels, &pod_group.labels)) {
             for (node, count) in placement {
                 let total = found.get(node).copied().unwrap_or(0) + count;
                 found.insert(node.clone(), total);

@@ -121,7 +121,7 @@ impl Filters {
         if !refusals.is_empty() {
             return refusals;
         }
-        let volumes = self.claimed.refusal(node);
+        let volumes = self.claimed.refusal(pod, node);
         volumes.or_else(|| self.spread.refusal(node)).or_else(|| self.affinity.refusal(node)).into_iter().collect()
     }
 }

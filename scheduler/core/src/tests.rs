@@ -207,6 +207,54 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
 }
 
 #[test]
+fn one_pod_must_match_all_affinity_terms() {
+    let term =
+        |key: &str| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {key: "y"}}});
+    let terms = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term("db"), term("cache")]});
+    let near = || pod("near", json!({"spec": {"affinity": {"podAffinity": terms}}}));
+    let mut snapshot = cluster(&[node("n1", "a", json!({}))]);
+    for key in ["db", "cache"] {
+        put(&mut snapshot, pod(key, json!({"metadata": {"labels": {key: "y"}}})));
+    }
+    assert!(put(&mut snapshot, near()).contains("didn't match pod affinity rules"));
+    put(&mut snapshot, pod("both", json!({"metadata": {"labels": {"db": "y", "cache": "y"}}})));
+    assert_eq!(put(&mut snapshot, near()), "n1");
+}
+
+/// Adds a claim that is bound to a CSI volume, and returns the part of a pod that mounts it.
+fn csi_claim(snapshot: &mut Snapshot, name: &str, mode: &str) -> Value {
+    let claim = json!({"metadata": {"namespace": "default", "name": name}, "spec": {"volumeName": name, "accessModes": [mode]}});
+    let volume = json!({"metadata": {"name": name}, "spec": {
+        "claimRef": {"namespace": "default", "name": name}, "csi": {"driver": "disk", "volumeHandle": name},
+    }});
+    snapshot.set_claim("default", name, Some(Arc::new(serde_json::from_value(claim).unwrap())));
+    snapshot.set_volume(name, Some(Arc::new(serde_json::from_value(volume).unwrap())));
+    json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": name}}]}})
+}
+
+#[test]
+fn a_read_write_once_pod_claim_goes_to_one_pod() {
+    let mut snapshot = three();
+    let mounts = csi_claim(&mut snapshot, "data", "ReadWriteOncePod");
+    assert!(put(&mut snapshot, pod("p", mounts.clone())).starts_with('n'));
+    assert!(put(&mut snapshot, pod("q", mounts.clone())).contains("already in-use by another pod"));
+    snapshot.remove_pod("p");
+    assert!(put(&mut snapshot, pod("q", mounts)).starts_with('n'));
+}
+
+#[test]
+fn a_node_takes_no_more_volumes_than_its_csi_node_allows() {
+    let mut snapshot = cluster(&[node("n1", "a", json!({}))]);
+    let limits =
+        json!({"metadata": {}, "spec": {"drivers": [{"name": "disk", "nodeID": "n1", "allocatable": {"count": 1}}]}});
+    snapshot.set_csi_node("n1", Some(Arc::new(serde_json::from_value(limits).unwrap())));
+    let [one, two] = ["one", "two"].map(|name| csi_claim(&mut snapshot, name, "ReadWriteOnce"));
+    assert_eq!(put(&mut snapshot, pod("p", one.clone())), "n1");
+    assert_eq!(put(&mut snapshot, pod("same-volume", one)), "n1");
+    assert!(put(&mut snapshot, pod("q", two)).contains("exceed max volume count"));
+}
+
+#[test]
 fn a_pod_goes_where_its_volumes_are() {
     let mut snapshot = three();
     let class = |mode: &str| {

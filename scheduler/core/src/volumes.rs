@@ -2,7 +2,8 @@
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::volume;
 
@@ -10,6 +11,10 @@ use crate::filter::Reason;
 use crate::pod::PodInfo;
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
+
+const CLAIM_IN_USE: &str =
+    "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
+const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
 
 type Volume = Arc<PersistentVolume>;
 type Claim = Arc<PersistentVolumeClaim>;
@@ -20,6 +25,58 @@ pub(crate) struct Storage {
     claims: OrdMap<(String, String), Claim>,
     volumes: OrdMap<String, Volume>,
     classes: OrdMap<String, Arc<StorageClass>>,
+    csi_nodes: OrdMap<String, Arc<CSINode>>,
+}
+
+impl Storage {
+    /// The volumes of a CSI driver that a pod uses: by handle, or by claim while they are not provisioned.
+    fn csi_volumes<'a>(&'a self, pod: &'a PodInfo, driver: &'a str) -> impl Iterator<Item = String> + 'a {
+        claim_names(pod).filter_map(move |name| {
+            let claim = self.claims.get(&(pod.namespace.clone(), name.clone()))?;
+            let bound = claim.spec.as_ref().and_then(|spec| self.volumes.get(spec.volume_name.as_deref()?));
+            if let Some(bound) = bound {
+                let csi = bound.spec.as_ref()?.csi.as_ref()?;
+                return (csi.driver == driver).then(|| csi.volume_handle.clone());
+            }
+            let class = self.classes.get(volume::class_of(claim))?;
+            (class.provisioner == driver).then(|| format!("{}/{name}", pod.namespace))
+        })
+    }
+
+    /// Whether a pod would take a node beyond a limit in its CSINode (upstream plugin `nodevolumelimits`).
+    fn exceeds_attach_limit(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
+        let Some(csi_node) = self.csi_nodes.get(&*node.name) else { return false };
+        csi_node.spec.drivers.iter().any(|driver| {
+            let Some(limit) = driver.allocatable.as_ref().and_then(|allocatable| allocatable.count) else {
+                return false;
+            };
+            let wanted: BTreeSet<String> = self.csi_volumes(pod, &driver.name).collect();
+            if wanted.is_empty() {
+                return false;
+            }
+            let attached: BTreeSet<String> =
+                node.pods().flat_map(|other| self.csi_volumes(other, &driver.name)).collect();
+            !wanted.is_subset(&attached) && wanted.union(&attached).count() > usize::try_from(limit).unwrap_or(0)
+        })
+    }
+}
+
+/// The claims that a pod mounts, including those of its ephemeral volumes.
+fn claim_names(pod: &PodInfo) -> impl Iterator<Item = String> {
+    pod.spec.volumes.iter().flatten().filter_map(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
+        (Some(source), _) => Some(source.claim_name.clone()),
+        (None, Some(_)) => Some(format!("{}-{}", pod.name, volume.name)),
+        (None, None) => None,
+    })
+}
+
+/// Whether a claim is `ReadWriteOncePod` and another pod has it (upstream plugin `volumerestrictions`).
+fn is_taken(snapshot: &Snapshot, pod: &PodInfo, name: &str, claim: &Claim) -> bool {
+    let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
+    let uses_it = |other: &Arc<PodInfo>| {
+        other.namespace == pod.namespace && other.uid != pod.uid && claim_names(other).any(|used| used == name)
+    };
+    modes.any(|mode| mode == "ReadWriteOncePod") && snapshot.nodes.values().any(|node| node.pods().any(uses_it))
 }
 
 /// What has to be written before a pod is bound to its node.
@@ -55,6 +112,11 @@ impl Snapshot {
         put(&mut self.storage.classes, name.to_owned(), class);
     }
 
+    /// Adds, updates or removes a CSINode.
+    pub fn set_csi_node(&mut self, name: &str, csi_node: Option<Arc<CSINode>>) {
+        put(&mut self.storage.csi_nodes, name.to_owned(), csi_node);
+    }
+
     /// What a pod's claims need before it is bound to `node`.
     pub fn volume_steps(&self, pod: &Pod, node: &str) -> Vec<VolumeStep> {
         let (claimed, node) = (PodVolumes::new(self, &PodInfo::new(pod)), self.node(node));
@@ -76,23 +138,21 @@ pub(crate) struct PodVolumes {
     bound: Vec<Volume>,
     /// Claims that get their volume with the pod's node, and whether one can be made.
     open: Vec<(Claim, bool)>,
-    volumes: OrdMap<String, Volume>,
+    storage: Storage,
 }
 
 impl PodVolumes {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let storage = &snapshot.storage;
-        let mut claimed = Self { problem: None, bound: Vec::new(), open: Vec::new(), volumes: storage.volumes.clone() };
-        for volume in pod.spec.volumes.iter().flatten() {
-            let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
-                (Some(source), _) => source.claim_name.clone(),
-                (None, Some(_)) => format!("{}-{}", pod.name, volume.name),
-                (None, None) => continue,
-            };
+        let mut claimed = Self { problem: None, bound: Vec::new(), open: Vec::new(), storage: storage.clone() };
+        for name in claim_names(pod) {
             let refused = |why: &str| Some(Reason::Claim(format!("persistentvolumeclaim {name:?} {why}")));
             match storage.claims.get(&(pod.namespace.clone(), name.clone())) {
                 Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
                     claimed.problem = refused("is being deleted");
+                }
+                Some(claim) if is_taken(snapshot, pod, &name, claim) => {
+                    claimed.problem = Some(Reason::Claim(CLAIM_IN_USE.to_owned()))
                 }
                 Some(claim) => claimed.note(storage, claim),
                 None => claimed.problem = refused("not found"),
@@ -115,12 +175,15 @@ impl PodVolumes {
         }
     }
 
-    pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
+    pub(crate) fn refusal(&self, pod: &PodInfo, node: &NodeInfo) -> Option<Reason> {
         if self.problem.is_some() {
             return self.problem.clone();
         }
         if !self.bound.iter().all(|volume| is_accessible_from(volume, node)) {
             return Some(Reason::VolumeElsewhere);
+        }
+        if self.storage.exceeds_attach_limit(pod, node) {
+            return Some(Reason::Claim(ATTACH_LIMIT.to_owned()));
         }
         self.plan(node).is_none().then_some(Reason::NoVolume)
     }
@@ -129,7 +192,7 @@ impl PodVolumes {
     fn plan(&self, node: &NodeInfo) -> Option<Vec<VolumeStep>> {
         let mut free: Vec<&Volume> = Vec::new();
         if !self.open.is_empty() {
-            free.extend(self.volumes.values().filter(|volume| is_accessible_from(volume, node)));
+            free.extend(self.storage.volumes.values().filter(|volume| is_accessible_from(volume, node)));
         }
         let mut steps = Vec::new();
         for (claim, is_made) in &self.open {

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -23,6 +23,7 @@ pub(crate) struct Informers {
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
+    csi_nodes: Cache<CSINode>,
 }
 
 impl Informers {
@@ -36,6 +37,7 @@ impl Informers {
             claims: Cache::start(client.clone(), stop.clone()),
             volumes: Cache::start(client.clone(), stop.clone()),
             classes: Cache::start(client.clone(), stop.clone()),
+            csi_nodes: Cache::start(client.clone(), stop.clone()),
         }
     }
 
@@ -49,6 +51,7 @@ impl Informers {
             self.claims.synced(),
             self.volumes.synced(),
             self.classes.synced(),
+            self.csi_nodes.synced(),
         );
     }
 }
@@ -132,6 +135,9 @@ impl State {
         });
         self.follow_storage(&informers.classes, |snapshot, change| {
             snapshot.set_class(&change.key.name, change.new.clone());
+        });
+        self.follow_storage(&informers.csi_nodes, |snapshot, change| {
+            snapshot.set_csi_node(&change.key.name, change.new.clone());
         });
     }
 
