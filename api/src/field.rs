@@ -207,13 +207,9 @@ impl std::error::Error for Error {}
 
 /// Joins errors as `ErrorList.ToAggregate` prints them: one as it is, several in brackets, duplicates once.
 pub fn aggregate(errors: &[Error]) -> String {
-    let mut messages: Vec<String> = Vec::with_capacity(errors.len());
-    for error in errors {
-        let message = error.to_string();
-        if !messages.contains(&message) {
-            messages.push(message);
-        }
-    }
+    let mut seen = std::collections::HashSet::new();
+    let mut messages: Vec<String> =
+        errors.iter().map(Error::to_string).filter(|message| seen.insert(message.clone())).collect();
     match messages.len() {
         1 => messages.swap_remove(0),
         _ => format!("[{}]", messages.join(", ")),

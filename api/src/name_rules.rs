@@ -41,7 +41,8 @@ pub fn dns_label(text: &str) -> Vec<String> {
         problems.push(too_long(DNS_LABEL_BYTES_MAX));
     }
     if !is_label_shape(text) {
-        problems.push(DNS_LABEL_FORM.to_owned());
+        let is_subdomain = text.split('.').all(is_label_shape);
+        problems.push(if is_subdomain { "must not contain dots" } else { DNS_LABEL_FORM }.to_owned());
     }
     problems
 }

@@ -64,8 +64,15 @@ pub fn of_pod(pod: &Value, list: &str) -> Amounts {
 pub fn qos_class(pod: &Value) -> &'static str {
     let (mut any, mut guaranteed) = (false, true);
     let lists = ["initContainers", "containers"];
-    for container in lists.iter().flat_map(|list| meta::list_at(pod, &["spec", list])) {
-        let [requests, limits] = ["requests", "limits"].map(|list| amounts(meta::get(container, &["resources", list])));
+    let containers = lists.iter().flat_map(|list| meta::list_at(pod, &["spec", list]));
+    // What a pod says of itself as a whole counts instead (KEP-2837).
+    let is_pod_level = pod["spec"]["resources"].as_object().is_some_and(|resources| !resources.is_empty());
+    for container in containers.filter(|_| !is_pod_level).chain(is_pod_level.then_some(&pod["spec"])) {
+        let [requests, limits] = ["requests", "limits"].map(|list| {
+            let mut amounts = amounts(meta::get(container, &["resources", list]));
+            amounts.retain(|_, amount| amount.sign() > 0);
+            amounts
+        });
         for resource in ["cpu", "memory"] {
             let (request, limit) = (requests.get(resource), limits.get(resource));
             any |= request.is_some() || limit.is_some();
