@@ -40,6 +40,7 @@ pub mod service;
 pub mod subresource;
 pub mod table;
 pub mod validate;
+pub mod warnings;
 
 pub use context::{RequestContext, SYSTEM_MASTERS, User};
 #[allow(deprecated)]

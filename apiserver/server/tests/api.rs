@@ -479,8 +479,7 @@ async fn a_patch_that_makes_no_object_is_invalid_and_nobody_owns_unknown_fields(
     config["foo"] = json!(1);
     let (code, status) = apply(config).await;
     assert_eq!(code, StatusCode::INTERNAL_SERVER_ERROR);
-    let expected =
-        "failed to create typed patch object (default/a; v1, Kind=ConfigMap): .foo: field not declared in schema";
+    let expected = "failed to create typed patch object (/a; /v1, Kind=ConfigMap): .foo: field not declared in schema";
     assert_eq!(status["message"], expected);
     let (code, applied) = apply(map("a")).await;
     assert_eq!(code, StatusCode::OK, "{applied}");

@@ -189,11 +189,8 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
             continue;
         }
         let path = Path::new("metadata").child(field);
+        let errors = if field == "labels" { labels_errors(&map, &path) } else { annotations_errors(&map, &path) };
         meta::metadata_mut(object).insert(field.into(), Value::Object(map));
-        let errors = match meta::labels(object) {
-            Some(labels) if field == "labels" => labels_errors(labels, &path),
-            _ => annotations_errors(object, &path),
-        };
         if !errors.is_empty() {
             return Err(aggregate(&errors));
         }

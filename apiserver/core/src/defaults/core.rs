@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use xebec_api::meta;
 
-use super::{absent, child, empty, existing, items};
+use super::{absent, child, empty, existing, items, singular_and_plural};
 
 /// A Namespace: the name label, by which selectors find it, is the server's.
 pub fn namespace(object: &mut Value) {
@@ -18,7 +18,7 @@ pub fn namespace(object: &mut Value) {
 
 /// A Node: allocatable is capacity where nobody reserved anything.
 pub fn node(object: &mut Value) {
-    absent(object, "spec", Map::new());
+    singular_and_plural(child(object, "spec"), ["podCIDR", "podCIDRs"], |cidr| cidr.into(), |cidr| cidr);
     if let Some(status) = existing(object, "status")
         && let Some(capacity) = status.get("capacity").filter(|c| c.is_object()).cloned()
     {
@@ -51,9 +51,7 @@ pub fn persistent_volume(object: &mut Value) {
     let spec = child(object, "spec");
     empty(spec, "persistentVolumeReclaimPolicy", "Retain");
     absent(spec, "volumeMode", "Filesystem");
-    if let Some(path) = existing(spec, "hostPath") {
-        absent(path, "type", "");
-    }
+    super::pod::storage_source(spec);
     empty(child(object, "status"), "phase", "Pending");
 }
 
@@ -62,9 +60,7 @@ pub fn persistent_volume_claim(object: &mut Value) {
     let spec = child(object, "spec");
     absent(spec, "volumeMode", "Filesystem");
     absent(spec, "resources", Map::new());
-    if let Some(source) = spec.get("dataSource").filter(|s| s.is_object()).cloned() {
-        absent(spec, "dataSourceRef", source);
-    }
+
     empty(child(object, "status"), "phase", "Pending");
 }
 
@@ -86,25 +82,22 @@ pub fn limit_range(object: &mut Value) {
         }
         let max = item.get("max").and_then(Value::as_object).cloned().unwrap_or_default();
         let min = item.get("min").and_then(Value::as_object).cloned().unwrap_or_default();
+        let default = item.get("default").and_then(Value::as_object).cloned().unwrap_or_default();
         let mut fill = |key: &str, from: Map<String, Value>| {
             if !from.is_empty() {
                 let target = child(item, key);
                 from.into_iter().for_each(|(name, quantity)| absent(target, &name, quantity));
             }
         };
-        fill("default", max);
-        fill("defaultRequest", min);
-        let default = item.get("default").cloned().unwrap_or(json!({}));
-        if let Some(default) = default.as_object().filter(|d| !d.is_empty()) {
-            let requests = child(item, "defaultRequest");
-            default.iter().for_each(|(name, quantity)| absent(requests, name, quantity.clone()));
-        }
+        fill("default", max.clone());
+        [default, max, min].into_iter().for_each(|amounts| fill("defaultRequest", amounts));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn text_of_secrets_becomes_data() {

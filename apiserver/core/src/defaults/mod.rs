@@ -5,6 +5,7 @@ mod definition;
 mod network;
 mod pod;
 mod policy;
+mod quantities;
 mod workload;
 
 pub use self::core::{
@@ -14,12 +15,14 @@ pub use definition::{custom_resource_definition, custom_resource_definition_upda
 pub use network::{endpoint_slice, ingress_class, network_policy, service};
 pub use pod::{pod, pod_spec, pod_template};
 pub use policy::{
-    certificate_signing_request, csi_driver, flow_schema, horizontal_pod_autoscaler, pod_disruption_budget,
-    priority_class, rbac_binding, storage_class, webhooks,
+    api_service, certificate_signing_request, csi_driver, flow_schema, horizontal_pod_autoscaler,
+    pod_disruption_budget, priority_class, priority_level, rbac_binding, resource_claim, storage_class, webhooks,
 };
 pub use workload::{
     cron_job, daemon_set, deployment, job, job_selector, replica_set, replication_controller, stateful_set,
 };
+
+pub(crate) use quantities::round_resource_lists;
 
 use serde_json::{Map, Value};
 use xebec_api::meta;
@@ -60,4 +63,16 @@ fn existing<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Value> {
 /// The items of the list at `key`, none if it is absent.
 fn items<'a>(object: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
     object.get_mut(key).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default().iter_mut()
+}
+
+/// Keeps a field equal to the first item of its plural, which `wrap` makes from it. Where they differ, the singular
+/// counts: a client that knows only it has changed it.
+fn singular_and_plural(object: &mut Value, names: [&str; 2], wrap: fn(&str) -> Value, unwrap: fn(&Value) -> &Value) {
+    let [singular, plural] = names;
+    let first = object.get(plural).map_or(Value::Null, |list| unwrap(&list[0]).clone());
+    match meta::str_at(object, &[singular]) {
+        "" if first.as_str().is_some_and(|first| !first.is_empty()) => object[singular] = first,
+        one if !one.is_empty() && first != one => object[plural] = vec![wrap(one)].into(),
+        _ => {}
+    }
 }

@@ -16,9 +16,10 @@ pub fn service(object: &mut Value) {
         "None" => {
             meta::remove(spec, &["sessionAffinityConfig"]);
         }
-        _ => {
+        "ClientIP" => {
             absent(child(child(spec, "sessionAffinityConfig"), "clientIP"), "timeoutSeconds", CLIENT_IP_TIMEOUT_SECONDS)
         }
+        _ => {}
     }
     empty(spec, "type", "ClusterIP");
     for port in items(spec, "ports") {
@@ -29,18 +30,24 @@ pub fn service(object: &mut Value) {
         }
     }
     let kind = meta::str_at(spec, &["type"]).to_owned();
-    let external = matches!(kind.as_str(), "NodePort" | "LoadBalancer")
-        || (kind == "ClusterIP" && !meta::list_at(spec, &["externalIPs"]).is_empty());
-    if external {
+    let is_external = crate::service::is_externally_accessible(object);
+    let spec = child(object, "spec");
+    if is_external {
         empty(spec, "externalTrafficPolicy", "Cluster");
     }
-    if kind != "ExternalName" {
+    if kind == "ExternalName" {
+        meta::remove(spec, &["internalTrafficPolicy"]);
+    } else {
         absent(spec, "internalTrafficPolicy", "Cluster");
     }
     if kind == "LoadBalancer" {
         absent(spec, "allocateLoadBalancerNodePorts", true);
     }
-    absent(child(object, "status"), "loadBalancer", json!({}));
+    for ingress in items(child(child(object, "status"), "loadBalancer"), "ingress") {
+        if kind == "LoadBalancer" && !meta::str_at(ingress, &["ip"]).is_empty() {
+            absent(ingress, "ipMode", "VIP");
+        }
+    }
 }
 
 /// An EndpointSlice.
@@ -54,7 +61,7 @@ pub fn endpoint_slice(object: &mut Value) {
 /// An IngressClass: its parameters are the cluster's, if it has any.
 pub fn ingress_class(object: &mut Value) {
     if let Some(parameters) = object.get_mut("spec").and_then(|spec| existing(spec, "parameters")) {
-        empty(parameters, "scope", "Cluster");
+        absent(parameters, "scope", "Cluster");
     }
 }
 

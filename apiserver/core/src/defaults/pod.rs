@@ -1,12 +1,14 @@
 //! Pods and pod templates.
 
 use serde_json::{Map, Value, json};
-use xebec_api::meta;
+use xebec_api::{meta, pod_resources};
 
-use super::{absent, child, empty, existing, items};
+use super::{absent, child, empty, existing, items, singular_and_plural};
 
 /// Mode bits of files from secrets, config maps, projections and the downward API: 0644.
 const VOLUME_FILE_MODE: i64 = 0o644;
+/// Longest name of an image, in bytes.
+const IMAGE_NAME_BYTES_MAX: usize = 255;
 
 /// A Pod.
 pub fn pod(object: &mut Value) {
@@ -18,8 +20,38 @@ pub fn pod(object: &mut Value) {
     }
     absent(spec, "enableServiceLinks", true);
     pod_spec(spec);
-    let status = child(object, "status");
-    empty(status, "phase", "Pending");
+    pod_level_requests(spec);
+    if meta::i64_at(spec, &["terminationGracePeriodSeconds"]).is_some_and(|seconds| seconds < 0) {
+        spec["terminationGracePeriodSeconds"] = 1.into();
+    }
+    if meta::bool_at(spec, &["hostNetwork"]) {
+        for list in ["initContainers", "containers"] {
+            items(spec, list).flat_map(|container| items(container, "ports")).for_each(host_port);
+        }
+    }
+    singular_and_plural(child(object, "status"), ["podIP", "podIPs"], |ip| json!({"ip": ip}), |entry| &entry["ip"]);
+}
+
+fn host_port(port: &mut Value) {
+    let number = |port: &Value, key: &str| meta::i64_at(port, &[key]).filter(|number| *number != 0);
+    if let (None, Some(number)) = (number(port, "hostPort"), number(port, "containerPort")) {
+        port["hostPort"] = number.into();
+    }
+}
+
+/// A pod with limits of its own requests what its containers do together, or else those limits (KEP-2837).
+fn pod_level_requests(spec: &mut Value) {
+    let limits = meta::get(spec, &["resources", "limits"]).and_then(Value::as_object);
+    let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else { return };
+    let containers = json!({"spec": {"containers": spec["containers"], "initContainers": spec["initContainers"]}});
+    let sums = pod_resources::of_pod(&containers, "requests").into_iter();
+    let sums = sums.filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory"));
+    let limits = limits
+        .into_iter()
+        .filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory") || name.starts_with("hugepages-"));
+    for (name, amount) in sums.map(|(name, sum)| (name, sum.to_string().into())).chain(limits) {
+        absent(child(child(spec, "resources"), "requests"), &name, amount);
+    }
 }
 
 /// A PodTemplate object.
@@ -44,34 +76,26 @@ pub fn pod_spec(spec: &mut Value) {
     } else if !legacy.is_empty() {
         spec["serviceAccountName"] = legacy.into();
     }
-    let host_network = meta::bool_at(spec, &["hostNetwork"]);
+
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for one in items(spec, list) {
-            container(one, host_network && list != "ephemeralContainers");
-        }
+        items(spec, list).for_each(container);
     }
     items(spec, "volumes").for_each(volume);
-    for constraint in items(spec, "topologySpreadConstraints") {
-        empty(constraint, "whenUnsatisfiable", "DoNotSchedule");
-    }
 }
 
-fn container(container: &mut Value, host_network: bool) {
-    let policy = if wants_latest(meta::str_at(container, &["image"])) { "Always" } else { "IfNotPresent" };
+fn container(container: &mut Value) {
+    let policy = pull_policy(meta::str_at(container, &["image"]));
     empty(container, "imagePullPolicy", policy);
     empty(container, "terminationMessagePath", "/dev/termination-log");
     empty(container, "terminationMessagePolicy", "File");
     absent(container, "resources", Map::new());
     for port in items(container, "ports") {
         empty(port, "protocol", "TCP");
-        let number = port.get("containerPort").cloned().unwrap_or(Value::Null);
-        if host_network && meta::i64_at(port, &["hostPort"]).unwrap_or(0) == 0 {
-            port["hostPort"] = number;
-        }
     }
     for env in items(container, "env") {
-        if let Some(reference) = env.get_mut("valueFrom").and_then(|from| from.get_mut("fieldRef")) {
-            empty(reference, "apiVersion", "v1");
+        if let Some(source) = existing(env, "valueFrom") {
+            field_ref(source);
+            existing(source, "fileKeyRef").into_iter().for_each(|reference| absent(reference, "optional", false));
         }
     }
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
@@ -108,9 +132,15 @@ fn http_get(get: &mut Value) {
     empty(get, "scheme", "HTTP");
 }
 
+fn pull_policy(image: &str) -> &'static str {
+    if wants_latest(image) { "Always" } else { "IfNotPresent" }
+}
+
 /// Whether an image reference has the tag `latest`, said or implied; a digest implies no tag.
 fn wants_latest(image: &str) -> bool {
-    if image.contains('@') {
+    // A reference that cannot be parsed has no tag either.
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
+    if image.is_empty() || image.len() > IMAGE_NAME_BYTES_MAX || !image.bytes().all(is_allowed) {
         return false;
     }
     let last = image.rsplit('/').next().unwrap_or(image);
@@ -137,8 +167,10 @@ fn volume(volume: &mut Value) {
             absent(source, "defaultMode", VOLUME_FILE_MODE);
         }
     }
-    if let Some(path) = existing(volume, "hostPath") {
-        absent(path, "type", "");
+    storage_source(volume);
+    if let Some(image) = existing(volume, "image") {
+        let policy = pull_policy(meta::str_at(image, &["reference"]));
+        empty(image, "pullPolicy", policy);
     }
     if let Some(downward) = existing(volume, "downwardAPI") {
         items(downward, "items").for_each(field_ref);
@@ -153,11 +185,30 @@ fn volume(volume: &mut Value) {
             }
         }
     }
-    if let Some(iscsi) = existing(volume, "iscsi") {
-        empty(iscsi, "iscsiInterface", "default");
-    }
-    if let Some(claim) = volume.get_mut("ephemeral").and_then(|e| e.get_mut("volumeClaimTemplate")) {
+
+    if let Some(claim) = existing(volume, "ephemeral").and_then(|source| existing(source, "volumeClaimTemplate")) {
         absent(child(claim, "spec"), "volumeMode", "Filesystem");
+    }
+}
+
+/// The sources that a pod's volume and a PersistentVolume have in common.
+pub(super) fn storage_source(volume: &mut Value) {
+    for (source, field, value) in [
+        ("iscsi", "iscsiInterface", "default"),
+        ("rbd", "pool", "rbd"),
+        ("rbd", "user", "admin"),
+        ("rbd", "keyring", "/etc/ceph/keyring"),
+        ("scaleIO", "storageMode", "ThinProvisioned"),
+        ("scaleIO", "fsType", "xfs"),
+    ] {
+        existing(volume, source).into_iter().for_each(|source| empty(source, field, value));
+    }
+    existing(volume, "hostPath").into_iter().for_each(|path| absent(path, "type", ""));
+    if let Some(disk) = existing(volume, "azureDisk") {
+        [("cachingMode", "ReadWrite"), ("kind", "Shared"), ("fsType", "ext4")]
+            .into_iter()
+            .for_each(|(key, value)| absent(disk, key, value));
+        absent(disk, "readOnly", false);
     }
 }
 
@@ -186,7 +237,7 @@ mod tests {
             "volumes": [{"name": "v", "emptyDir": {}}, {"name": "s", "secret": {"secretName": "x", "defaultMode": 420}}],
             "dnsPolicy": "ClusterFirst", "restartPolicy": "Always", "schedulerName": "default-scheduler", "securityContext": {},
             "terminationGracePeriodSeconds": 30, "enableServiceLinks": true},
-            "status": {"phase": "Pending"}});
+            "status": {}});
         assert_eq!(object, expected);
         let again = object.clone();
         pod(&mut object);
@@ -202,7 +253,7 @@ mod tests {
             ("host:5000/nginx", true),
             ("host:5000/nginx:1", false),
             ("nginx@sha256:00", false),
-            ("", true),
+            ("", false),
         ] {
             assert_eq!(wants_latest(image), latest, "{image}");
         }

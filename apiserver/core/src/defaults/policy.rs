@@ -116,6 +116,57 @@ pub fn horizontal_pod_autoscaler(object: &mut Value) {
         spec["metrics"] = json!([{"type": "Resource",
             "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 80}}}]);
     }
+    if let Some(behavior) = existing(spec, "behavior") {
+        let doubling = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
+        let up = json!([{"type": "Pods", "value": 4, "periodSeconds": 15}, doubling]);
+        absent(child(behavior, "scaleUp"), "stabilizationWindowSeconds", 0);
+        for (direction, policies) in [("scaleUp", up), ("scaleDown", json!([doubling]))] {
+            absent(child(behavior, direction), "selectPolicy", "Max");
+            absent(child(behavior, direction), "policies", policies);
+        }
+    }
+    if !v2 && meta::annotation(object, "autoscaling.alpha.kubernetes.io/metrics").is_none() {
+        absent(child(object, "spec"), "targetCPUUtilizationPercentage", 80);
+    }
+}
+
+/// A PriorityLevelConfiguration.
+pub fn priority_level(object: &mut Value) {
+    for (kind, shares) in [("limited", 30), ("exempt", 0)] {
+        let Some(settings) = existing(child(object, "spec"), kind) else { continue };
+        absent(settings, "nominalConcurrencyShares", shares);
+        absent(settings, "lendablePercent", 0);
+        let Some(queuing) = existing(settings, "limitResponse").and_then(|response| existing(response, "queuing"))
+        else {
+            continue;
+        };
+        for (key, value) in [("queues", 64), ("handSize", 8), ("queueLengthLimit", 50)] {
+            if meta::i64_at(queuing, &[key]).unwrap_or(0) == 0 {
+                queuing[key] = value.into();
+            }
+        }
+    }
+}
+
+/// An APIService.
+pub fn api_service(object: &mut Value) {
+    existing(child(object, "spec"), "service").into_iter().for_each(|service| absent(service, "port", 443));
+}
+
+/// A ResourceClaim, or a template of one: a request is for one device.
+pub fn resource_claim(object: &mut Value) {
+    fn one_device(request: &mut Value) {
+        empty(request, "allocationMode", "ExactCount");
+        if request["allocationMode"] == "ExactCount" {
+            absent(request, "count", 1);
+        }
+        items(request, "tolerations").for_each(|toleration| empty(toleration, "operator", "Equal"));
+    }
+    let claim = if meta::kind(object) == "ResourceClaimTemplate" { child(object, "spec") } else { object };
+    for request in items(child(child(claim, "spec"), "devices"), "requests") {
+        existing(request, "exactly").into_iter().for_each(one_device);
+        items(request, "firstAvailable").for_each(one_device);
+    }
 }
 
 #[cfg(test)]

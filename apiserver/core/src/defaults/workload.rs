@@ -58,9 +58,12 @@ pub fn stateful_set(object: &mut Value) {
     absent(spec, "revisionHistoryLimit", 10);
     empty(spec, "podManagementPolicy", "OrderedReady");
     let strategy = child(spec, "updateStrategy");
-    empty(strategy, "type", "RollingUpdate");
+    if meta::str_at(strategy, &["type"]).is_empty() {
+        strategy["type"] = "RollingUpdate".into();
+        child(strategy, "rollingUpdate");
+    }
     if meta::str_at(strategy, &["type"]) == "RollingUpdate" {
-        absent(child(strategy, "rollingUpdate"), "partition", 0);
+        existing(strategy, "rollingUpdate").into_iter().for_each(|rolling| absent(rolling, "partition", 0));
     }
     let retention = child(spec, "persistentVolumeClaimRetentionPolicy");
     empty(retention, "whenDeleted", "Retain");
@@ -91,6 +94,10 @@ pub fn daemon_set(object: &mut Value) {
 /// A Job.
 pub fn job(object: &mut Value) {
     job_spec(child(object, "spec"), true);
+    let labels = meta::get(object, &["spec", "template", "metadata", "labels"]).cloned();
+    if let Some(labels) = labels.filter(|_| meta::labels(object).is_none_or(Map::is_empty)) {
+        meta::set(object, &["metadata", "labels"], labels);
+    }
 }
 
 fn job_spec(spec: &mut Value, counts: bool) {
@@ -102,14 +109,15 @@ fn job_spec(spec: &mut Value, counts: bool) {
         absent(spec, "parallelism", 1);
         let per_index = !unset(spec, "backoffLimitPerIndex");
         absent(spec, "backoffLimit", if per_index { i64::from(i32::MAX) } else { 6 });
-        if per_index {
-            absent(spec, "maxFailedIndexes", Value::Null);
-        }
+
         absent(spec, "completionMode", "NonIndexed");
         absent(spec, "suspend", false);
         absent(spec, "manualSelector", false);
         let policy = if unset(spec, "podFailurePolicy") { "TerminatingOrFailed" } else { "Failed" };
         absent(spec, "podReplacementPolicy", policy);
+    }
+    for rule in existing(spec, "podFailurePolicy").into_iter().flat_map(|policy| items(policy, "rules")) {
+        items(rule, "onPodConditions").for_each(|pattern| empty(pattern, "status", "True"));
     }
     if let Some(spec) = existing(spec, "template") {
         absent(spec, "metadata", Map::new());
@@ -134,6 +142,9 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
     if meta::bool_at(object, &["spec", "manualSelector"]) {
         return;
     }
+    // Labels that were defaulted from the template stay equal to its.
+    let shares_labels =
+        meta::get(object, &["metadata", "labels"]) == meta::get(object, &["spec", "template", "metadata", "labels"]);
     let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
     for (key, value) in [
         ("batch.kubernetes.io/controller-uid", &uid),
@@ -141,11 +152,16 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
         ("controller-uid", &uid),
         ("job-name", &name),
     ] {
-        meta::set(object, &["spec", "template", "metadata", "labels", key], value.as_str().into());
+        absent(["spec", "template", "metadata", "labels"].into_iter().fold(&mut *object, child), key, value.as_str());
     }
-    if meta::get(object, &["spec", "selector"]).is_none_or(Value::is_null) {
-        meta::set(object, &["spec", "selector", "matchLabels", "batch.kubernetes.io/controller-uid"], uid.into());
+    if shares_labels {
+        object["metadata"]["labels"] = object["spec"]["template"]["metadata"]["labels"].clone();
     }
+    absent(
+        ["spec", "selector", "matchLabels"].into_iter().fold(object, child),
+        "batch.kubernetes.io/controller-uid",
+        uid,
+    );
 }
 
 #[cfg(test)]

@@ -1,27 +1,25 @@
 //! Server-side apply and the ownership of fields (KEP-555, structured-merge-diff `merge.Updater`).
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use xebec_api::schema::built_in_schema;
 use xebec_api::status::Cause;
-use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_api::{GroupVersionKind, Status, codec, meta};
 
-use super::fieldset::{FieldSet, Shape, Walk, children, item_element, walk_entry, walk_field};
+use super::fieldset::{FieldSet, Shape, Walk};
+use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
+use super::structured_merge::{key_errors, merge, prune};
 use crate::context::RequestContext;
 use crate::custom::Schema;
-use crate::registry::ResourceDescriptor;
+use crate::registry::{ResourceDescriptor, StatusRule};
 
-/// Metadata that nobody owns.
-const UNOWNED_METADATA: [&str; 9] = [
-    "name",
-    "namespace",
-    "creationTimestamp",
-    "selfLink",
-    "uid",
-    "generation",
-    "managedFields",
-    "resourceVersion",
-    "generateName",
-];
+/// Where client-side apply keeps the configuration that it applied last.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// The field manager of `kubectl apply --server-side`, which may take over from client-side apply.
+const KUBECTL: &str = "kubectl";
+/// The owner of all fields of an object that had no managed fields when it was first applied.
+const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// Most bytes of all annotations of an object.
+const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 
 /// Who writes, and where.
 #[derive(Clone, Copy, Debug)]
@@ -32,32 +30,25 @@ pub struct Writer<'a> {
     pub subresource: &'a str,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-struct Entry {
-    manager: String,
-    operation: String,
-    api_version: String,
-    subresource: String,
-    time: Value,
-    fields: FieldSet,
-}
-
 /// The kind of what is written, and what is known of its fields.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     gvk: &'a GroupVersionKind,
     schema: Option<&'a Schema>,
+    /// Whether `status` is written through a subresource only.
+    has_status: bool,
 }
 
 impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     fn from(gvk: &'a GroupVersionKind) -> Self {
-        Self { gvk, schema: None }
+        Self { gvk, schema: None, has_status: false }
     }
 }
 
 impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
     fn from(descriptor: &'a ResourceDescriptor) -> Self {
-        Self { gvk: &descriptor.gvk, schema: descriptor.custom.as_ref().and_then(|kind| kind.schema()) }
+        let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
+        Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource }
     }
 }
 
@@ -66,67 +57,23 @@ impl<'a> Target<'a> {
         let typed = || Shape::Typed(built_in_schema().kind_id(self.gvk).map(|id| built_in_schema().get(id)));
         Walk::Struct(self.schema.map_or_else(typed, Shape::Object))
     }
-}
 
-fn read_entries(object: &Value) -> Vec<Entry> {
-    let read = |entry: &Value| Entry {
-        manager: meta::str_at(entry, &["manager"]).to_owned(),
-        operation: meta::str_at(entry, &["operation"]).to_owned(),
-        api_version: meta::str_at(entry, &["apiVersion"]).to_owned(),
-        subresource: meta::str_at(entry, &["subresource"]).to_owned(),
-        time: entry["time"].clone(),
-        fields: FieldSet::from_value(&entry["fieldsV1"]),
-    };
-    meta::list_at(object, &["metadata", "managedFields"]).iter().map(read).collect()
-}
+    /// The object that a create is compared with: Go's zero value of the kind.
+    fn zero(self) -> Value {
+        codec::decode_value(self.gvk, &json!({})).map_or_else(|_| json!({}), |decoded| decoded.value)
+    }
 
-fn write_entries(object: &mut Value, mut entries: Vec<Entry>) {
-    entries.retain(|entry| !entry.fields.is_empty());
-    // Appliers first, then by time, as upstream sorts them.
-    entries.sort_by(|a, b| {
-        let key = |e: &Entry| (e.operation.clone(), e.time.as_str().unwrap_or("").to_owned(), e.manager.clone());
-        key(a).cmp(&key(b))
-    });
-    let written: Vec<Value> = entries
-        .into_iter()
-        .map(|entry| {
-            let mut value = json!({
-                "manager": entry.manager,
-                "operation": entry.operation,
-                "apiVersion": entry.api_version,
-                "time": entry.time,
-                "fieldsType": "FieldsV1",
-                "fieldsV1": entry.fields.to_value(),
-            });
-            if !entry.subresource.is_empty() {
-                value["subresource"] = entry.subresource.into();
-            }
-            value
-        })
-        .collect();
-    let metadata = meta::metadata_mut(object);
-    if written.is_empty() {
-        metadata.remove("managedFields");
-    } else {
-        metadata.insert("managedFields".into(), written.into());
+    /// What changes between two objects, and what is removed, without the fields that have no owner.
+    fn changes(self, new: &Value, old: &Value) -> (FieldSet, FieldSet) {
+        let (changed, removed) = FieldSet::of_changes(new, old, self.walk());
+        (ownable(changed), ownable(removed))
     }
 }
 
-fn owned_part(object: &Value) -> Value {
-    let mut object = object.clone();
-    meta::remove(&mut object, &["apiVersion"]);
-    meta::remove(&mut object, &["kind"]);
-    for field in UNOWNED_METADATA {
-        meta::remove(&mut object, &["metadata", field]);
-    }
-    if object.get("metadata").and_then(Value::as_object).is_some_and(Map::is_empty) {
-        meta::remove(&mut object, &["metadata"]);
-    }
-    object
-}
-
-/// Records who owns what after a create, PUT or PATCH. `old` is `None` for creates. The managed fields of `new` as sent
-/// are ignored.
+/// Records who owns what after a create, PUT or PATCH. `old` is `None` for creates.
+///
+/// Valid `managedFields` in `new` replace the stored ones, except through a subresource; a list of one empty entry
+/// clears them. Updates of an object without managed fields are not tracked.
 pub fn track_update<'a>(
     target: impl Into<Target<'a>>,
     new: &mut Value,
@@ -135,44 +82,31 @@ pub fn track_update<'a>(
     ctx: &RequestContext,
 ) {
     let target = target.into();
-    let (gvk, walk) = (target.gvk, target.walk());
-    let empty = json!({});
-    let before = old.unwrap_or(&empty);
-    let (changed, removed) = FieldSet::of_changes(&owned_part(new), &owned_part(before), walk);
-    let mut entries = read_entries(before);
-    if changed.is_empty() && removed.is_empty() {
-        return write_entries(new, entries);
+    let sent = Some(&*new).filter(|_| writer.subresource.is_empty()).and_then(managed_fields::sent);
+    let mut entries = sent.unwrap_or_else(|| old.map(managed_fields::read).unwrap_or_default());
+    meta::remove(new, &["metadata", "managedFields"]);
+    if entries.is_empty() && old.is_some() {
+        return;
     }
-    let api_version = gvk.api_version();
-    let mine = |entry: &Entry| {
-        entry.manager == writer.manager
-            && entry.operation == "Update"
-            && entry.subresource == writer.subresource
-            && entry.api_version == api_version
+    let (mut changed, removed) = match old {
+        Some(old) => target.changes(new, old),
+        None => target.changes(new, &target.zero()),
     };
+    if target.has_status && writer.subresource.is_empty() {
+        changed.remove(&["status"], true);
+    }
+    let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
     for entry in &mut entries {
-        entry.fields = entry.fields.recursive_difference(&removed);
-        if !mine(entry) {
-            entry.fields = entry.fields.difference(&changed);
-        }
+        entry.fields = entry.fields.recursive_difference(&removed).difference(&changed);
     }
     if !changed.is_empty() {
-        match entries.iter_mut().find(|entry| mine(entry)) {
-            Some(entry) => {
-                entry.fields = entry.fields.union(&changed);
-                entry.time = ctx.now_text().into();
-            }
-            None => entries.push(Entry {
-                manager: writer.manager.to_owned(),
-                operation: "Update".into(),
-                api_version,
-                subresource: writer.subresource.to_owned(),
-                time: ctx.now_text().into(),
-                fields: changed,
-            }),
+        if let Some(index) = entries.iter().position(|entry| entry.is_same_manager(&own)) {
+            own.fields = entries.swap_remove(index).fields;
         }
+        own.fields.extend(&changed);
+        entries.push(own);
     }
-    write_entries(new, entries);
+    managed_fields::write(new, entries);
 }
 
 /// Applies a configuration: the result is the object to be stored (still to be defaulted and validated), with its
@@ -180,7 +114,7 @@ pub fn track_update<'a>(
 ///
 /// # Errors
 /// 400 where the configuration carries managed fields, 409 with upstream's text and causes where others own fields that
-/// would change and `force` is off.
+/// would change and `force` is off, and upstream's 500 where a list item lacks its key or repeats one.
 pub fn apply<'a>(
     target: impl Into<Target<'a>>,
     live: Option<&Value>,
@@ -193,55 +127,91 @@ pub fn apply<'a>(
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
     let target = target.into();
-    let (gvk, walk) = (target.gvk, target.walk());
-    let mut entries = live.map(read_entries).unwrap_or_default();
-    let mine = |entry: &Entry| {
-        entry.manager == writer.manager && entry.operation == "Apply" && entry.subresource == writer.subresource
-    };
-    let stated = FieldSet::of_value(&owned_part(config), walk);
-    let previous = entries.iter().find(|entry| mine(entry)).map(|entry| entry.fields.clone()).unwrap_or_default();
-    let base = live.cloned().unwrap_or_else(|| json!({}));
-    let mut merged = merge(&base, config, walk);
-    let (changed, _) = FieldSet::of_changes(&owned_part(&merged), &owned_part(&base), walk);
-    let touched = changed.intersection(&stated);
-    let conflicts: Vec<(usize, FieldSet)> = entries
-        .iter()
-        .enumerate()
-        .filter(|(_, entry)| !mine(entry))
-        .map(|(i, entry)| (i, entry.fields.intersection(&touched)))
-        .filter(|(_, fields)| !fields.is_empty())
-        .collect();
-    if !conflicts.is_empty() && !force {
-        let named: Vec<(&Entry, FieldSet)> = conflicts.into_iter().map(|(i, fields)| (&entries[i], fields)).collect();
-        return Err(conflict(&named));
+    let (walk, nothing) = (target.walk(), json!({}));
+    schema_errors(target.gvk, config, &key_errors(config, walk))?;
+    let mut others = live.map(|live| owners(target, live, ctx)).unwrap_or_default();
+    let mut own = Entry::new(writer, APPLY, target.gvk, ctx);
+    own.fields = ownable(FieldSet::of_value(config, walk));
+    let previous = others.iter().position(|entry| entry.is_same_manager(&own)).map(|index| others.remove(index));
+
+    let base = live.unwrap_or(&nothing);
+    let mut merged = merge(base, config, walk);
+    if let Some(previous) = &previous {
+        let mut kept = own.fields.clone();
+        others.iter().for_each(|entry| kept.extend(&entry.fields));
+        prune(&mut merged, &previous.fields, &kept, walk);
     }
-    for (i, fields) in conflicts {
-        entries[i].fields = entries[i].fields.difference(&fields);
+    let (changed, removed) = target.changes(&merged, base);
+    if !force {
+        let contested = changed.difference(&client_side_applied(target, base, writer));
+        let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(&contested)));
+        let conflicts: Vec<_> = conflicts.filter(|(_, fields)| !fields.is_empty()).collect();
+        if !conflicts.is_empty() {
+            return Err(conflict(&conflicts));
+        }
     }
-    // What the applier no longer states goes, unless someone else wants it.
-    let others =
-        entries.iter().filter(|entry| !mine(entry)).fold(FieldSet::default(), |all, entry| all.union(&entry.fields));
-    let dropped = previous.difference(&stated).difference(&others);
-    prune(&mut merged, &dropped, &stated.union(&others), walk);
-    let position = entries.iter().position(mine);
-    let unchanged = stated == previous && owned_part(&merged) == owned_part(&base);
-    let time = match position.filter(|_| unchanged) {
-        Some(i) => entries[i].time.clone(),
-        None => ctx.now_text().into(),
-    };
-    if let Some(i) = position {
-        entries.remove(i);
+    for entry in &mut others {
+        entry.fields = entry.fields.recursive_difference(&removed).difference(&changed);
     }
-    entries.push(Entry {
-        manager: writer.manager.to_owned(),
-        operation: "Apply".into(),
-        api_version: gvk.api_version(),
-        subresource: writer.subresource.to_owned(),
-        time,
-        fields: stated,
-    });
-    write_entries(&mut merged, entries);
+    if let Some(previous) = previous.filter(|_| changed.is_empty() && removed.is_empty()) {
+        own.time = previous.time;
+    }
+    others.push(own);
+    managed_fields::write(&mut merged, others);
+    if writer.manager == KUBECTL && meta::annotation(&merged, LAST_APPLIED).is_some_and(|text| !text.is_empty()) {
+        set_last_applied(&mut merged, config);
+    }
     Ok(merged)
+}
+
+/// Upstream's response to a configuration that does not fit the schema. It has neither a code nor a reason of its own
+/// (apimachinery `managedfields/internal/structuredmerge.go`).
+///
+/// # Errors
+/// Returns that 500 unless `errors` is empty.
+pub fn schema_errors(gvk: &GroupVersionKind, config: &Value, errors: &[String]) -> Result<(), Status> {
+    let list = match errors {
+        [] => return Ok(()),
+        [one] => one.clone(),
+        many => format!("errors:\n  {}", many.join("\n  ")),
+    };
+    let (namespace, name) = (meta::namespace(config), meta::name(config));
+    let GroupVersionKind { group, version, kind } = gvk;
+    let message =
+        format!("failed to create typed patch object ({namespace}/{name}; {group}/{version}, Kind={kind}): {list}");
+    Err(Status::failure(500, "", message))
+}
+
+fn owners(target: Target<'_>, live: &Value, ctx: &RequestContext) -> Vec<Entry> {
+    let entries = managed_fields::read(live);
+    if !entries.is_empty() {
+        return entries;
+    }
+    let mut first = Entry::new(Writer { manager: BEFORE_FIRST_APPLY, subresource: "" }, UPDATE, target.gvk, ctx);
+    first.fields = target.changes(live, &target.zero()).0;
+    vec![first]
+}
+
+/// The fields that still have the value of the last client-side apply: kubectl takes them over without a conflict.
+fn client_side_applied(target: Target<'_>, live: &Value, writer: Writer<'_>) -> FieldSet {
+    let text = meta::annotation(live, LAST_APPLIED).filter(|_| writer.manager == KUBECTL);
+    let last = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let Some(last) = last.filter(|last| meta::api_version(last) == target.gvk.api_version()) else {
+        return FieldSet::default();
+    };
+    let (changed, removed) = target.changes(live, &last);
+    FieldSet::of_value(&last, target.walk()).difference(&changed).recursive_difference(&removed)
+}
+
+/// Keeps the annotation current, so that a user can go back to client-side apply.
+fn set_last_applied(object: &mut Value, config: &Value) {
+    let mut config = config.clone();
+    meta::remove(&mut config, &["metadata", "annotations", LAST_APPLIED]);
+    meta::set_annotation(object, LAST_APPLIED, &format!("{config}\n"));
+    let sizes = meta::annotations(object).into_iter().flatten();
+    if sizes.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum::<usize>() > ANNOTATIONS_BYTES_MAX {
+        meta::remove(object, &["metadata", "annotations", LAST_APPLIED]);
+    }
 }
 
 /// Upstream's text (apimachinery `managedfields/internal/conflict.go`).
@@ -253,7 +223,7 @@ fn conflict(conflicts: &[(&Entry, FieldSet)]) -> Status {
         if !entry.subresource.is_empty() {
             who = format!("{who} with subresource {:?}", entry.subresource);
         }
-        if entry.operation == "Update" {
+        if entry.operation == UPDATE {
             who = format!("{who} using {}", entry.api_version);
         }
         let paths = fields.paths();
@@ -273,86 +243,6 @@ fn conflict(conflicts: &[(&Entry, FieldSet)]) -> Status {
     let plural = if count == 1 { "" } else { "s" };
     let message = format!("Apply failed with {count} conflict{plural}: {}", groups.join("\n"));
     Status::apply_conflict(causes, message)
-}
-
-/// The configuration laid over the live value: maps by key, keyed lists by item, everything else replaced.
-fn merge(live: &Value, config: &Value, walk: Walk<'_>) -> Value {
-    match (walk, live, config) {
-        (Walk::Struct(_) | Walk::FreeMap(_), Value::Object(live), Value::Object(config)) => {
-            let mut merged = live.clone();
-            for (key, value) in config {
-                let below = match walk {
-                    Walk::Struct(shape) => walk_field(shape, key, value),
-                    Walk::FreeMap(shape) => walk_entry(shape, value),
-                    _ => Walk::Leaf,
-                };
-                let before = live.get(key).unwrap_or(&Value::Null);
-                merged.insert(key.clone(), merge(before, value, below));
-            }
-            Value::Object(merged)
-        }
-        (Walk::Set | Walk::Keyed(..), Value::Array(live), Value::Array(config)) => {
-            let below = if let Walk::Keyed(_, shape) = walk { Walk::Struct(shape) } else { Walk::Leaf };
-            // Items only the server knows keep their place; stated items follow the configuration's order.
-            let stated: Vec<String> = config.iter().map(|item| item_element(walk, item)).collect();
-            let mut rest = config.iter().zip(&stated).peekable();
-            let mut merged = Vec::with_capacity(live.len() + config.len());
-            let find =
-                |element: &str| live.iter().find(|item| item_element(walk, item) == element).unwrap_or(&Value::Null);
-            for item in live {
-                let element = item_element(walk, item);
-                if !stated.contains(&element) {
-                    merged.push(item.clone());
-                } else if let Some((value, element)) = rest.next() {
-                    merged.push(merge(find(element), value, below));
-                }
-            }
-            merged.extend(rest.map(|(value, element)| merge(find(element), value, below)));
-            Value::Array(merged)
-        }
-        _ => config.clone(),
-    }
-}
-
-/// Removes the paths of `dropped` under which nobody keeps anything.
-fn prune(value: &mut Value, dropped: &FieldSet, kept: &FieldSet, walk: Walk<'_>) {
-    if dropped.is_empty() {
-        return;
-    }
-    let plan: Vec<(String, Walk<'_>, bool)> = children(value, walk)
-        .into_iter()
-        .filter_map(|(element, _, below)| {
-            let (member, _) = dropped.below(&element)?;
-            Some((element.clone(), below, member && kept.below(&element).is_none()))
-        })
-        .collect();
-    let none = FieldSet::default();
-    for (element, below, remove) in plan {
-        let inner = dropped.below(&element).map_or(&none, |(_, set)| set);
-        let kept_inner = kept.below(&element).map_or(&none, |(_, set)| set);
-        match value {
-            Value::Object(map) => {
-                let key = element.strip_prefix("f:").unwrap_or(&element);
-                if remove {
-                    map.remove(key);
-                } else if let Some(child) = map.get_mut(key) {
-                    prune(child, inner, kept_inner, below);
-                    // A map whose entries were all the applier's goes with them.
-                    if child.as_object().is_some_and(Map::is_empty) && kept.below(&element).is_none() {
-                        map.remove(key);
-                    }
-                }
-            }
-            Value::Array(items) => {
-                if remove {
-                    items.retain(|item| item_element(walk, item) != element);
-                } else if let Some(item) = items.iter_mut().find(|item| item_element(walk, item) == element) {
-                    prune(item, inner, kept_inner, below);
-                }
-            }
-            _ => {}
-        }
-    }
 }
 
 #[cfg(test)]
@@ -450,6 +340,59 @@ mod tests {
     }
 
     #[test]
+    fn a_repeated_or_missing_list_key_is_rejected() {
+        let mut config = deployment(1, "x");
+        config["spec"]["template"]["spec"]["containers"][0]["env"] = json!([{"name": "A"}, {"name": "A"}, {}]);
+        let message = run(None, &config, "one", false).expect_err("ambiguous").message;
+        assert!(message.contains(r#"containers[name="c"].env: duplicate entries for key [name="A"]"#), "{message}");
+        assert!(message.contains("env: element 2: associative list"), "{message}");
+    }
+
+    #[test]
+    fn kubectl_takes_over_what_client_side_apply_wrote() {
+        let mut live = deployment(1, "x");
+        meta::set_annotation(&mut live, LAST_APPLIED, &deployment(1, "x").to_string());
+        let status = run(Some(&live), &deployment(2, "x"), "other", false).expect_err("owned");
+        assert!(status.message.contains(BEFORE_FIRST_APPLY), "{}", status.message);
+        let taken = run(Some(&live), &deployment(2, "x"), KUBECTL, false).expect("taken over");
+        assert_eq!(meta::annotation(&taken, LAST_APPLIED), Some(format!("{}\n", deployment(2, "x")).as_str()));
+        live["spec"]["replicas"] = json!(7);
+        assert!(run(Some(&live), &deployment(2, "x"), KUBECTL, false).is_err(), "changed by another client");
+    }
+
+    #[test]
+    fn clients_may_rewrite_and_clear_managed_fields() {
+        let live = run(None, &deployment(1, "x"), "one", false).expect("created");
+        let updated = |subresource: &str, entries: Value| {
+            let mut new = live.clone();
+            new["metadata"]["managedFields"] = entries;
+            let writer = Writer { manager: "tool", subresource };
+            track_update(&gvk(), &mut new, Some(&live), writer, &test_context(User::default()));
+            new["metadata"]["managedFields"][0]["manager"].clone()
+        };
+        let mut renamed = live["metadata"]["managedFields"].clone();
+        renamed[0]["manager"] = json!("two");
+        assert_eq!(updated("", renamed.clone()), "two");
+        assert_eq!(updated("status", renamed), "one");
+        assert_eq!(updated("", json!([{"manager": "incomplete"}])), "one");
+        assert_eq!(updated("", json!([{}])), Value::Null);
+    }
+
+    /// With a quadratic step this would run for minutes.
+    #[test]
+    fn a_long_list_is_reordered_changed_and_pruned() {
+        let with_env = |names: &mut dyn Iterator<Item = usize>, value: &str| {
+            let mut config = deployment(1, "x");
+            let env = names.map(|number| json!({"name": format!("E{number}"), "value": value})).collect();
+            config["spec"]["template"]["spec"]["containers"][0]["env"] = env;
+            config
+        };
+        let live = run(None, &with_env(&mut (0..10_000), "a"), "one", false).expect("created");
+        let config = with_env(&mut (5000..10_000).rev(), "b");
+        assert_eq!(run(Some(&live), &config, "one", false).expect("applied")["spec"], config["spec"]);
+    }
+
+    #[test]
     fn a_definition_says_how_its_lists_merge() {
         let items = json!({"type": "object", "properties": {"name": {"type": "string"}, "v": {"type": "integer"}}});
         let schema = Schema::parse(&json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
@@ -457,7 +400,7 @@ mod tests {
             "set": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},
             "list": {"type": "array", "items": {"type": "string"}}}}}}));
         let gvk = GroupVersionKind::new("e.com", "v1", "Widget");
-        let target = Target { gvk: &gvk, schema: Some(&schema) };
+        let target = Target { gvk: &gvk, schema: Some(&schema), has_status: false };
         let ctx = test_context(User::default());
         let config = |name: &str| {
             json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "labels": {name: "x"}},

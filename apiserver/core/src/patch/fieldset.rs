@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use xebec_api::schema::{Container, Element, Field, ListType, Presence, Type, built_in_schema};
+use xebec_api::schema::{Container, Field, ListType, Type, built_in_schema};
 
 use crate::custom::{self, Additional, Schema};
 
@@ -22,7 +22,7 @@ struct Node {
 pub(super) enum Shape<'s> {
     /// Those of a struct; without one objects are granular and lists are not.
     Typed(Option<&'static Type>),
-    /// Those of a definition's schema.
+    /// Those of a CRD's schema.
     Custom(&'s Schema),
     /// The same, of a whole object: its metadata is like that of all objects.
     Object(&'s Schema),
@@ -84,7 +84,7 @@ fn granular(field: &'static Field) -> Option<&'static Type> {
     field.element_type().filter(|ty| ty.special.is_none() && !atomic(ty))
 }
 
-/// The walk below a value of a definition's schema.
+/// The walk below a value of a CRD's schema.
 fn walk_custom<'s>(schema: &'s Schema, value: &Value) -> Walk<'s> {
     match (value, &schema.list_type, &schema.items, &schema.additional) {
         _ if schema.atomic => Walk::Leaf,
@@ -144,61 +144,91 @@ pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String,
     }
 }
 
-/// Whether Go's empty object has the field already, so that filling it is no addition of the field itself.
-fn always_there(shape: Shape<'_>, element: &str) -> bool {
-    let Shape::Typed(schema) = shape else { return false };
-    let field = element.strip_prefix("f:").and_then(|name| schema?.field(name));
-    field.is_some_and(|f| {
-        f.presence == Presence::Keep || (f.container == Container::One && matches!(f.element, Element::Type(_)))
-    })
+/// The children by path element. A stored list may have several items with one key.
+fn grouped<'v, 's>(value: &'v Value, walk: Walk<'s>) -> BTreeMap<String, (Vec<&'v Value>, Walk<'s>)> {
+    let mut groups = BTreeMap::new();
+    for (element, child, below) in children(value, walk) {
+        groups.entry(element).or_insert_with(|| (Vec::new(), below)).0.push(child);
+    }
+    groups
+}
+
+/// Whether a path element names a field that the schema declares, rather than an item or a key of a free map.
+pub(super) fn is_declared_field(walk: Walk<'_>, element: &str) -> bool {
+    let (Walk::Struct(shape), Some(name)) = (walk, element.strip_prefix("f:")) else { return false };
+    match shape {
+        Shape::Typed(schema) => schema.is_some(),
+        Shape::Object(_) if name == "metadata" => true,
+        Shape::Custom(schema) | Shape::Object(schema) => schema.properties.contains_key(name),
+    }
+}
+
+impl Node {
+    fn is_empty(&self) -> bool {
+        !self.member && self.below.is_empty()
+    }
 }
 
 impl FieldSet {
     /// Every field an applied object states.
     pub(super) fn of_value(value: &Value, walk: Walk<'_>) -> Self {
-        let mut set = Self::default();
-        for (element, child, below) in children(value, walk) {
-            let inner = Self::of_value(child, below);
+        let nodes = children(value, walk).into_iter().map(|(element, child, below)| {
             let empty = child.is_null() || child.as_object().is_some_and(Map::is_empty);
-            let item = matches!(walk, Walk::Keyed(..) | Walk::Set | Walk::FreeMap(_));
-            let member = item || empty || matches!(below, Walk::Leaf);
-            set.0.insert(element, Node { member, below: inner });
-        }
-        set
+            let member = empty || matches!(below, Walk::Leaf) || !is_declared_field(walk, &element);
+            (element, Node { member, below: Self::of_value(child, below) })
+        });
+        Self(nodes.filter(|(_, node)| !node.is_empty()).collect())
     }
 
-    /// What a write has added or changed, and what it has removed.
+    /// What a write has added or changed, and what it has removed (structured-merge-diff `typed.Compare`).
     pub(super) fn of_changes(new: &Value, old: &Value, walk: Walk<'_>) -> (Self, Self) {
         let (mut changed, mut removed) = (Self::default(), Self::default());
-        let before = children(old, walk);
-        let after = children(new, walk);
-        let shape = if let Walk::Struct(shape) = walk { shape } else { Shape::Typed(None) };
-        for (element, value, below) in &after {
-            let old_value = before.iter().find(|(e, ..)| e == element).map(|(_, v, _)| *v);
-            let node = match old_value {
-                Some(old_value) if old_value == *value => continue,
-                Some(_) if matches!(below, Walk::Leaf) => Node { member: true, below: Self::default() },
-                Some(old_value) => {
-                    let (inner, gone) = Self::of_changes(value, old_value, *below);
+        let mut before = grouped(old, walk);
+        for (element, (values, below)) in grouped(new, walk) {
+            let old_values = before.remove(&element).map(|(values, _)| values).unwrap_or_default();
+            let node = match (values.as_slice(), old_values.as_slice()) {
+                (new, old) if new == old => continue,
+                ([new], []) => Node { member: true, below: Self::of_changes(new, &Value::Null, below).0 },
+                ([new], [old]) if !matches!(below, Walk::Leaf) => {
+                    let (inner, gone) = Self::of_changes(new, old, below);
                     if !gone.is_empty() {
                         removed.0.insert(element.clone(), Node { member: false, below: gone });
                     }
                     Node { member: false, below: inner }
                 }
-                None => {
-                    let (inner, _) = Self::of_changes(value, &Value::Null, *below);
-                    let structural = always_there(shape, element) && !matches!(below, Walk::Leaf);
-                    Node { member: !structural, below: inner }
-                }
+                // A leaf, or items with the same key, which are owned as one.
+                _ => Node { member: true, below: Self::default() },
             };
-            if node.member || !node.below.is_empty() {
-                changed.0.insert(element.clone(), node);
+            if !node.is_empty() {
+                changed.0.insert(element, node);
             }
         }
-        for (element, ..) in before.iter().filter(|(e, ..)| !after.iter().any(|(other, ..)| other == e)) {
-            removed.0.insert(element.clone(), Node { member: true, below: Self::default() });
-        }
+        removed.0.extend(before.into_keys().map(|element| (element, Node { member: true, below: Self::default() })));
         (changed, removed)
+    }
+
+    /// Removes the path of these field names, and with `recursive` everything below it.
+    pub(super) fn remove(&mut self, fields: &[&str], recursive: bool) {
+        let Some((first, rest)) = fields.split_first() else { return };
+        let element = format!("f:{first}");
+        let Some(node) = self.0.get_mut(&element) else { return };
+        match rest {
+            [] if recursive => *node = Node::default(),
+            [] => node.member = false,
+            _ => node.below.remove(rest, recursive),
+        }
+        if node.is_empty() {
+            self.0.remove(&element);
+        }
+    }
+
+    /// Adds the other set's paths.
+    pub(super) fn extend(&mut self, other: &Self) {
+        for (key, node) in &other.0 {
+            let own = self.0.entry(key.clone()).or_default();
+            own.member |= node.member;
+            own.below.extend(&node.below);
+        }
     }
 
     /// Reads FieldsV1.
@@ -231,11 +261,7 @@ impl FieldSet {
     /// Both sets' paths.
     pub fn union(&self, other: &Self) -> Self {
         let mut all = self.clone();
-        for (key, node) in &other.0 {
-            let own = all.0.entry(key.clone()).or_default();
-            own.member |= node.member;
-            own.below = own.below.union(&node.below);
-        }
+        all.extend(other);
         all
     }
 
@@ -270,7 +296,7 @@ impl FieldSet {
 
     fn filtered(&self, keep: impl Fn(&str, &Node) -> Node) -> Self {
         let nodes = self.0.iter().map(|(key, node)| (key.clone(), keep(key, node)));
-        Self(nodes.filter(|(_, node)| node.member || !node.below.is_empty()).collect())
+        Self(nodes.filter(|(_, node)| !node.is_empty()).collect())
     }
 
     /// The set below a path element, and whether the element itself is a member.
@@ -296,7 +322,8 @@ impl FieldSet {
     }
 }
 
-fn shown(element: &str) -> String {
+/// A path element in upstream's notation.
+pub(super) fn shown(element: &str) -> String {
     match element.split_once(':') {
         Some(("f", name)) => format!(".{name}"),
         Some(("k", keys)) => {

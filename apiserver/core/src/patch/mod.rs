@@ -3,10 +3,13 @@
 pub mod apply;
 mod fieldset;
 mod json;
+mod managed_fields;
 mod strategic;
+mod structured_merge;
 
 pub use fieldset::FieldSet;
 pub use json::{json_patch, merge_patch};
+pub(crate) use managed_fields::keep_times_if_unchanged;
 pub use strategic::strategic_merge_patch;
 
 use xebec_api::Status;

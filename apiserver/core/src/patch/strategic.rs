@@ -1,5 +1,7 @@
 //! Strategic merge patch (apimachinery `util/strategicpatch`): a merge that knows which lists are maps.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 use xebec_api::GroupVersionKind;
 use xebec_api::schema::{Container, Field, Type, built_in_schema};
@@ -87,13 +89,13 @@ fn retain_keys(original: &mut Object, patch: &Object, retain: &Value) -> Result<
     let Some(keys) = retain.as_array() else {
         return malformed("invalid patch format of retainKeys list: not a list".into());
     };
-    let kept: Vec<&str> = keys.iter().filter_map(Value::as_str).collect();
+    let kept: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
     let stray =
-        patch.iter().find(|(key, value)| !key.starts_with('$') && !value.is_null() && !kept.contains(&key.as_str()));
+        patch.iter().find(|(key, value)| !key.starts_with('$') && !value.is_null() && !kept.contains(key.as_str()));
     if let Some((key, _)) = stray {
         return malformed(format!("invalid patch format of retainKeys list: {key} is changed but not retained"));
     }
-    original.retain(|key, _| kept.contains(&key.as_str()));
+    original.retain(|key, _| kept.contains(key.as_str()));
     Ok(())
 }
 
@@ -102,6 +104,7 @@ fn delete_scalars(original: &mut Object, key: &str, doomed: &Value) -> Result<()
         return malformed(format!("invalid patch format of the delete list of {key}: not a list"));
     };
     if let Some(list) = original.get_mut(key).and_then(Value::as_array_mut) {
+        let doomed: HashSet<&Value> = doomed.iter().collect();
         list.retain(|item| !doomed.contains(item));
     }
     Ok(())
@@ -150,83 +153,92 @@ fn strip(value: &Value) -> Value {
 }
 
 fn merge_list(
-    original: Vec<Value>,
+    mut original: Vec<Value>,
     patch: &[Value],
     order: Option<&[Value]>,
     field: Option<&'static Field>,
 ) -> Result<Vec<Value>, PatchError> {
     let maps = original.iter().chain(patch).chain(order.unwrap_or(&[])).any(Value::is_object);
-    let Some(key) = field.and_then(|f| f.merge_key).filter(|_| maps) else {
-        let mut merged = original.clone();
-        for item in patch {
-            if !merged.contains(item) {
-                merged.push(item.clone());
-            }
-        }
-        return Ok(ordered(merged, order.unwrap_or(patch), &original, |v| Some(v.clone())));
+    let key = field.and_then(|f| f.merge_key).filter(|_| maps);
+    let changes = match key {
+        Some(key) => apply_directives(&mut original, patch, key)?,
+        None => patch.iter().collect(),
     };
-    let key_of = |item: &Value| item.get(key).cloned();
-    let mut merged = original.clone();
-    let mut plain: Vec<&Value> = Vec::new();
-    let mut replace = false;
-    for item in patch {
-        let Some(map) = item.as_object() else {
-            return malformed(format!("cannot merge a list of maps with {item}"));
+    let before = positions(&original, key);
+    let wanted = order.map_or_else(|| positions(changes.iter().copied(), key), |order| positions(order, key));
+    let places: Vec<_> = changes.iter().filter_map(|item| identity(item, key)).map(|id| wanted.get(id)).collect();
+    if order.is_some_and(|order| !order.is_empty()) && (places.contains(&None) || !places.is_sorted()) {
+        return malformed("the order in the patch list does not match the setElementOrder list".into());
+    }
+    let (mut merged, mut index) = (original, before.clone());
+    for item in changes {
+        let Some(id) = identity(item, key) else {
+            return malformed(format!("map: {item} does not contain declared merge key: {}", key.unwrap_or("")));
         };
+        let place = *index.entry(id.clone()).or_insert(merged.len());
+        if place == merged.len() {
+            merged.push(Value::Null);
+        }
+        merged[place] = match (item, merged[place].take()) {
+            (Value::Object(patch), existing) if key.is_some() => {
+                let existing = if let Value::Object(map) = existing { map } else { Object::new() };
+                Value::Object(merge_map(existing, &without(patch, DIRECTIVE), field.and_then(Field::element_type))?)
+            }
+            _ => item.clone(),
+        };
+    }
+    Ok(ordered(merged, &wanted, &before, key))
+}
+
+/// Applies the `$patch` directives among a list's items, and returns the items that are to be merged.
+fn apply_directives<'a>(list: &mut Vec<Value>, patch: &'a [Value], key: &str) -> Result<Vec<&'a Value>, PatchError> {
+    let (mut changes, mut deleted) = (Vec::new(), HashSet::new());
+    for item in patch {
+        let Some(map) = item.as_object() else { return malformed(format!("cannot merge a list of maps with {item}")) };
         match map.get(DIRECTIVE).map(|d| d.as_str().unwrap_or("")) {
-            None => plain.push(item),
+            None => changes.push(item),
             Some("delete") => {
-                let Some(value) = key_of(item) else {
+                let Some(id) = item.get(key) else {
                     return malformed(format!("delete patch type with no merge key defined: {item}"));
                 };
-                merged.retain(|existing| key_of(existing).as_ref() != Some(&value));
+                deleted.insert(id);
             }
             Some("replace") => {
-                replace = true;
-                if map.len() > 1 {
-                    plain.push(item);
-                }
+                list.clear();
+                changes.extend(Some(item).filter(|_| map.len() > 1));
             }
             Some("merge") => return malformed("merging lists cannot yet be specified in the patch".into()),
             Some(other) => return malformed(format!("Unknown patch type found: {other}")),
         }
     }
-    if replace {
-        merged.clear();
+    list.retain(|item| item.get(key).is_none_or(|id| !deleted.contains(id)));
+    Ok(changes)
+}
+
+/// What identifies a list's item: its merge key, or the item itself in a list of scalars.
+fn identity<'a>(item: &'a Value, key: Option<&str>) -> Option<&'a Value> {
+    key.map_or(Some(item), |key| item.get(key))
+}
+
+/// The first position of each identity in a list.
+type Positions = HashMap<Value, usize>;
+
+fn positions<'a>(items: impl IntoIterator<Item = &'a Value>, key: Option<&str>) -> Positions {
+    let mut positions = Positions::new();
+    for (position, id) in items.into_iter().enumerate().filter_map(|(at, item)| Some((at, identity(item, key)?))) {
+        positions.entry(id.clone()).or_insert(position);
     }
-    let schema = field.and_then(Field::element_type);
-    for item in &plain {
-        let Some(value) = key_of(item) else {
-            return malformed(format!("map: {item} does not contain declared merge key: {key}"));
-        };
-        let patch = item.as_object().map(|map| without(map, DIRECTIVE)).unwrap_or_default();
-        match merged.iter_mut().find(|existing| key_of(existing).as_ref() == Some(&value)) {
-            Some(existing) => {
-                let before = existing.as_object().cloned().unwrap_or_default();
-                *existing = Value::Object(merge_map(before, &patch, schema)?);
-            }
-            None => merged.push(Value::Object(merge_map(Object::new(), &patch, schema)?)),
-        }
-    }
-    let plain: Vec<Value> = plain.into_iter().cloned().collect();
-    Ok(ordered(merged, order.unwrap_or(&plain), &original, key_of))
+    positions
 }
 
 /// Items named in the wanted order follow it; the others keep their place among them as far as the original tells,
 /// and come last where it does not (`strategicpatch.mergeSortedSlice`).
-fn ordered(
-    merged: Vec<Value>,
-    wanted: &[Value],
-    original: &[Value],
-    key_of: impl Fn(&Value) -> Option<Value>,
-) -> Vec<Value> {
-    let place = |list: &[Value], item: &Value| {
-        list.iter().position(|other| key_of(other).is_some() && key_of(other) == key_of(item))
-    };
+fn ordered(merged: Vec<Value>, wanted: &Positions, original: &Positions, key: Option<&str>) -> Vec<Value> {
+    let place = |positions: &Positions, item: &Value| positions.get(identity(item, key)?).copied();
     let (mut named, mut others): (Vec<Value>, Vec<Value>) =
         merged.into_iter().partition(|item| place(wanted, item).is_some());
-    named.sort_by_key(|item| place(wanted, item));
-    others.sort_by_key(|item| place(original, item).unwrap_or(usize::MAX));
+    named.sort_by_cached_key(|item| place(wanted, item));
+    others.sort_by_cached_key(|item| place(original, item).unwrap_or(usize::MAX));
     let mut out = Vec::with_capacity(named.len() + others.len());
     let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
     loop {

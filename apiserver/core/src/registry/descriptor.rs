@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use xebec_api::codec::{self, Decoded};
+use xebec_api::schema::built_in_schema;
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
 use super::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
+use super::prepare;
 use super::strategies::strategy_of;
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
+use crate::patch::keep_times_if_unchanged;
 use crate::table::Printer;
-use crate::{custom, subresource};
+use crate::{custom, defaults, subresource, validate};
 
 /// What the registry knows of a kind.
 #[derive(Clone)]
@@ -105,17 +108,48 @@ impl ResourceDescriptor {
         if let Some(kind) = &self.custom {
             return kind.validate(new, old, subresource);
         }
-        match (old, subresource) {
-            (None, _) => (self.strategy.validate)(new),
-            (Some(old), "status") => (self.strategy.validate_status_update)(new, old),
-            (Some(old), "" | "scale") => {
-                let mut errors = (self.strategy.validate)(new);
-                errors.extend((self.strategy.validate_update)(new, old));
-                errors
-            }
+        let Some(old) = old else {
+            return [(self.strategy.validate)(new), validate::operation("create", new, &Value::Null)].concat();
+        };
+        let errors_of = |new: &Value| match subresource {
+            "status" | "approval" => (self.strategy.validate_status_update)(new, old),
+            "" | "scale" => [(self.strategy.validate)(new), (self.strategy.validate_update)(new, old)].concat(),
             // These subresources exist to change what an update of the object itself may not.
-            (Some(_), _) => (self.strategy.validate)(new),
+            _ => [(self.strategy.validate)(new), validate::operation(subresource, new, old)].concat(),
+        };
+        let errors = validate::ratchet(errors_of(new), || errors_of(old));
+        // However many errors a stored object has, its finalizers stay removable.
+
+        let keeps_content = || content(new, StatusRule::Plain) == content(old, StatusRule::Plain);
+        if !errors.is_empty() && meta::annotations(new) == meta::annotations(old) && keeps_content() {
+            Vec::new()
+        } else {
+            errors
         }
+    }
+
+    /// Brings an object into canonical form, which is what storing and reading it again would give, with its defaults:
+    /// `0.5` is `500m`, and an empty optional field is absent. Comparisons and responses use this form.
+    fn canonicalize(&self, object: &mut Value) -> Result<(), Status> {
+        if let Some(ty) = built_in_schema().kind(&self.gvk).filter(|_| self.custom.is_none()) {
+            let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
+            let stored = codec::encode_protobuf(&self.gvk, object);
+            let read = stored.and_then(|bytes| codec::decode_protobuf(&self.gvk, &bytes));
+            *object = read.map_err(|error| Status::bad_request(error.to_string()))?;
+            if let Some(entries) = managed_fields.filter(|entries| entries.get(0).is_some()) {
+                meta::set(object, &["metadata", "managedFields"], entries);
+            }
+            defaults::round_resource_lists(ty, object);
+        }
+        self.default(object);
+        Ok(())
+    }
+
+    /// A stored object with today's defaults, which the release that stored it may not have had.
+    pub fn defaulted(&self, stored: &Value) -> Value {
+        let mut object = stored.clone();
+        self.default(&mut object);
+        object
     }
 
     /// Makes a decoded, defaulted and admitted object ready to be stored for the first time (apiserver
@@ -139,14 +173,17 @@ impl ResourceDescriptor {
         for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "resourceVersion", "selfLink", "generation"] {
             metadata.remove(field);
         }
-        if self.status == StatusRule::Subresource {
+        // A node registers with its capacity and conditions.
+        let is_node = self.gvk.group.is_empty() && self.gvk.kind == "Node";
+        if self.status == StatusRule::Subresource && !is_node {
             meta::remove(object, &["status"]);
         }
         if self.strategy.generation != GenerationRule::None {
             meta::set_generation(object, 1);
         }
-        (self.strategy.prepare_create)(object, ctx);
         self.default(object);
+        (self.strategy.prepare_create)(object, ctx);
+        self.canonicalize(object)?;
         let mut errors = self.validate_metadata(object, self.strategy.name);
         errors.extend(self.validate(object, None, ""));
         self.invalid_unless_empty(object, &errors)
@@ -167,17 +204,22 @@ impl ResourceDescriptor {
             );
             return Err(Status::bad_request(message));
         }
+        let old = &self.defaulted(old);
         *new = self.confine(subresource, new.take(), old);
         keep_system_metadata(new, old);
-        if subresource.is_empty() {
-            (self.strategy.prepare_update)(new, old);
+        match subresource {
+            "" => (self.strategy.prepare_update)(new, old),
+            "status" if self.custom.is_none() => prepare::status(new, old),
+            _ => {}
         }
-        self.default(new);
+        self.canonicalize(new)?;
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {
             self.count_generation(new, old);
         }
-        let mut errors = self.validate_metadata(new, |_| Vec::new());
+        keep_times_if_unchanged(new, old);
+        let metadata_errors = |object: &Value| self.validate_metadata(object, |_| Vec::new());
+        let mut errors = validate::ratchet(metadata_errors(new), || metadata_errors(old));
         errors.extend(validate_metadata_update(new, old));
         errors.extend(self.validate(new, Some(old), subresource));
         self.invalid_unless_empty(new, &errors)

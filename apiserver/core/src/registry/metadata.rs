@@ -39,7 +39,9 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
     if let Some(labels) = meta::labels(object) {
         errors.extend(validate_labels(labels, &path.child("labels")));
     }
-    errors.extend(validate_annotations(object, &path.child("annotations")));
+    if let Some(annotations) = meta::annotations(object) {
+        errors.extend(validate_annotations(annotations, &path.child("annotations")));
+    }
     errors.extend(validate_owners(object, &path.child("ownerReferences")));
     for finalizer in meta::finalizers(object) {
         let place = path.child("finalizers");
@@ -50,15 +52,19 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
 
 /// Finalizers that belong neither to Kubernetes nor to a domain.
 pub(crate) fn loose_finalizers(object: &Value) -> impl Iterator<Item = &str> {
-    let is_loose = |name: &&str| !name.contains('/') && !STANDARD_FINALIZERS.contains(name);
-    meta::finalizers(object).into_iter().filter(is_loose)
+    meta::finalizers(object).into_iter().filter(|name| is_loose_finalizer(name))
+}
+
+pub(crate) fn is_loose_finalizer(name: &str) -> bool {
+    !name.contains('/') && !STANDARD_FINALIZERS.contains(&name)
 }
 
 /// Kubernetes' own kinds take no loose finalizers (kubernetes `pkg/apis/core/validation`); custom ones do.
 pub(super) fn validate_finalizers(object: &Value) -> Vec<Error> {
     let why = "name is neither a standard finalizer name nor is it fully qualified";
     let path = Path::new("metadata.finalizers");
-    loose_finalizers(object).map(|finalizer| Error::invalid(&path, finalizer, why)).collect()
+    let loose = meta::finalizers(object).into_iter().enumerate().filter(|(_, name)| is_loose_finalizer(name));
+    loose.map(|(index, name)| Error::invalid(&path.index(index), name, why)).collect()
 }
 
 /// Validates labels at `path`.
@@ -72,10 +78,10 @@ pub(crate) fn validate_labels(labels: &serde_json::Map<String, Value>, path: &Pa
     errors
 }
 
-pub(crate) fn validate_annotations(object: &Value, path: &Path) -> Vec<Error> {
+pub(crate) fn validate_annotations(annotations: &serde_json::Map<String, Value>, path: &Path) -> Vec<Error> {
     let mut errors = Vec::new();
     let mut bytes = 0;
-    for (key, value) in meta::annotations(object).into_iter().flatten() {
+    for (key, value) in annotations {
         // Upper case is tolerated in annotation keys' domains.
         let problems = name_rules::qualified_name(&key.to_lowercase());
         errors.extend(problems.into_iter().map(|p| Error::invalid(path, key.as_str(), p)));
@@ -93,13 +99,13 @@ fn validate_owners(object: &Value, path: &Path) -> Vec<Error> {
     for owner in meta::owner_references(object) {
         let (group, version) = owner.api_version.rsplit_once('/').unwrap_or(("", owner.api_version));
         for (field, value, name) in [
-            ("apiVersion", version, "version"),
-            ("kind", owner.kind, "kind"),
-            ("name", owner.name, "name"),
-            ("uid", owner.uid, "uid"),
+            ("apiVersion", version, "version "),
+            ("kind", owner.kind, ""),
+            ("name", owner.name, ""),
+            ("uid", owner.uid, ""),
         ] {
             if value.is_empty() {
-                errors.push(Error::invalid(&path.child(field), value, format!("{name} must not be empty")));
+                errors.push(Error::invalid(&path.child(field), value, format!("{name}must not be empty")));
             }
         }
         if group.is_empty() && version == "v1" && owner.kind == "Event" {
@@ -132,7 +138,7 @@ pub fn validate_metadata_update(new: &Value, old: &Value) -> Vec<Error> {
         }
     }
     if meta::deletion_timestamp(old).is_some() {
-        let before = meta::finalizers(old);
+        let before: std::collections::HashSet<&str> = meta::finalizers(old).into_iter().collect();
         let added: Vec<&str> = meta::finalizers(new).into_iter().filter(|f| !before.contains(f)).collect();
         if !added.is_empty() {
             let detail = format!(

@@ -8,6 +8,7 @@ pub mod deletion;
 mod descriptor;
 mod metadata;
 mod preconditions;
+pub(crate) mod prepare;
 mod strategies;
 mod strategy;
 mod subresource_fields;
@@ -15,9 +16,9 @@ mod subresource_fields;
 #[allow(deprecated)]
 pub use crate::deprecated::Row;
 pub use descriptor::ResourceDescriptor;
-pub(crate) use metadata::loose_finalizers;
 pub(crate) use metadata::validate_annotations as annotations_errors;
 pub(crate) use metadata::validate_labels as labels_errors;
+pub(crate) use metadata::{is_loose_finalizer, loose_finalizers};
 pub use metadata::{validate_metadata, validate_metadata_update};
 pub use preconditions::{check_resource_version, check_update_preconditions};
 pub use strategies::strategy_of;

@@ -4,6 +4,7 @@ use serde_json::Value;
 use xebec_api::{field, name_rules};
 
 use crate::context::RequestContext;
+use crate::validate;
 
 /// When `metadata.generation` counts up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,15 +54,15 @@ pub struct Strategy {
 }
 
 impl Strategy {
-    /// No special rules: any DNS subdomain is a name, nothing is defaulted or validated beyond the schema.
+    /// No special rules: any DNS subdomain is a name, nothing is defaulted, and the rules file validates.
     pub const DEFAULT: Self = Self {
         default: |_| {},
         prepare_create: |_, _| {},
         prepare_update: |_, _| {},
-        validate: |_| Vec::new(),
-        validate_update: |_, _| Vec::new(),
-        validate_status_update: |_, _| Vec::new(),
-        warnings: |_, _| Vec::new(),
+        validate: validate::object,
+        validate_update: validate::update,
+        validate_status_update: validate::status_update,
+        warnings: crate::warnings::of_object,
         name: name_rules::dns_subdomain,
         generation: GenerationRule::None,
         unconditional_update: true,

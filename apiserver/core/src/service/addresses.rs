@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
-use xebec_api::meta;
+use xebec_api::{field, meta};
 
 /// Addresses at the start of the range that are given out only when asked for by name, or when no others are left
 /// (KEP-3070): a sixteenth of the range, at least and at most so many.
@@ -110,6 +110,26 @@ pub fn ip_address(ip: IpAddr, namespace: &str, service: &str, uid: &str, now: &s
         },
         "spec": {"parentRef": {"group": "", "resource": "services", "namespace": namespace, "name": service}},
     })
+}
+
+/// What a Service asks for that a cluster with this one range of one IP family cannot give.
+pub fn family_error(service: &Value, range: &IpNet) -> Option<field::Error> {
+    let (spec, path) = (&service["spec"], field::Path::new("spec"));
+    // Headless without selector: whoever writes the endpoints decides the families.
+    if want(service) == Want::Nothing || (want(service) == Want::Headless && spec["selector"].is_null()) {
+        return None;
+    }
+    if spec["ipFamilyPolicy"] == "RequireDualStack" {
+        let why = "this cluster is not configured for dual-stack services";
+        return Some(field::Error::invalid(&path.child("ipFamilyPolicy"), "RequireDualStack", why));
+    }
+    let own = if matches!(range, IpNet::V4(_)) { "IPv4" } else { "IPv6" };
+    let (index, family) = meta::list_at(spec, &["ipFamilies"]).iter().enumerate().find(|(_, family)| *family != own)?;
+    Some(field::Error::invalid(
+        &path.child("ipFamilies").index(index),
+        family.clone(),
+        "not configured on this cluster",
+    ))
 }
 
 #[cfg(test)]

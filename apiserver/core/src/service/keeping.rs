@@ -48,10 +48,51 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
             continue;
         }
         let is_same = |other: &&Value| other["port"] == port["port"] && other["protocol"] == port["protocol"];
-        let kept = before.iter().find(is_same).and_then(|old| meta::i64_at(old, &["nodePort"]));
+        let is_named = !meta::str_at(port, &["name"]).is_empty() || before.len() == 1;
+        let by_name = before.iter().find(|other| is_named && other["name"] == port["name"]);
+        let kept = by_name.or_else(|| before.iter().find(is_same)).and_then(|old| meta::i64_at(old, &["nodePort"]));
         if let Some(kept) = kept.filter(|kept| number == 0 && *kept != 0 && !used.contains(kept)) {
             port["nodePort"] = kept.into();
         }
+    }
+}
+
+/// Whether clients outside the cluster reach the Service, so that it has an external traffic policy.
+pub(crate) fn is_externally_accessible(service: &Value) -> bool {
+    match meta::str_at(service, &["spec", "type"]) {
+        "ClusterIP" => !meta::list_at(service, &["spec", "externalIPs"]).is_empty(),
+        kind => matches!(kind, "NodePort" | "LoadBalancer"),
+    }
+}
+
+/// `clusterIPs` follows `clusterIP` for a client that knows only the latter.
+pub(crate) fn prepare_create(service: &mut Value) {
+    let primary = meta::str_at(service, &["spec", "clusterIP"]);
+    if !primary.is_empty() && meta::list_at(service, &["spec", "clusterIPs"]).is_empty() {
+        service["spec"]["clusterIPs"] = json!([primary]);
+    }
+}
+
+/// Keeps what the server allocated, and drops the unchanged fields that only the former type could have.
+pub(crate) fn prepare_update(new: &mut Value, old: &Value) {
+    keep_allocated(new, old);
+    let is_same = |new: &Value, field: &str| new["spec"][field] == old["spec"][field];
+    if !is_same(new, "clusterIP") && is_same(new, "clusterIPs") {
+        meta::remove(new, &["spec", "clusterIPs"]);
+    }
+    prepare_create(new);
+    let is_balanced = new["spec"]["type"] == "LoadBalancer";
+    for (is_needed, field) in [
+        (is_externally_accessible(new) || !is_externally_accessible(old), "externalTrafficPolicy"),
+        (is_balanced, "allocateLoadBalancerNodePorts"),
+        (is_balanced, "loadBalancerClass"),
+    ] {
+        if !is_needed && is_same(new, field) {
+            meta::remove(new, &["spec", field]);
+        }
+    }
+    if !is_balanced && old["spec"]["type"] == "LoadBalancer" {
+        meta::set(new, &["status", "loadBalancer"], json!({}));
     }
 }
 

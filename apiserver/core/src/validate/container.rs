@@ -1,233 +1,245 @@
-//! Containers.
+//! Containers: the rules that depend on their role and on their pod.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
-use xebec_api::field::{Error, Path};
-use xebec_api::{Quantity, meta, name_rules};
 
-use super::{non_negative, one_of, port_name, port_number, problems};
+use super::cursor::{Cursor, lookup, text};
+use super::{downward_api, formats, resources, volume};
 
-const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
-const HANDLERS: [&str; 4] = ["exec", "grpc", "httpGet", "tcpSocket"];
+checks!(env_var, env_name, env_source, key_selector, http_headers);
 
-/// What containers of one pod are checked against.
-pub(super) struct Surroundings<'a> {
-    /// Names of the pod's volumes.
-    pub volumes: HashSet<&'a str>,
-    /// Container names seen so far.
-    pub names: HashSet<String>,
+const PROBES: [&str; 3] = ["livenessProbe", "readinessProbe", "startupProbe"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Main,
+    Init,
+    Ephemeral,
 }
 
-/// Validates one container; `init` for init containers.
-pub(super) fn container(container: &Value, path: &Path, around: &mut Surroundings<'_>, init: bool) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let name = meta::str_at(container, &["name"]);
-    if name.is_empty() {
-        errors.push(Error::required(&path.child("name"), ""));
-    } else {
-        errors.extend(problems(&path.child("name"), name, name_rules::dns_label(name)));
-        if !around.names.insert(name.to_owned()) {
-            errors.push(Error::duplicate(&path.child("name"), name));
-        }
-    }
-    let image = meta::str_at(container, &["image"]);
-    if image.is_empty() {
-        errors.push(Error::required(&path.child("image"), ""));
-    } else if image.trim() != image {
-        errors.push(Error::invalid(&path.child("image"), image, "must not have leading or trailing whitespace"));
-    }
-    errors.extend(one_of(container, "imagePullPolicy", &PULL_POLICIES, path));
-    errors.extend(one_of(container, "terminationMessagePolicy", &["FallbackToLogsOnError", "File"], path));
-    errors.extend(ports(container, &path.child("ports")));
-    errors.extend(env(container, path));
-    errors.extend(mounts(container, &path.child("volumeMounts"), around));
-    errors.extend(resources(container, &path.child("resources")));
-    let restartable = meta::str_at(container, &["restartPolicy"]) == "Always";
-    for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        let Some(probe) = container.get(name).filter(|p| p.is_object()) else { continue };
-        if init && !restartable {
-            errors.push(Error::forbidden(
-                &path.child(name),
-                "may not be set for init containers without restartPolicy=Always",
-            ));
-        } else {
-            errors.extend(self::probe(probe, &path.child(name), name));
-        }
-    }
-    for hook in ["postStart", "preStop"] {
-        let Some(handler) = meta::get(container, &["lifecycle", hook]) else { continue };
-        if init && !restartable {
-            errors.push(Error::forbidden(
-                &path.child("lifecycle"),
-                "may not be set for init containers without restartPolicy=Always",
-            ));
-        } else {
-            errors.extend(self::handler(handler, &path.child("lifecycle").child(hook)));
-        }
-    }
-    errors
+/// What the containers of one pod are checked against.
+pub(super) struct PodContext<'a> {
+    pub spec: &'a Value,
+    /// The valid volumes by name.
+    pub volumes: HashMap<&'a str, &'a Value>,
+    /// Names of the pod's resource claims.
+    pub claims: BTreeSet<&'a str>,
 }
 
-fn ports(container: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let mut names = HashSet::new();
-    for (i, port) in meta::list_at(container, &["ports"]).iter().enumerate() {
-        let path = path.index(i);
-        let name = meta::str_at(port, &["name"]);
-        if !name.is_empty() {
-            let found = port_name(name, &path.child("name"));
-            if found.is_empty() && !names.insert(name) {
-                errors.push(Error::duplicate(&path.child("name"), name));
-            }
-            errors.extend(found);
-        }
-        match meta::i64_at(port, &["containerPort"]).unwrap_or(0) {
-            0 => errors.push(Error::required(&path.child("containerPort"), "")),
-            number => errors.extend(port_number(number, &path.child("containerPort"))),
-        }
-        if let Some(number) = meta::i64_at(port, &["hostPort"]).filter(|n| *n != 0) {
-            errors.extend(port_number(number, &path.child("hostPort")));
-        }
-        errors.extend(one_of(port, "protocol", &PROTOCOLS, &path));
+pub(super) fn validate(container: &Cursor<'_>, role: Role, pod: &PodContext<'_>) {
+    container.validate_as("core.v1.Container");
+    resources::of_container(&container.at("resources"), &pod.claims);
+    env_from(container, pod);
+    mounts(container, pod);
+    devices(container, pod);
+    resize_policy(container, text(pod.spec, "restartPolicy"));
+    if container.has("restartPolicyRules") && !container.has("restartPolicy") {
+        container.at("restartPolicy").required("must specify restartPolicy when restart rules are used");
     }
-    errors
-}
-
-fn env(container: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    for (i, var) in meta::list_at(container, &["env"]).iter().enumerate() {
-        let path = path.child("env").index(i);
-        let name = meta::str_at(var, &["name"]);
-        if name.is_empty() {
-            errors.push(Error::required(&path.child("name"), ""));
-        } else if name.contains('=') || !name.bytes().all(|b| (0x20..0x7f).contains(&b)) {
-            let detail =
-                "a valid environment variable name must consist only of printable ASCII characters other than '='";
-            errors.push(Error::invalid(&path.child("name"), name, detail));
-        }
-        let Some(from) = var.get("valueFrom").and_then(Value::as_object) else { continue };
-        let place = path.child("valueFrom");
-        let sources = from.values().filter(|v| !v.is_null()).count();
-        if sources == 0 {
-            let detail = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`";
-            errors.push(Error::invalid(&place, "", detail));
-        } else if sources > 1 {
-            errors.push(Error::invalid(&place, "", "may not have more than one field specified at a time"));
-        } else if !meta::str_at(var, &["value"]).is_empty() {
-            errors.push(Error::invalid(&place, "", "may not be specified when `value` is not empty"));
-        }
-        for (source, field) in [("configMapKeyRef", "key"), ("secretKeyRef", "key"), ("fieldRef", "fieldPath")] {
-            if let Some(reference) = from.get(source).filter(|r| r.is_object())
-                && meta::str_at(reference, &[field]).is_empty()
-            {
-                errors.push(Error::required(&place.child(source).child(field), ""));
+    match role {
+        Role::Ephemeral => ephemeral(container),
+        Role::Init if container.text("restartPolicy") != "Always" => {
+            for field in PROBES.into_iter().chain(["lifecycle"]).filter_map(|name| container.get(name)) {
+                field.forbidden("may not be set for init containers without restartPolicy=Always");
             }
         }
+        _ => probes_and_hooks(container, pod),
     }
-    for (i, from) in meta::list_at(container, &["envFrom"]).iter().enumerate() {
-        let sources =
-            ["configMapRef", "secretRef"].iter().filter(|s| from.get(**s).is_some_and(Value::is_object)).count();
-        let place = path.child("envFrom").index(i);
-        match sources {
-            0 => errors.push(Error::invalid(&place, "", "must specify one of: `configMapRef` or `secretRef`")),
-            1 => {}
-            _ => errors.push(Error::invalid(&place, "", "may not have more than one field specified at a time")),
-        }
-    }
-    errors
 }
 
-fn mounts(container: &Value, path: &Path, around: &Surroundings<'_>) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let mut seen = HashSet::new();
-    for (i, mount) in meta::list_at(container, &["volumeMounts"]).iter().enumerate() {
-        let path = path.index(i);
-        let (name, target) = (meta::str_at(mount, &["name"]), meta::str_at(mount, &["mountPath"]));
-        if name.is_empty() {
-            errors.push(Error::required(&path.child("name"), ""));
-        } else if !around.volumes.contains(name) {
-            errors.push(Error::not_found(&path.child("name"), name));
-        }
-        if target.is_empty() {
-            errors.push(Error::required(&path.child("mountPath"), ""));
-        } else if !seen.insert(target) {
-            errors.push(Error::invalid(&path.child("mountPath"), target, "must be unique"));
-        }
-        let sub = meta::str_at(mount, &["subPath"]);
-        if sub.starts_with('/') {
-            errors.push(Error::invalid(&path.child("subPath"), sub, "must be a relative path"));
-        } else if sub.split('/').any(|part| part == "..") {
-            errors.push(Error::invalid(&path.child("subPath"), sub, "must not contain '..'"));
-        }
+fn ephemeral(container: &Cursor<'_>) {
+    const REFUSAL: &str = "cannot be set for an Ephemeral Container";
+    let fields =
+        ["ports", "resizePolicy", "restartPolicy", "restartPolicyRules", "lifecycle"].into_iter().chain(PROBES);
+    fields.filter_map(|name| container.get(name)).for_each(|field| field.forbidden(REFUSAL));
+    if container.value["resources"].as_object().is_some_and(|resources| !resources.is_empty()) {
+        container.at("resources").forbidden(REFUSAL);
     }
-    errors
+    for mount in container.each("volumeMounts") {
+        ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)).for_each(|f| f.forbidden(REFUSAL));
+    }
 }
 
-fn resources(container: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let quantity = |list: &str, name: &str| -> Option<Quantity> {
-        let value = meta::get(container, &["resources", list, name])?;
-        value.as_str().map_or_else(|| value.to_string(), str::to_owned).parse().ok()
+fn probes_and_hooks(container: &Cursor<'_>, pod: &PodContext<'_>) {
+    for (name, probe) in PROBES.into_iter().filter_map(|name| Some((name, container.get(name)?))) {
+        probe.validate_as("core.v1.Probe");
+        if name == "readinessProbe" {
+            probe
+                .get("terminationGracePeriodSeconds")
+                .iter()
+                .for_each(|f| f.invalid("must not be set for readinessProbes"));
+        } else if probe.number("successThreshold").is_some_and(|threshold| threshold != 1) {
+            probe.at("successThreshold").invalid("must be 1");
+        }
+    }
+    let Some(lifecycle) = container.get("lifecycle") else { return };
+    lifecycle.validate_as("core.v1.Lifecycle");
+    let grace = pod.spec["terminationGracePeriodSeconds"].as_i64().unwrap_or(0);
+    for sleep in ["postStart.sleep", "preStop.sleep"].into_iter().filter_map(|path| lifecycle.get(path)) {
+        let seconds = sleep.number("seconds").unwrap_or(0);
+        if !(0..=grace).contains(&seconds) {
+            sleep.invalid_as(
+                seconds,
+                format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})"),
+            );
+        }
+    }
+}
+
+fn http_headers(action: &Cursor<'_>) {
+    for name in action.list("httpHeaders").iter().map(|header| text(header, "name")) {
+        if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            action.at("httpHeaders").invalid_as(
+                name,
+                "a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex used \
+                 for validation is '[-A-Za-z0-9]+')",
+            );
+        }
+    }
+}
+
+fn env_name(name: &Cursor<'_>) {
+    if !name.str().bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'=') {
+        name.invalid(
+            "a valid environment variable name must consist only of printable ASCII characters other than '='",
+        );
+    }
+}
+
+fn env_var(variable: &Cursor<'_>) {
+    let Some(source) = variable.get("valueFrom") else { return };
+    if let Some(reference) = source.get("fieldRef") {
+        downward_api::field_ref(&reference, &downward_api::ENV_FIELDS);
+    }
+    let problem = match source.value.as_object().map_or(0, serde_json::Map::len) {
+        0 => "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
+        _ if variable.has("value") => "may not be specified when `value` is not empty",
+        1 => return,
+        _ => "may not have more than one field specified at a time",
     };
-    for list in ["limits", "requests"] {
-        for (name, value) in meta::get(container, &["resources", list]).and_then(Value::as_object).into_iter().flatten()
-        {
-            let place = path.child(list).key(name);
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            if text.starts_with('-') {
-                errors.push(Error::invalid(&place, text, "must be greater than or equal to 0"));
-            }
-            errors.extend(problems(&path.child(list), name, name_rules::qualified_name(name)));
-        }
-    }
-    for (name, request) in
-        meta::get(container, &["resources", "requests"]).and_then(Value::as_object).into_iter().flatten()
-    {
-        if let (Some(wanted), Some(limit)) = (quantity("requests", name), quantity("limits", name))
-            && wanted > limit
-        {
-            let shown = meta::get(container, &["resources", "limits", name]).and_then(Value::as_str).unwrap_or("");
-            let detail = format!("must be less than or equal to {name} limit of {shown}");
-            errors.push(Error::invalid(&path.child("requests"), request.clone(), detail));
-        }
-    }
-    errors
+    source.invalid_as("", problem);
 }
 
-fn probe(probe: &Value, path: &Path, name: &str) -> Vec<Error> {
-    let mut errors = handler(probe, path);
-    for key in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
-        errors.extend(non_negative(probe, key, path));
-    }
-    if name != "readinessProbe" && meta::i64_at(probe, &["successThreshold"]).unwrap_or(1) != 1 {
-        let value = probe["successThreshold"].clone();
-        errors.push(Error::invalid(&path.child("successThreshold"), value, "must be 1"));
-    }
-    errors
+fn env_source(source: &Cursor<'_>) {
+    source.at("name").require(formats::dns_subdomain);
 }
 
-fn handler(handler: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let present: Vec<&str> =
-        HANDLERS.into_iter().chain(["sleep"]).filter(|h| handler.get(*h).is_some_and(Value::is_object)).collect();
-    for extra in present.iter().skip(1) {
-        errors.push(Error::forbidden(&path.child(extra), "may not specify more than 1 handler type"));
+fn key_selector(selector: &Cursor<'_>) {
+    formats::dns_subdomain(&selector.at("name"));
+}
+
+fn env_from(container: &Cursor<'_>, pod: &PodContext<'_>) {
+    for source in container.list("envFrom") {
+        let problem = match (source["configMapRef"].is_null(), source["secretRef"].is_null()) {
+            (true, true) => "must specify one of: `configMapRef` or `secretRef`",
+            (false, false) => "may not have more than one field specified at a time",
+            _ => continue,
+        };
+        container.at("envFrom").invalid_as("", problem);
     }
-    match present.first() {
-        None => errors.push(Error::required(path, "must specify a handler type")),
-        Some(&"exec") if meta::list_at(handler, &["exec", "command"]).is_empty() => {
-            errors.push(Error::required(&path.child("exec").child("command"), ""));
+    for name in container.each("env").filter_map(|variable| variable.get("valueFrom.fileKeyRef.volumeName")) {
+        match pod.volumes.get(name.str()) {
+            None => name.not_found(""),
+            Some(volume) if volume["emptyDir"].is_null() => name.invalid("referenced volume must be of type emptyDir"),
+            Some(_) => {}
         }
-        Some(kind @ (&"httpGet" | &"tcpSocket" | &"grpc")) => {
-            let place = path.child(kind).child("port");
-            match meta::get(handler, &[kind, "port"]) {
-                Some(Value::String(name)) => errors.extend(port_name(name, &place)),
-                port => errors.extend(port_number(port.and_then(Value::as_i64).unwrap_or(0), &place)),
+    }
+}
+
+fn mounts(container: &Cursor<'_>, pod: &PodContext<'_>) {
+    let Some(mounts) = container.get("volumeMounts") else { return };
+    let of_devices = |field| container.list("volumeDevices").iter().map(|d| text(d, field)).collect::<HashSet<_>>();
+    let (device_names, device_paths) = (of_devices("name"), of_devices("devicePath"));
+    let mut paths = HashSet::new();
+    for mount in mounts.items() {
+        let (name, path) = (mount.at("name").or_empty(), mount.at("mountPath").or_empty());
+        name.require(|_| {});
+        if !pod.volumes.contains_key(name.str()) {
+            name.not_found("");
+        }
+        path.require(|_| {});
+        if !paths.insert(path.str()) {
+            path.invalid("must be unique");
+        }
+        if device_names.contains(name.str()) {
+            name.invalid("must not already exist in volumeDevices");
+        }
+        if device_paths.contains(path.str()) {
+            path.invalid("must not already exist as a path in volumeDevices");
+        }
+        if mount.has("subPath") && mount.has("subPathExpr") {
+            mount.at("subPathExpr").invalid("subPathExpr and subPath are mutually exclusive");
+        }
+        // Upstream reports these without the mount's index.
+        mount_options(&mount.with(mount.value, mounts.path.clone()), container.is_true("securityContext.privileged"));
+    }
+}
+
+fn mount_options(mount: &Cursor<'_>, is_privileged: bool) {
+    ["subPath", "subPathExpr"].into_iter().filter_map(|name| mount.get(name)).for_each(|f| volume::relative_path(&f));
+    if let Some(propagation) = mount.get("mountPropagation") {
+        propagation.one_of(&["Bidirectional", "HostToContainer", "None"]);
+        if propagation.str() == "Bidirectional" && !is_privileged {
+            propagation.forbidden("Bidirectional mount propagation is available only to privileged containers");
+        }
+    }
+    let Some(recursive) = mount.get("recursiveReadOnly") else { return };
+    recursive.one_of(&["Disabled", "Enabled", "IfPossible"]);
+    if matches!(recursive.str(), "Enabled" | "IfPossible") {
+        if !mount.is_true("readOnly") {
+            recursive.forbidden("may only be specified when readOnly is true");
+        }
+        if !matches!(mount.text("mountPropagation"), "" | "None") {
+            recursive.forbidden("may only be specified when mountPropagation is None or not specified");
+        }
+    }
+}
+
+fn devices(container: &Cursor<'_>, pod: &PodContext<'_>) {
+    let Some(devices) = container.get("volumeDevices") else { return };
+    let of_mounts = |field| container.list("volumeMounts").iter().map(|m| text(m, field)).collect::<HashSet<_>>();
+    let (mount_names, mount_paths) = (of_mounts("name"), of_mounts("mountPath"));
+    let (mut names, mut paths) = (HashSet::new(), HashSet::new());
+    for device in devices.items() {
+        let (name, path) = (device.at("name").or_empty(), device.at("devicePath").or_empty());
+        for (field, seen) in [(&name, &mut names), (&path, &mut paths)] {
+            field.require(|_| {});
+            if !seen.insert(field.str()) {
+                field.invalid("must be unique");
             }
         }
-        Some(_) => {}
+        match pod.volumes.get(name.str()) {
+            None => name.not_found(""),
+            Some(volume) if ["persistentVolumeClaim", "ephemeral"].iter().all(|f| lookup(volume, f).is_null()) => {
+                name.invalid("can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode");
+            }
+            Some(_) => {}
+        }
+        if volume::has_backsteps(path.str()) {
+            path.invalid("can not contain backsteps ('..')");
+        }
+        if mount_names.contains(name.str()) {
+            name.invalid("must not already exist in volumeMounts");
+        }
+        if mount_paths.contains(path.str()) {
+            path.invalid("must not already exist as a path in volumeMounts");
+        }
     }
-    errors
+}
+
+fn resize_policy(container: &Cursor<'_>, pod_restart_policy: &str) {
+    let Some(policies) = container.get("resizePolicy") else { return };
+    let mut seen = HashSet::new();
+    for policy in policies.items() {
+        if !seen.insert(policy.text("resourceName")) {
+            policy.duplicate(policy.text("resourceName"));
+        }
+        let field = |name: &str| policy.with(&policy.value[name], policies.path.clone());
+        field("resourceName").require(|name| name.one_of(&["cpu", "memory"]));
+        field("restartPolicy").require(|restart| restart.one_of(&["NotRequired", "RestartContainer"]));
+        if pod_restart_policy == "Never" && policy.text("restartPolicy") != "NotRequired" {
+            field("restartPolicy").invalid("must be 'NotRequired' when `restartPolicy` is 'Never'");
+        }
+    }
 }

@@ -4,16 +4,22 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
 
-use super::{one_of, port_number, problems, require};
 use crate::custom::REVIEW_VERSIONS;
+
+fn problems(path: &Path, value: &str, problems: Vec<String>) -> Vec<Error> {
+    problems.into_iter().map(|problem| Error::invalid(path, value, problem)).collect()
+}
 
 /// Validates `spec.conversion`.
 pub(super) fn conversion(conversion: &Value, path: &Path) -> Vec<Error> {
     if conversion.is_null() {
         return Vec::new();
     }
-    let mut errors = require(conversion, &["strategy"], path);
-    errors.extend(one_of(conversion, "strategy", &["None", "Webhook"], path));
+    let mut errors = match meta::str_at(conversion, &["strategy"]) {
+        "None" | "Webhook" => Vec::new(),
+        "" => vec![Error::required(&path.child("strategy"), "")],
+        other => vec![Error::not_supported(&path.child("strategy"), other, &["None", "Webhook"])],
+    };
     let (webhook, at) = (&conversion["webhook"], path.child("webhookClientConfig"));
     if meta::str_at(conversion, &["strategy"]) != "Webhook" {
         if !webhook.is_null() {
@@ -51,8 +57,11 @@ fn url(given: &str, path: &Path) -> Vec<Error> {
 }
 
 fn service(service: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = require(service, &["name", "namespace"], path);
-    errors.extend(port_number(meta::i64_at(service, &["port"]).unwrap_or(443), &path.child("port")));
+    let missing = ["name", "namespace"].into_iter().filter(|key| meta::str_at(service, &[key]).is_empty());
+    let mut errors: Vec<Error> = missing.map(|key| Error::required(&path.child(key), "")).collect();
+    if let Some(port) = meta::i64_at(service, &["port"]).filter(|port| !(1..=65_535).contains(port)) {
+        errors.push(Error::invalid(&path.child("port"), port, "must be between 1 and 65535, inclusive"));
+    }
     let (given, at) = (meta::str_at(service, &["path"]), path.child("path"));
     if matches!(given, "" | "/") {
         return errors;

@@ -1,237 +1,186 @@
-//! Services, Endpoints, EndpointSlices.
+//! Services, Endpoints and EndpointSlices.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use serde_json::Value;
-use xebec_api::field::{Error, Path};
-use xebec_api::{meta, name_rules};
+use serde_json::json;
+use xebec_api::name_rules;
 
-use super::{immutable, one_of, port_name, port_number, problems};
+use super::cursor::{Cursor, list, text};
+use super::formats;
+use crate::service::wants_health_check;
 
-const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
-const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-/// Most endpoints of one slice.
-const ENDPOINTS_MAX: usize = 1000;
-/// Most ports of one slice.
-const PORTS_MAX: usize = 100;
+checks!(service, service_update, service_status, load_balancer_hostname, endpoint_subset, endpoint_slice);
 
-/// A Service, its addresses allocated or not.
-pub fn service(object: &Value) -> Vec<Error> {
-    let spec = &object["spec"];
-    let path = Path::new("spec");
-    let mut errors = one_of(spec, "type", &TYPES, &path);
-    errors.extend(one_of(spec, "sessionAffinity", &["ClientIP", "None"], &path));
-    errors.extend(one_of(spec, "internalTrafficPolicy", &["Cluster", "Local"], &path));
-    errors.extend(one_of(spec, "externalTrafficPolicy", &["Cluster", "Local"], &path));
-    let kind = meta::str_at(spec, &["type"]);
-    let cluster_ip = meta::str_at(spec, &["clusterIP"]);
-    let ports = meta::list_at(spec, &["ports"]);
+const SOURCE_RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+const LOAD_BALANCER_ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
+
+/// A Service, its ClusterIP and node ports allocated or not.
+fn service(service: &Cursor<'_>) {
+    let spec = service.at("spec");
+    let kind = spec.text("type");
     if kind == "ExternalName" {
-        let name = meta::str_at(spec, &["externalName"]);
-        if name.is_empty() {
-            errors.push(Error::required(&path.child("externalName"), ""));
+        let fields = ["clusterIPs", "ipFamilies", "ipFamilyPolicy"].into_iter().filter_map(|name| spec.get(name));
+        fields.for_each(|field| field.forbidden("may not be set for ExternalName services"));
+        match spec.text("externalName").strip_suffix('.').unwrap_or(spec.text("externalName")) {
+            "" => spec.at("externalName").required(""),
+            name => spec.at("externalName").problems_of(name, name_rules::dns_subdomain),
+        }
+    } else {
+        cluster_ips(&spec);
+    }
+    ports(&spec);
+    source_ranges(service);
+    for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"].into_iter().filter_map(|name| spec.get(name)) {
+        if kind != "LoadBalancer" {
+            field.forbidden(LOAD_BALANCER_ONLY);
+        } else if field.value.is_string() {
+            formats::qualified_name(&field);
+        }
+    }
+    if let Some(policy) = spec.get("externalTrafficPolicy") {
+        if crate::service::is_externally_accessible(service.value) {
+            policy.one_of(&["Cluster", "Local"]);
         } else {
-            errors.extend(problems(
-                &path.child("externalName"),
-                name,
-                name_rules::dns_subdomain(name.trim_end_matches('.')),
-            ));
-        }
-        if !cluster_ip.is_empty() {
-            errors.push(Error::invalid(
-                &path.child("clusterIPs").index(0),
-                cluster_ip,
-                "may not be set for ExternalName services",
-            ));
-        }
-    } else if ports.is_empty() && cluster_ip != "None" {
-        errors.push(Error::required(&path.child("ports"), ""));
-    }
-    if cluster_ip == "None" && matches!(kind, "NodePort" | "LoadBalancer") {
-        let detail = format!("may not be set to 'None' for {kind} services");
-        errors.push(Error::invalid(&path.child("clusterIPs").index(0), cluster_ip, detail));
-    } else if !cluster_ip.is_empty() && cluster_ip != "None" && cluster_ip.parse::<IpAddr>().is_err() {
-        let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-        errors.push(Error::invalid(&path.child("clusterIPs").index(0), cluster_ip, detail));
-    }
-    errors.extend(service_ports(ports, &path.child("ports")));
-    if let Some(selector) = spec.get("selector").and_then(Value::as_object) {
-        errors.extend(crate::registry::labels_errors(selector, &path.child("selector")));
-    }
-    for (i, ip) in meta::list_at(spec, &["externalIPs"]).iter().enumerate() {
-        if ip.as_str().is_none_or(|ip| ip.parse::<IpAddr>().is_err()) {
-            errors.push(Error::invalid(
-                &path.child("externalIPs").index(i),
-                ip.clone(),
-                "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
-            ));
+            policy.invalid("may only be set for externally-accessible services");
         }
     }
-    errors
+    if let Some(port) = spec.get("healthCheckNodePort").filter(|_| !wants_health_check(service.value)) {
+        port.invalid("may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'");
+    }
 }
 
-fn service_ports(ports: &[Value], path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let (mut names, mut numbers, mut node_ports) = (HashSet::new(), HashSet::new(), HashSet::new());
-    for (i, port) in ports.iter().enumerate() {
-        let path = path.index(i);
-        let name = meta::str_at(port, &["name"]);
-        if name.is_empty() && ports.len() > 1 {
-            errors.push(Error::required(&path.child("name"), ""));
-        } else if !name.is_empty() {
-            errors.extend(problems(&path.child("name"), name, name_rules::dns_label(name)));
-            if !names.insert(name) {
-                errors.push(Error::duplicate(&path.child("name"), name));
+fn cluster_ips(spec: &Cursor<'_>) {
+    let (kind, primary, all) = (spec.text("type"), spec.text("clusterIP"), spec.texts("clusterIPs"));
+    let addresses = spec.at("clusterIPs");
+    if spec.list("ports").is_empty() && primary != "None" {
+        spec.at("ports").required("");
+    }
+    match all.first() {
+        Some(_) if primary.is_empty() => addresses.invalid("must be empty when `clusterIP` is not specified"),
+        Some(first) if *first != primary => addresses.invalid("first value must match `clusterIP`"),
+        _ => {}
+    }
+    for (index, address) in addresses.items().enumerate() {
+        let family = spec.list("ipFamilies").get(index).and_then(|family| family.as_str()).unwrap_or("");
+        match address.str().parse::<IpAddr>() {
+            _ if index == 0 && address.str() == "None" => {
+                if matches!(kind, "NodePort" | "LoadBalancer") {
+                    address.invalid(format!("may not be set to 'None' for {kind} services"));
+                }
             }
+            Err(_) => formats::ip(&address),
+            Ok(ip) if family == if ip.is_ipv4() { "IPv6" } else { "IPv4" } => {
+                address.invalid(format!("expected an {family} value as indicated by `ipFamilies[{index}]`"));
+            }
+            Ok(_) => {}
         }
-        let protocol = meta::str_at(port, &["protocol"]);
-        errors.extend(one_of(port, "protocol", &PROTOCOLS, &path));
-        let number = meta::i64_at(port, &["port"]).unwrap_or(0);
-        errors.extend(port_number(number, &path.child("port")));
-        match port.get("targetPort") {
-            Some(Value::String(name)) => errors.extend(port_name(name, &path.child("targetPort"))),
-            Some(target) => errors.extend(port_number(target.as_i64().unwrap_or(0), &path.child("targetPort"))),
+    }
+    if primary == "None" && all.len() > 1 {
+        addresses.invalid("'None' must be the first and only value");
+    } else if !formats::is_one_per_family(&all) {
+        addresses.invalid("may specify no more than one IP for each IP family");
+    }
+}
+
+fn ports(spec: &Cursor<'_>) {
+    let (mut numbers, mut node_ports) = (HashSet::new(), HashSet::new());
+    for port in spec.each("ports") {
+        if spec.list("ports").len() > 1 {
+            port.at("name").require(|_| {});
+        }
+        let (protocol, number) = (port.text("protocol"), port.number("port"));
+        if !numbers.insert((protocol, number)) {
+            port.duplicate(json!({"port": number, "protocol": protocol}));
+        }
+        let Some(node_port) = port.get("nodePort") else { continue };
+        if spec.text("type") == "ClusterIP" {
+            node_port.forbidden("may not be used when `type` is 'ClusterIP'");
+        }
+        if !node_ports.insert((protocol, node_port.int())) {
+            node_port.duplicate(node_port.int());
+        }
+    }
+}
+
+/// A range that a node could not parse must not get that far: it would restrict nothing.
+fn source_ranges(service: &Cursor<'_>) {
+    let field = service.aliased("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges");
+    let annotation = service.at("metadata.annotations").key(SOURCE_RANGES_ANNOTATION);
+    let Some(given) = [&field, &annotation].into_iter().find(|given| !given.value.is_null()) else { return };
+    if service.text("spec.type") != "LoadBalancer" {
+        given.forbidden(LOAD_BALANCER_ONLY);
+    }
+    given.items().for_each(|range| range.problems_of(range.str().trim(), formats::cidr_problems));
+    for range in given.str().split(',').filter(|_| !given.str().trim().is_empty()) {
+        given.problems_of(range.trim(), formats::cidr_problems);
+    }
+}
+
+fn service_update(service: &Cursor<'_>) {
+    let types = [service.text("spec.type"), text(service.old, "spec.type")];
+    if types == ["LoadBalancer"; 2] && service.changed("spec.loadBalancerClass") {
+        service.at("spec.loadBalancerClass").invalid("may not change once set");
+    }
+    let checked = wants_health_check(service.value) && wants_health_check(service.old);
+    if checked && service.changed("spec.healthCheckNodePort") {
+        service.at("spec.healthCheckNodePort").forbidden("field is immutable");
+    }
+    let addresses = service.at("spec.clusterIPs");
+    let (Some(before), false) = (list(service.old, "spec.clusterIPs").first(), types.contains(&"ExternalName")) else {
+        return;
+    };
+    if addresses.value[0] != *before {
+        addresses.index(0).invalid_as(addresses.value.clone(), "may not change once set");
+    }
+}
+
+fn service_status(service: &Cursor<'_>) {
+    let Some(ingresses) = service.get("status.loadBalancer.ingress") else { return };
+    if service.text("spec.type") != "LoadBalancer" {
+        return ingresses.forbidden("may only be used when `spec.type` is 'LoadBalancer'");
+    }
+    for ingress in ingresses.items() {
+        ingress.get("ip").iter().for_each(formats::ip);
+        ingress.get("hostname").iter().for_each(load_balancer_hostname);
+        match ingress.get("ipMode") {
+            Some(mode) if ingress.has("ip") => mode.one_of(&["Proxy", "VIP"]),
+            Some(mode) => mode.forbidden("may not be specified when `ip` is not set"),
             None => {}
         }
-        if !numbers.insert((protocol, number)) {
-            errors.push(Error::duplicate(&path, serde_json::json!({"port": number, "protocol": protocol})));
-        }
-        if let Some(node_port) = meta::i64_at(port, &["nodePort"]).filter(|n| *n != 0)
-            && !node_ports.insert((protocol, node_port))
-        {
-            errors.push(Error::duplicate(&path.child("nodePort"), node_port));
-        }
-    }
-    errors
-}
-
-/// A Service's address is its own for life, unless its type leaves or joins ExternalName.
-pub fn service_update(new: &Value, old: &Value) -> Vec<Error> {
-    let external = |object: &Value| meta::str_at(object, &["spec", "type"]) == "ExternalName";
-    let was = meta::str_at(old, &["spec", "clusterIP"]);
-    if external(new) || external(old) || was.is_empty() || meta::str_at(new, &["spec", "clusterIP"]) == was {
-        return Vec::new();
-    }
-    let is = meta::get(new, &["spec", "clusterIP"]).cloned().unwrap_or("".into());
-    vec![Error::invalid(&Path::new("spec.clusterIPs").index(0), is, "may not change once set")]
-}
-
-/// Endpoints.
-pub fn endpoints(object: &Value) -> Vec<Error> {
-    let mut errors = Vec::new();
-    for (i, subset) in meta::list_at(object, &["subsets"]).iter().enumerate() {
-        let path = Path::new("subsets").index(i);
-        let (ready, not_ready) = (meta::list_at(subset, &["addresses"]), meta::list_at(subset, &["notReadyAddresses"]));
-        if ready.is_empty() && not_ready.is_empty() {
-            errors.push(Error::required(&path, "must specify `addresses` or `notReadyAddresses`"));
-        }
-        for (list, addresses) in [("addresses", ready), ("notReadyAddresses", not_ready)] {
-            for (i, address) in addresses.iter().enumerate() {
-                errors.extend(endpoint_ip(meta::str_at(address, &["ip"]), &path.child(list).index(i).child("ip")));
-            }
-        }
-        for (i, port) in meta::list_at(subset, &["ports"]).iter().enumerate() {
-            errors.extend(port_number(
-                meta::i64_at(port, &["port"]).unwrap_or(0),
-                &path.child("ports").index(i).child("port"),
-            ));
-        }
-    }
-    errors
-}
-
-/// Loopback and link-local addresses lead somewhere else on every node.
-fn endpoint_ip(ip: &str, path: &Path) -> Vec<Error> {
-    let Ok(address) = ip.parse::<IpAddr>() else {
-        return vec![Error::invalid(path, ip, "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)")];
-    };
-    let (unspecified, loopback) = (address.is_unspecified(), address.is_loopback());
-    let local = match address {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    };
-    match (unspecified, loopback, local) {
-        (true, ..) => vec![Error::invalid(path, ip, format!("may not be unspecified ({ip})"))],
-        (_, true, _) => vec![Error::invalid(path, ip, "may not be in the loopback range (127.0.0.0/8, ::1/128)")],
-        (.., true) => vec![Error::invalid(path, ip, "may not be in the link-local range (169.254.0.0/16, fe80::/10)")],
-        _ => Vec::new(),
     }
 }
 
-/// An EndpointSlice.
-pub fn endpoint_slice(object: &Value) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let kind = meta::str_at(object, &["addressType"]);
-    if kind.is_empty() {
-        errors.push(Error::required(&Path::new("addressType"), ""));
+fn load_balancer_hostname(name: &Cursor<'_>) {
+    formats::dns_subdomain(name);
+    if name.str().parse::<IpAddr>().is_ok() {
+        name.invalid("must be a DNS name, not an IP address");
     }
-    errors.extend(one_of(object, "addressType", &["FQDN", "IPv4", "IPv6"], &Path::root()));
-    let (endpoints, ports) = (meta::list_at(object, &["endpoints"]), meta::list_at(object, &["ports"]));
-    if endpoints.len() > ENDPOINTS_MAX {
-        errors.push(Error::too_many(&Path::new("endpoints"), endpoints.len(), ENDPOINTS_MAX));
+}
+
+fn endpoint_subset(subset: &Cursor<'_>) {
+    if !subset.has("addresses") && !subset.has("notReadyAddresses") {
+        subset.required("must specify `addresses` or `notReadyAddresses`");
     }
-    if ports.len() > PORTS_MAX {
-        errors.push(Error::too_many(&Path::new("ports"), ports.len(), PORTS_MAX));
-    }
-    for (i, endpoint) in endpoints.iter().enumerate() {
-        let path = Path::new("endpoints").index(i).child("addresses");
-        let addresses = meta::list_at(endpoint, &["addresses"]);
-        if addresses.is_empty() {
-            errors.push(Error::required(&path, "must contain at least 1 address"));
-        }
-        for (j, address) in addresses.iter().filter_map(Value::as_str).enumerate() {
-            if kind != "FQDN" {
-                errors.extend(endpoint_ip(address, &path.index(j)));
+    subset.each("ports").filter(|_| subset.list("ports").len() > 1).for_each(|port| port.at("name").require(|_| {}));
+}
+
+fn endpoint_slice(slice: &Cursor<'_>) {
+    let kind = slice.text("addressType");
+    for endpoint in slice.each("endpoints") {
+        for address in endpoint.each("addresses") {
+            match (kind, address.str().parse::<IpAddr>()) {
+                ("IPv4" | "IPv6", Ok(ip)) if ip.is_ipv4() != (kind == "IPv4") => {
+                    endpoint.at("addresses").invalid_as(address.str(), format!("must be an {kind} address"));
+                }
+                ("IPv4" | "IPv6", _) => formats::endpoint_ip(&address),
+                ("FQDN", _) => address.problems_of(address.str().trim_end_matches('.'), name_rules::dns_subdomain),
+                _ => {}
             }
         }
     }
-    errors
-}
-
-/// A slice's address type never changes.
-pub fn endpoint_slice_update(new: &Value, old: &Value) -> Vec<Error> {
-    immutable(new, old, &["addressType"])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn check(spec: Value, expected: &[&str]) {
-        let mut object = json!({"spec": spec});
-        crate::defaults::service(&mut object);
-        let fields: Vec<String> = service(&object).iter().map(|e| e.field.as_str().to_owned()).collect();
-        assert_eq!(fields, expected, "{object}");
-    }
-
-    #[test]
-    fn services_are_refused_where_upstream_refuses_them() {
-        check(json!({"ports": [{"port": 80}]}), &[]);
-        check(json!({}), &["spec.ports"]);
-        check(json!({"clusterIP": "None"}), &[]);
-        check(json!({"ports": [{"port": 80}, {"port": 81}]}), &["spec.ports[0].name", "spec.ports[1].name"]);
-        check(json!({"ports": [{"port": 0}]}), &["spec.ports[0].port", "spec.ports[0].targetPort"]);
-        check(json!({"type": "Nope", "ports": [{"port": 80}]}), &["spec.type"]);
-        check(json!({"type": "NodePort", "clusterIP": "None", "ports": [{"port": 80}]}), &["spec.clusterIPs[0]"]);
-        check(json!({"type": "ExternalName"}), &["spec.externalName"]);
-    }
-
-    #[test]
-    fn a_cluster_ip_stays() {
-        let old = json!({"spec": {"type": "ClusterIP", "clusterIP": "10.96.0.9"}});
-        let new = json!({"spec": {"type": "ClusterIP", "clusterIP": "10.96.0.8"}});
-        assert_eq!(service_update(&new, &old).len(), 1);
-        assert!(service_update(&old, &old).is_empty());
-    }
-
-    #[test]
-    fn slices_hold_real_addresses() {
-        let slice = |ip: &str| json!({"addressType": "IPv4", "endpoints": [{"addresses": [ip]}]});
-        assert!(endpoint_slice(&slice("10.244.1.2")).is_empty());
-        assert_eq!(endpoint_slice(&slice("127.0.0.1")).len(), 1);
-        assert_eq!(endpoint_slice(&slice("x")).len(), 1);
-        assert_eq!(endpoint_slice(&json!({})).len(), 1);
+    let mut names = HashSet::new();
+    for port in slice.each("ports").filter(|port| !names.insert(port.text("name"))) {
+        port.at("name").duplicate(port.text("name"));
     }
 }

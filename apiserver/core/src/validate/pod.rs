@@ -1,317 +1,258 @@
-//! Pods (kubernetes `pkg/apis/core/validation/validation.go`, `ValidatePodCreate` and `ValidatePodUpdate`).
+//! Pods and pod templates (kubernetes `pkg/apis/core/validation`, `ValidatePodSpec`).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use serde_json::{Value, json};
-use xebec_api::field::{Error, Path};
-use xebec_api::pod_resources::qos_class;
+use serde_json::Value;
 use xebec_api::{meta, name_rules};
 
-use super::container::{Surroundings, container};
-use super::{non_negative, one_of, problems};
-use crate::context::RequestContext;
-use crate::registry::validate_metadata;
+use super::container::{self, PodContext, Role};
+use super::cursor::{Cursor, text};
+use super::{formats, resources, security};
 
-const RESTART_POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
-const DNS_POLICIES: [&str; 4] = ["ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"];
-const TAINT_EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-const OPERATORS: [&str; 2] = ["Equal", "Exists"];
-/// What an update of a pod's spec may change.
-const UPDATE_RULE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,\
-`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` \
-(allow it to be set to 1 if it was previously negative)";
+checks!(
+    pod,
+    pod_create,
+    pod_template,
+    pod_spec,
+    pod_os,
+    pod_resource_claim,
+    preemption_policy,
+    dns_config,
+    dns_search,
+    dns_option
+);
 
-/// A new Pod is Pending, and has a quality of service by its resources.
-pub fn pod_prepare_create(pod: &mut Value, _: &RequestContext) {
-    let class = qos_class(pod);
-    pod["status"] = json!({"phase": "Pending", "qosClass": class});
-    // Gated pods say so from the start (KEP-3521).
-    if !meta::list_at(pod, &["spec", "schedulingGates"]).is_empty() {
-        pod["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
-            "message": "Scheduling is blocked due to non-empty scheduling gates"}]);
-    }
-}
+pub(super) const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+pub(super) const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+/// Limits of `resolv.conf`.
+const NAMESERVERS_MAX: usize = 3;
+const SEARCHES_MAX: usize = 32;
+const SEARCHES_BYTES_MAX: usize = 2048;
+/// Longest hostname that the kernel takes, in bytes.
+const HOSTNAME_BYTES_MAX: usize = 64;
 
-/// A Pod.
-pub fn pod(pod: &Value) -> Vec<Error> {
-    pod_spec(&pod["spec"], &Path::new("spec"))
-}
-
-/// A pod's spec at `path`.
-pub fn pod_spec(spec: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let (volume_errors, volumes) = volumes(spec, &path.child("volumes"));
-    errors.extend(volume_errors);
-    let mut around = Surroundings { volumes, names: HashSet::new() };
-    if meta::list_at(spec, &["containers"]).is_empty() {
-        errors.push(Error::required(&path.child("containers"), ""));
-    }
-    for (list, init) in [("containers", false), ("initContainers", true)] {
-        for (i, one) in meta::list_at(spec, &[list]).iter().enumerate() {
-            errors.extend(container(one, &path.child(list).index(i), &mut around, init));
+/// What holds for a Pod, but not for a template, which admission still completes.
+fn pod(pod: &Cursor<'_>) {
+    let spec = pod.at("spec");
+    annotations(pod, &pod.at("metadata.annotations"));
+    for container in CONTAINER_LISTS.into_iter().flat_map(|list| spec.each(list)) {
+        if container.text("image").trim() != container.text("image") {
+            container.at("image").invalid("must not have leading or trailing whitespace");
         }
     }
-    errors.extend(one_of(spec, "restartPolicy", &RESTART_POLICIES, path));
-    errors.extend(one_of(spec, "dnsPolicy", &DNS_POLICIES, path));
-    errors.extend(non_negative(spec, "terminationGracePeriodSeconds", path));
-    for (key, rule) in [
-        ("serviceAccountName", name_rules::dns_subdomain as fn(&str) -> Vec<String>),
-        ("nodeName", name_rules::dns_subdomain),
-        ("priorityClassName", name_rules::dns_subdomain),
-        ("runtimeClassName", name_rules::dns_subdomain),
-        ("hostname", name_rules::dns_label),
-        ("subdomain", name_rules::dns_label),
-    ] {
-        let value = meta::str_at(spec, &[key]);
-        if !value.is_empty() {
-            errors.extend(problems(&path.child(key), value, rule(value)));
+    for volume in spec.each("volumes") {
+        if volume.has("image") {
+            volume.at("image.reference").require(|_| {});
+        }
+        let tokens = volume.each("projected.sources").filter_map(|source| source.get("serviceAccountToken"));
+        for token in tokens.filter(|_| spec.text("serviceAccountName").is_empty()) {
+            token.forbidden("must not be specified when serviceAccountName is not set");
+        }
+        // The volume's claim is named after both.
+        let claim = format!("{}-{}", meta::name(pod.value), volume.text("name"));
+        let problems = if volume.has("ephemeral") { name_rules::dns_subdomain(&claim) } else { Vec::new() };
+        for problem in problems.into_iter().filter(|_| !meta::name(pod.value).is_empty()) {
+            volume.at("name").or_empty().invalid(format!("PVC name {claim:?}: {problem}"));
         }
     }
-    if let Some(n) = meta::i64_at(spec, &["activeDeadlineSeconds"])
-        && !(1..=i64::from(i32::MAX)).contains(&n)
-    {
-        errors.push(Error::invalid(
-            &path.child("activeDeadlineSeconds"),
-            n,
-            "must be between 1 and 2147483647, inclusive",
-        ));
-    }
-    if let Some(selector) = meta::get(spec, &["nodeSelector"]).and_then(Value::as_object) {
-        errors.extend(crate::registry::labels_errors(selector, &path.child("nodeSelector")));
-    }
-    errors.extend(tolerations(spec, &path.child("tolerations")));
-    errors
-}
-
-fn tolerations(spec: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    for (i, toleration) in meta::list_at(spec, &["tolerations"]).iter().enumerate() {
-        let path = path.index(i);
-        let (key, operator) = (meta::str_at(toleration, &["key"]), meta::str_at(toleration, &["operator"]));
-        if !key.is_empty() {
-            errors.extend(problems(&path.child("key"), key, name_rules::qualified_name(key)));
-        } else if operator != "Exists" {
-            errors.push(Error::invalid(
-                &path.child("operator"),
-                operator,
-                "operator must be Exists when `key` is empty, which means \"match all values and all keys\"",
-            ));
-        }
-        errors.extend(one_of(toleration, "operator", &OPERATORS, &path));
-        errors.extend(one_of(toleration, "effect", &TAINT_EFFECTS, &path));
-        if toleration.get("tolerationSeconds").is_some_and(|t| !t.is_null())
-            && meta::str_at(toleration, &["effect"]) != "NoExecute"
+    for container in spec.each("containers").filter(|_| spec.is_true("hostNetwork")) {
+        for port in
+            container.each("ports").filter(|port| !port.has("hostPort") && port.number("containerPort") != Some(0))
         {
-            errors.push(Error::invalid(
-                &path.child("effect"),
-                meta::str_at(toleration, &["effect"]),
-                "effect must be 'NoExecute' when `tolerationSeconds` is set",
-            ));
+            port.at("hostPort").or_zero().invalid("must match `containerPort` when `hostNetwork` is true");
         }
     }
-    errors
 }
 
-fn volumes<'a>(spec: &'a Value, path: &Path) -> (Vec<Error>, HashSet<&'a str>) {
-    let mut errors = Vec::new();
-    let mut names = HashSet::new();
-    for (i, volume) in meta::list_at(spec, &["volumes"]).iter().enumerate() {
-        let path = path.index(i);
-        let name = meta::str_at(volume, &["name"]);
-        if name.is_empty() {
-            errors.push(Error::required(&path.child("name"), ""));
-        } else {
-            errors.extend(problems(&path.child("name"), name, name_rules::dns_label(name)));
-            if !names.insert(name) {
-                errors.push(Error::duplicate(&path.child("name"), name));
+fn pod_create(pod: &Cursor<'_>) {
+    if pod.has("spec.ephemeralContainers") {
+        pod.at("spec.ephemeralContainers").forbidden("cannot be set on create");
+    }
+    if pod.has("spec.nodeName") && pod.has("spec.schedulingGates") {
+        pod.at("spec.nodeName").forbidden("cannot be set until all schedulingGates have been cleared");
+    }
+}
+
+fn pod_template(template: &Cursor<'_>) {
+    formats::labels(&template.aliased("metadata.labels", "labels"));
+    formats::annotations(&template.aliased("metadata.annotations", "annotations"));
+    annotations(template, &template.aliased("metadata.annotations", "annotations"));
+    if template.has("spec.ephemeralContainers") {
+        template.at("spec.ephemeralContainers").forbidden("ephemeral containers not allowed in pod template");
+    }
+}
+
+fn annotations(pod: &Cursor<'_>, annotations: &Cursor<'_>) {
+    for (key, value) in annotations.entries() {
+        match key {
+            MIRROR_ANNOTATION if !pod.has("spec.nodeName") => {
+                value.invalid("must set spec.nodeName if mirror pod annotation is set");
             }
-        }
-        let sources: Vec<&String> = volume
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter(|(k, v)| *k != "name" && !v.is_null())
-            .map(|(k, _)| k)
-            .collect();
-        match sources.as_slice() {
-            [] => errors.push(Error::required(&path, "must specify a volume type")),
-            [_] => {}
-            [_, more @ ..] => {
-                errors.extend(
-                    more.iter().map(|s| Error::forbidden(&path.child(s), "may not specify more than 1 volume type")),
-                );
-            }
-        }
-        for (source, field) in [
-            ("secret", "secretName"),
-            ("configMap", "name"),
-            ("persistentVolumeClaim", "claimName"),
-            ("hostPath", "path"),
-        ] {
-            if let Some(value) = volume.get(source).filter(|v| v.is_object())
-                && meta::str_at(value, &[field]).is_empty()
+            "controller.kubernetes.io/pod-deletion-cost"
+                if !value.str().parse::<i32>().is_ok_and(|cost| cost.to_string() == value.str()) =>
             {
-                errors.push(Error::required(&path.child(source).child(field), ""));
+                value.invalid("must be a 32bit integer");
+            }
+            _ => {}
+        }
+    }
+    security::profile_annotations(&pod.value["spec"], annotations);
+}
+
+fn pod_spec(spec: &Cursor<'_>) {
+    let claims = spec.list("resourceClaims").iter().map(|claim| text(claim, "name"));
+    let claims = claims.filter(|name| !name.is_empty()).collect();
+    let context = PodContext { spec: spec.value, volumes: volumes(spec), claims };
+    if spec.list("containers").is_empty() {
+        spec.at("containers").required("");
+    }
+    let mut names = HashSet::new();
+    for (list, role) in
+        [("containers", Role::Main), ("initContainers", Role::Init), ("ephemeralContainers", Role::Ephemeral)]
+    {
+        let targets = if role == Role::Ephemeral { names.clone() } else { HashSet::new() };
+        for container in spec.each(list) {
+            container::validate(&container, role, &context);
+            let (name, target) = (container.text("name"), container.text("targetContainerName"));
+            if !names.insert(name) && !name.is_empty() {
+                container.at("name").duplicate(name);
+            }
+            if !target.is_empty() && !targets.contains(target) {
+                container.at("targetContainerName").not_found("");
             }
         }
     }
-    (errors, names)
+    host_ports(spec);
+    resources::pod_level(spec, &context.claims);
+    if let Some(overhead) = spec.get("overhead") {
+        resources::overhead(&overhead, &overhead.path);
+    }
+    dns_policy(spec);
+    hostname_override(spec);
+    security::namespaces(spec);
+    security::operating_system(spec);
+    super::scheduling::unique_constraints(spec);
 }
 
-/// An update may change images, deadlines, and add tolerations; gated pods also drop gates.
-pub fn pod_update(new: &Value, old: &Value) -> Vec<Error> {
-    let path = Path::new("spec");
-    let mut errors = Vec::from_iter(mirror_annotation_update(new, old));
-    if meta::list_at(new, &["spec", "containers"]).len() != meta::list_at(old, &["spec", "containers"]).len() {
-        errors.push(Error::forbidden(&path.child("containers"), "pod updates may not add or remove containers"));
-        return errors;
+/// Returns the valid volumes by name.
+fn volumes<'a>(spec: &Cursor<'a>) -> HashMap<&'a str, &'a Value> {
+    let mut valid = HashMap::new();
+    for volume in spec.each("volumes") {
+        let name = volume.text("name");
+        let is_duplicate = valid.contains_key(name);
+        if is_duplicate {
+            volume.at("name").duplicate(name);
+        }
+        if volume.passes(|volume| volume.validate_as("core.v1.Volume")) && !is_duplicate {
+            valid.insert(name, volume.value);
+        }
     }
-    let old_tolerations = meta::list_at(old, &["spec", "tolerations"]);
-    let new_tolerations = meta::list_at(new, &["spec", "tolerations"]);
-    if !old_tolerations.iter().all(|t| new_tolerations.contains(t)) {
-        errors.push(Error::forbidden(
-            &path.child("tolerations"),
-            "existing toleration can not be modified except its tolerationSeconds",
-        ));
-    }
-    let old_gates = meta::list_at(old, &["spec", "schedulingGates"]);
-    if meta::list_at(new, &["spec", "schedulingGates"]).iter().any(|gate| !old_gates.contains(gate)) {
-        errors.push(Error::forbidden(
-            &path.child("schedulingGates"),
-            "only deletion is allowed, but found new scheduling gate",
-        ));
-    }
-    let mut allowed = new["spec"].clone();
-    for key in ["activeDeadlineSeconds", "tolerations", "schedulingGates"] {
-        match meta::get(old, &["spec", key]) {
-            Some(value) => allowed[key] = value.clone(),
-            None => {
-                meta::remove(&mut allowed, &[key]);
+    valid
+}
+
+/// Containers run together and share the node's ports; init containers run one at a time.
+fn host_ports(spec: &Cursor<'_>) {
+    let mut taken = HashSet::new();
+    for (list, container) in
+        ["containers", "initContainers"].into_iter().flat_map(|l| spec.each(l).map(move |c| (l, c)))
+    {
+        if list == "initContainers" {
+            taken.clear();
+        }
+        for port in container.each("ports") {
+            let Some(number) = port.number("hostPort") else { continue };
+            let binding = format!("{}/{}/{number}", port.text("protocol"), port.text("hostIP"));
+            if !taken.insert(binding.clone()) {
+                port.at("hostPort").duplicate(binding);
+            }
+            if list == "containers" && spec.is_true("hostNetwork") && port.number("containerPort") != Some(number) {
+                port.at("hostPort").invalid("must match `containerPort` when `hostNetwork` is true");
             }
         }
     }
-    if meta::i64_at(old, &["spec", "terminationGracePeriodSeconds"]).is_some_and(|n| n < 0) {
-        allowed["terminationGracePeriodSeconds"] = old["spec"]["terminationGracePeriodSeconds"].clone();
-    }
-    for list in ["containers", "initContainers"] {
-        let images = meta::list_at(old, &["spec", list]).iter().map(|c| c["image"].clone());
-        if let Some(containers) = allowed.get_mut(list).and_then(Value::as_array_mut) {
-            containers.iter_mut().zip(images).for_each(|(container, image)| container["image"] = image);
-        }
-    }
-    // While gated, a pod's node selector and affinity may be narrowed (KEP-3838).
-    if !old_gates.is_empty() {
-        for key in ["nodeSelector", "affinity"] {
-            match meta::get(old, &["spec", key]) {
-                Some(value) => allowed[key] = value.clone(),
-                None => {
-                    meta::remove(&mut allowed, &[key]);
-                }
-            }
-        }
-    }
-    if allowed != old["spec"] {
-        errors.push(Error::forbidden(&path, UPDATE_RULE));
-    }
-    errors
 }
 
-/// A status update may not unset or change the nominated node into nonsense; the spec was kept already.
-pub fn pod_status_update(new: &Value, old: &Value) -> Vec<Error> {
-    let mut errors = Vec::from_iter(mirror_annotation_update(new, old));
-    let nominated = meta::str_at(new, &["status", "nominatedNodeName"]);
-    if !nominated.is_empty() {
-        errors.extend(problems(
-            &Path::new("status.nominatedNodeName"),
-            nominated,
-            name_rules::dns_subdomain(nominated),
+fn dns_policy(spec: &Cursor<'_>) {
+    if spec.text("dnsPolicy") != "None" {
+        return;
+    }
+    if !spec.has("dnsConfig") {
+        spec.at("dnsConfig").required("must provide `dnsConfig` when `dnsPolicy` is None");
+    } else if !spec.has("dnsConfig.nameservers") {
+        spec.at("dnsConfig.nameservers").required("must provide at least one DNS nameserver when `dnsPolicy` is None");
+    }
+}
+
+fn dns_config(config: &Cursor<'_>) {
+    if config.list("nameservers").len() > NAMESERVERS_MAX {
+        config.at("nameservers").invalid(format!("must not have more than {NAMESERVERS_MAX} nameservers"));
+    }
+    let searches = config.texts("searches");
+    if searches.len() > SEARCHES_MAX {
+        config.at("searches").invalid(format!("must not have more than {SEARCHES_MAX} search paths"));
+    }
+    if searches.join(" ").len() > SEARCHES_BYTES_MAX {
+        config.at("searches").invalid(format!(
+            "must not have more than {SEARCHES_BYTES_MAX} characters (including spaces) in the search list"
         ));
     }
-    errors
 }
 
-/// The node authorizer trusts the references of a pod that is no mirror pod, so a pod stays what it was created as.
-fn mirror_annotation_update(new: &Value, old: &Value) -> Option<Error> {
-    const MIRROR: &str = "kubernetes.io/config.mirror";
-    let why = match (meta::annotation(old, MIRROR), meta::annotation(new, MIRROR)) {
-        (before, after) if before == after => return None,
-        (None, _) => "may not add mirror pod annotation",
-        _ => "may not remove or update mirror pod annotation",
-    };
-    Some(Error::forbidden(&Path::new("metadata.annotations").key(MIRROR), why))
+/// A search domain may have underscores, and may be `.` (KEP-4427).
+fn dns_search(search: &Cursor<'_>) {
+    if search.str() == "." {
+        return;
+    }
+    let domain = search.str().strip_suffix('.').unwrap_or(search.str());
+    if domain.len() > name_rules::DNS_SUBDOMAIN_BYTES_MAX {
+        search.invalid_as(domain, "must be no more than 253 characters");
+    }
+    if !domain.split('.').all(|label| security::is_word(label.strip_prefix('_').unwrap_or(label))) {
+        search.invalid_as(
+            domain,
+            "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and \
+             must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
+             '_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*')",
+        );
+    }
 }
 
-/// A pod template at `path`; only `restartPolicies` fit the owner.
-pub(super) fn template(template: &Value, path: &Path, restart_policies: &[&str]) -> Vec<Error> {
-    let mut errors = Vec::new();
-    // A template has labels and annotations, but neither name nor namespace to be validated.
-    let named = json!({"metadata": {"name": "a", "labels": template["metadata"]["labels"], "annotations": template["metadata"]["annotations"]}});
-    errors.extend(validate_metadata(&named, false, |_| Vec::new()).into_iter().map(|mut error| {
-        error.field = path.child(error.field.as_str());
-        error
-    }));
-    errors.extend(pod_spec(&template["spec"], &path.child("spec")));
-    let policy = meta::str_at(template, &["spec", "restartPolicy"]);
-    if RESTART_POLICIES.contains(&policy) && !restart_policies.contains(&policy) {
-        errors.push(Error::not_supported(&path.child("spec").child("restartPolicy"), policy, restart_policies));
+/// Stricter than upstream: a line break in an option would add a line to `resolv.conf`.
+fn dns_option(option: &Cursor<'_>) {
+    if option.text("name").is_empty() {
+        option.required("must not be empty");
     }
-    errors
+    for field in ["name", "value"].into_iter().filter(|field| option.text(field).contains(char::is_control)) {
+        option.at(field).invalid("must not contain control characters");
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn base() -> Value {
-        let mut pod =
-            json!({"metadata": {"name": "p", "namespace": "n"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-        crate::defaults::pod(&mut pod);
-        pod
+fn hostname_override(spec: &Cursor<'_>) {
+    let Some(name) = spec.get("hostnameOverride") else { return };
+    for field in ["setHostnameAsFQDN", "hostNetwork"].into_iter().filter(|field| spec.is_true(field)) {
+        name.forbidden(format!("may not be specified when {field} is true"));
     }
-
-    fn check(change: impl FnOnce(&mut Value), expected: &[&str]) {
-        let mut object = base();
-        change(&mut object);
-        let fields: Vec<String> = pod(&object).iter().map(|e| e.field.as_str().to_owned()).collect();
-        assert_eq!(fields, expected, "{object}");
+    if name.str().len() > HOSTNAME_BYTES_MAX {
+        name.too_long(HOSTNAME_BYTES_MAX);
     }
+}
 
-    #[test]
-    fn pods_are_refused_where_upstream_refuses_them() {
-        check(|_| {}, &[]);
-        check(|p| p["spec"]["containers"] = json!([]), &["spec.containers"]);
-        check(|p| p["spec"]["containers"][0]["name"] = json!("A"), &["spec.containers[0].name"]);
-        check(|p| p["spec"]["containers"][0]["image"] = json!(""), &["spec.containers[0].image"]);
-        check(|p| p["spec"]["restartPolicy"] = json!("Sometimes"), &["spec.restartPolicy"]);
-        check(
-            |p| p["spec"]["containers"][0]["ports"] = json!([{"containerPort": 70000}]),
-            &["spec.containers[0].ports[0].containerPort"],
-        );
-        check(
-            |p| p["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]),
-            &["spec.containers[0].volumeMounts[0].name"],
-        );
-        check(
-            |p| p["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}, "secret": {"secretName": "s"}}]),
-            &["spec.volumes[0].secret"],
-        );
-        check(|p| p["spec"]["containers"][0]["livenessProbe"] = json!({}), &["spec.containers[0].livenessProbe"]);
-        check(
-            |p| p["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "1"}, "requests": {"cpu": "2"}}),
-            &["spec.containers[0].resources.requests"],
-        );
-        check(|p| p["spec"]["containers"][0]["env"] = json!([{"name": "A=B"}]), &["spec.containers[0].env[0].name"]);
+fn pod_os(os: &Cursor<'_>) {
+    if !os.text("name").is_empty() {
+        os.with(&os.value["name"], os.path.clone()).one_of(&["linux", "windows"]);
     }
+}
 
-    #[test]
-    fn only_a_few_fields_of_a_pod_change() {
-        let old = base();
-        let mut image = old.clone();
-        image["spec"]["containers"][0]["image"] = json!("other");
-        image["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-        assert!(pod_update(&image, &old).is_empty());
-        let mut command = old.clone();
-        command["spec"]["containers"][0]["command"] = json!(["x"]);
-        assert_eq!(pod_update(&command, &old).len(), 1);
+fn pod_resource_claim(claim: &Cursor<'_>) {
+    match (claim.has("resourceClaimName"), claim.has("resourceClaimTemplateName")) {
+        (true, true) => {
+            claim.invalid("at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified");
+        }
+        (false, false) => claim.invalid("must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"),
+        _ => {}
     }
+}
+
+fn preemption_policy(policy: &Cursor<'_>) {
+    policy.require(|policy| policy.one_of(&["PreemptLowerPriority", "Never"]));
 }

@@ -1,131 +1,266 @@
-//! Volumes and their classes (kubernetes `pkg/apis/core/validation` and `pkg/apis/storage/validation`).
+//! Persistent volumes, their claims and their classes (kubernetes `pkg/apis/{core,storage}/validation`).
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
-use xebec_api::field::{Error, Path};
+use xebec_api::schema::built_in_schema;
 use xebec_api::{meta, name_rules};
 
-use super::{one_of, problems, require};
+use super::cursor::{Cursor, list, lookup, quantity, text};
+use super::{formats, resources};
 
-/// Fields of a PersistentVolume's spec that are no source of the volume.
-const NOT_SOURCES: [&str; 9] = [
-    "accessModes",
-    "capacity",
-    "claimRef",
-    "mountOptions",
-    "nodeAffinity",
-    "persistentVolumeReclaimPolicy",
-    "storageClassName",
-    "volumeAttributesClassName",
-    "volumeMode",
-];
-const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+checks!(
+    claim_spec,
+    claim_update,
+    claim_status,
+    persistent_volume,
+    persistent_volume_update,
+    storage_class,
+    storage_class_update,
+    attributes_class,
+    attributes_class_update,
+    csi_driver_update,
+    csi_node_update,
+    topology_keys,
+    node_id,
+    attachment_source,
+);
 
-/// A PersistentVolume has a size, a way to be used, and exactly one source.
-pub fn persistent_volume(object: &Value) -> Vec<Error> {
-    let (spec, path) = (&object["spec"], Path::new("spec"));
-    let mut errors = Vec::new();
-    let modes = meta::list_at(spec, &["accessModes"]);
-    if modes.is_empty() {
-        errors.push(Error::required(&path.child("accessModes"), ""));
+const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+const PARAMETERS_MAX: usize = 512;
+const PARAMETERS_BYTES_MAX: usize = 256 * 1024;
+const NODE_ID_BYTES_MAX: usize = 256;
+
+fn access_modes(spec: &Cursor<'_>) {
+    let modes = spec.texts("accessModes");
+    let is_shared = |mode: &&str| matches!(*mode, "ReadOnlyMany" | "ReadWriteMany" | "ReadWriteOnce");
+    if modes.contains(&"ReadWriteOncePod") && modes.iter().any(is_shared) {
+        spec.at("accessModes").forbidden("may not use ReadWriteOncePod with other access modes");
     }
-    let unknown = modes.iter().filter(|mode| !mode.as_str().is_some_and(|mode| ACCESS_MODES.contains(&mode)));
-    errors.extend(unknown.map(|mode| Error::not_supported(&path.child("accessModes"), mode.clone(), &ACCESS_MODES)));
-    match spec.get("capacity").and_then(Value::as_object).filter(|capacity| !capacity.is_empty()) {
-        None => errors.push(Error::required(&path.child("capacity"), "")),
-        Some(capacity) if capacity.len() > 1 || !capacity.contains_key("storage") => {
-            errors.push(Error::not_supported(&path.child("capacity"), Value::Object(capacity.clone()), &["storage"]));
+}
+
+fn claim_spec(spec: &Cursor<'_>) {
+    access_modes(spec);
+    let storage = spec.aliased("resources.requests.storage", "resources[storage]");
+    if storage.value.is_null() {
+        storage.required("");
+    } else if resources::sign(storage.value) <= 0 {
+        storage.invalid("must be greater than zero");
+    }
+    for source in ["dataSource", "dataSourceRef"].into_iter().filter_map(|name| spec.get(name)) {
+        ["name", "kind"].into_iter().for_each(|field| source.at(field).require(|_| {}));
+        if source.text("apiGroup").is_empty() && source.text("kind") != "PersistentVolumeClaim" {
+            source.invalid_as(
+                source.text("kind"),
+                "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
+            );
         }
-        Some(_) => {}
+        formats::optional_subdomain(&source.at("apiGroup"));
+        source.get("namespace").filter(|namespace| !namespace.str().is_empty()).iter().for_each(formats::dns_label);
     }
-    errors.extend(one_of(spec, "persistentVolumeReclaimPolicy", &["Delete", "Recycle", "Retain"], &path));
-    errors.extend(one_of(spec, "volumeMode", &["Block", "Filesystem"], &path));
-    let mut sources = spec
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(key, value)| !value.is_null() && !NOT_SOURCES.contains(&key.as_str()));
-    if sources.next().is_none() {
-        errors.push(Error::required(&path, "must specify a volume type"));
+    let (Some(source), Some(reference)) = (spec.get("dataSource"), spec.get("dataSourceRef")) else { return };
+    if !reference.text("namespace").is_empty() {
+        spec.invalid_as(serde_json::json!({}), "may not be specified when dataSourceRef.namespace is specified");
+    } else if ["apiGroup", "kind", "name"].iter().any(|field| source.value[field] != reference.value[field]) {
+        spec.invalid_as(serde_json::json!({}), "must match dataSourceRef");
     }
-    errors
-        .extend(sources.map(|(key, _)| Error::forbidden(&path.child(key), "may not specify more than 1 volume type")));
-    errors
 }
 
-/// A StorageClass.
-pub fn storage_class(object: &Value) -> Vec<Error> {
-    let root = Path::root();
-    let mut errors = require(object, &["provisioner"], &root);
-    errors.extend(one_of(object, "reclaimPolicy", &["Delete", "Retain"], &root));
-    errors.extend(one_of(object, "volumeBindingMode", &["Immediate", "WaitForFirstConsumer"], &root));
-    errors
+/// A claim gets bound, gets a class if it has none, and grows once it is bound.
+fn claim_update(claim: &Cursor<'_>) {
+    let (old, annotated) = (claim.old, meta::annotation(claim.old, CLASS_ANNOTATION));
+    let class = lookup(claim.value, "spec.storageClassName").as_str();
+    let gets_class = lookup(old, "spec.storageClassName").is_null() && annotated.is_none_or(|name| class == Some(name));
+    let now_annotated = meta::annotation(claim.value, CLASS_ANNOTATION);
+    if now_annotated != annotated && !(gets_class && now_annotated.is_none()) {
+        let annotation = claim.at("metadata.annotations").at(CLASS_ANNOTATION);
+        annotation.invalid_as(now_annotated.unwrap_or(""), "field is immutable");
+    }
+    let is_bound = claim.text("status.phase") == "Bound";
+    let fixed = |claim: &Value| {
+        let mut spec = claim["spec"].clone();
+        for (is_mutable, path) in [
+            (text(old, "spec.volumeName").is_empty(), &["volumeName"][..]),
+            (gets_class, &["storageClassName"]),
+            (is_bound, &["resources", "requests", "storage"]),
+            (is_bound, &["volumeAttributesClassName"]),
+        ] {
+            if is_mutable {
+                meta::remove(&mut spec, path);
+            }
+        }
+        spec
+    };
+    if fixed(claim.value) != fixed(old) {
+        let why =
+            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+        claim.at("spec").forbidden(why);
+    }
+    let size = |claim: &Value, path: &str| quantity(lookup(claim, path)).unwrap_or_default();
+    let (request, capacity) = ("spec.resources.requests.storage", size(old, "status.capacity.storage"));
+    if size(claim.value, request) < size(old, request) && size(claim.value, request) <= capacity {
+        claim.at(request).forbidden("field can not be less than status.capacity");
+    }
+    claim.immutable("spec.volumeMode", "volumeMode");
 }
 
-/// A VolumeAttachment.
-pub fn volume_attachment(object: &Value) -> Vec<Error> {
-    let (spec, path) = (&object["spec"], Path::new("spec"));
-    let mut errors = require(spec, &["attacher"], &path);
-    let source = path.child("source");
-    let has = |key: &str| spec["source"].get(key).is_some_and(|value| !value.is_null());
-    match (has("inlineVolumeSpec"), has("persistentVolumeName")) {
-        (false, false) => errors
-            .push(Error::required(&source, "must specify exactly one of inlineVolumeSpec and persistentVolumeName")),
-        (true, true) => errors
-            .push(Error::forbidden(&source, "must specify exactly one of inlineVolumeSpec and persistentVolumeName")),
-        _ => {}
+fn capacity(capacity: &Cursor<'_>) {
+    for (_, amount) in capacity.entries().filter(|(_, amount)| resources::sign(amount.value) < 0) {
+        let bytes = quantity(amount.value).unwrap_or_default().value();
+        amount.invalid_as(bytes, "must be a valid resource quantity");
     }
-    let node = meta::str_at(spec, &["nodeName"]);
-    errors.extend(problems(&path.child("nodeName"), node, name_rules::dns_subdomain(node)));
-    errors
 }
 
-/// A VolumeAttributesClass.
-pub fn volume_attributes_class(object: &Value) -> Vec<Error> {
-    let mut errors = require(object, &["driverName"], &Path::root());
-    if object.get("parameters").and_then(Value::as_object).is_none_or(serde_json::Map::is_empty) {
-        errors.push(Error::required(&Path::new("parameters"), "must contain at least one key/value pair"));
+fn claim_status(status: &Cursor<'_>) {
+    capacity(&status.at("capacity"));
+    for map in ["allocatedResources", "allocatedResourceStatuses"].into_iter().filter_map(|name| status.get(name)) {
+        for (name, _) in map.entries() {
+            if map.passes(|map| map.problems_of(name, name_rules::qualified_name)) && !name.contains('/') {
+                map.with(&name.into(), map.path.clone()).one_of(&["storage"]);
+            }
+        }
     }
-    errors
 }
 
-/// A CSIStorageCapacity.
-pub fn csi_storage_capacity(object: &Value) -> Vec<Error> {
-    require(object, &["storageClassName"], &Path::root())
+fn persistent_volume(volume: &Cursor<'_>) {
+    let (spec, size) = (volume.at("spec"), volume.at("spec.capacity"));
+    access_modes(&spec);
+    if size.value.is_null() {
+        size.required("");
+    }
+    if !size.has("storage") || size.entries().count() > 1 {
+        size.unsupported(&["storage"]);
+    }
+    capacity(&size);
+    size.entries().filter(|(_, amount)| resources::sign(amount.value) <= 0).for_each(|(_, amount)| {
+        amount.invalid("must be greater than zero");
+    });
+    if spec.has("local") && !spec.has("nodeAffinity") {
+        spec.at("nodeAffinity").required("Local volume requires node affinity");
+    }
+    let is_root = spec.has("hostPath") && spec.text("hostPath.path").split('/').all(|part| matches!(part, "" | "."));
+    if is_root && spec.text("persistentVolumeReclaimPolicy") == "Recycle" {
+        spec.at("persistentVolumeReclaimPolicy").forbidden("may not be 'recycle' for a hostPath mount of '/'");
+    }
+    let Some(class) = spec.get("volumeAttributesClassName") else { return };
+    if class.str().is_empty() {
+        class.required("an empty string is disallowed");
+    }
+    formats::optional_subdomain(&class);
+    if !spec.has("csi") {
+        spec.at("csi").required("has to be specified when using volumeAttributesClassName");
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn fields(errors: Vec<Error>) -> Vec<String> {
-        errors.into_iter().map(|error| error.field.as_str().to_owned()).collect()
+fn persistent_volume_update(volume: &Cursor<'_>) {
+    let mut old = volume.old["spec"].clone();
+    // A Secret for expansion may be added later.
+    for secret in ["controllerExpandSecretRef", "nodeExpandSecretRef"] {
+        let added = &volume.value["spec"]["csi"][secret];
+        if old["csi"].is_object() && old["csi"][secret].is_null() && !added.is_null() {
+            old["csi"][secret] = added.clone();
+        }
     }
-
-    #[test]
-    fn volumes_have_one_source_and_a_size() {
-        let check =
-            |spec: Value, expected: &[&str]| assert_eq!(fields(persistent_volume(&json!({"spec": spec}))), expected);
-        check(json!({}), &["spec.accessModes", "spec.capacity", "spec"]);
-        let good = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/a"},
-            "claimRef": {"name": "c"}});
-        check(good.clone(), &[]);
-        let mut two = good.clone();
-        two["nfs"] = json!({"server": "s", "path": "/"});
-        check(two, &["spec.nfs"]);
-        let mut odd = good;
-        odd["capacity"] = json!({"cpu": "1"});
-        odd["accessModes"] = json!(["Sometimes"]);
-        check(odd, &["spec.accessModes", "spec.capacity"]);
+    let sources = built_in_schema().by_name("core.v1.PersistentVolumeSource").into_iter().flat_map(|ty| &ty.fields);
+    if sources.into_iter().any(|source| volume.value["spec"][source.name] != old[source.name]) {
+        volume.at("spec.persistentvolumesource").forbidden("spec.persistentvolumesource is immutable after creation");
     }
+    volume.immutable("spec.volumeMode", "volumeMode");
+    if !old["nodeAffinity"].is_null() && volume.changed("spec.nodeAffinity") {
+        let why = "field is immutable, except for updating from beta label to GA";
+        volume.aliased("spec.nodeAffinity", "nodeAffinity").invalid(why);
+    }
+    if !old["volumeAttributesClassName"].is_null() && !volume.has("spec.volumeAttributesClassName") {
+        volume.at("spec.volumeAttributesClassName").forbidden("update from non-nil value to nil is forbidden");
+    }
+}
 
-    #[test]
-    fn classes_and_attachments_are_checked() {
-        assert_eq!(fields(storage_class(&json!({"reclaimPolicy": "Keep"}))), ["provisioner", "reclaimPolicy"]);
-        assert_eq!(fields(volume_attributes_class(&json!({}))), ["driverName", "parameters"]);
-        assert_eq!(fields(csi_storage_capacity(&json!({}))), ["storageClassName"]);
-        let attachment = json!({"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}});
-        assert!(volume_attachment(&attachment).is_empty());
-        assert_eq!(fields(volume_attachment(&json!({"spec": {"attacher": "a", "nodeName": "n"}}))), ["spec.source"]);
+fn attributes_class(class: &Cursor<'_>) {
+    let parameters = class.at("parameters");
+    let bytes: usize = parameters.entries().map(|(key, value)| key.len() + value.str().len()).sum();
+    if parameters.entries().count() > PARAMETERS_MAX {
+        parameters.too_long(PARAMETERS_MAX);
+    } else if bytes > PARAMETERS_BYTES_MAX {
+        parameters.too_long(PARAMETERS_BYTES_MAX);
+    }
+    if !parameters.value[""].is_null() {
+        parameters.invalid_as("", "field can not be empty.");
+    }
+}
+
+fn storage_class(class: &Cursor<'_>) {
+    attributes_class(class);
+    let mut seen = HashSet::new();
+    for term in class.each("allowedTopologies") {
+        let requirements = term.each("matchLabelExpressions");
+        let meaning: BTreeMap<_, BTreeSet<_>> =
+            requirements.map(|one| (one.text("key"), one.texts("values").into_iter().collect())).collect();
+        if meaning.is_empty() || !seen.insert(meaning) {
+            term.at("matchLabelExpressions").duplicate("");
+        }
+    }
+}
+
+fn forbid_updates(object: &Cursor<'_>, fields: &[&str]) {
+    for field in fields.iter().filter(|field| object.changed(field)) {
+        object.at(field).forbidden(format!("updates to {field} are forbidden."));
+    }
+}
+
+fn storage_class_update(class: &Cursor<'_>) {
+    forbid_updates(class, &["parameters", "provisioner", "reclaimPolicy"]);
+}
+
+fn attributes_class_update(class: &Cursor<'_>) {
+    forbid_updates(class, &["driverName", "parameters"]);
+}
+
+fn csi_driver_update(driver: &Cursor<'_>) {
+    driver.immutable("spec.attachRequired", "spec.attachedRequired");
+}
+
+/// A registered driver keeps its identity; only the number of volumes that it can attach changes.
+fn csi_node_update(node: &Cursor<'_>) {
+    let before: HashMap<_, _> = list(node.old, "spec.drivers").iter().map(|one| (text(one, "name"), one)).collect();
+    for driver in node.list("spec.drivers") {
+        let differs = |before: &&Value| ["nodeID", "topologyKeys"].iter().any(|field| before[field] != driver[field]);
+        if before.get(text(driver, "name")).is_some_and(differs) {
+            node.at("spec.drivers").invalid_as(driver.clone(), "field is immutable");
+        }
+    }
+}
+
+fn topology_keys(driver: &Cursor<'_>) {
+    let mut seen = HashSet::new();
+    for key in driver.texts("topologyKeys") {
+        if key.is_empty() {
+            driver.required("");
+        }
+        if !seen.insert(key) {
+            driver.duplicate(key);
+        }
+        driver.problems_of(key, name_rules::qualified_name);
+    }
+}
+
+fn node_id(id: &Cursor<'_>) {
+    if id.str().len() > NODE_ID_BYTES_MAX {
+        id.invalid(format!("must be {NODE_ID_BYTES_MAX} characters or less"));
+    }
+}
+
+fn attachment_source(source: &Cursor<'_>) {
+    const ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
+    match (source.get("inlineVolumeSpec"), source.get("persistentVolumeName")) {
+        (None, None) => source.required(ONE),
+        (Some(_), Some(_)) => source.forbidden(ONE),
+        (None, Some(name)) if name.str().is_empty() => name.required("must specify non empty persistentVolumeName"),
+        (None, Some(_)) => {}
+        (Some(spec), None) => {
+            spec.validate_as("core.v1.PersistentVolumeSpec");
+            if !spec.has("csi") {
+                spec.at("csi").required("has to be specified in the context of inline volumes");
+            }
+        }
     }
 }

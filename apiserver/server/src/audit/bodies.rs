@@ -64,6 +64,10 @@ impl BodyCopy {
             flate2::read::GzDecoder::new(&bytes[..]).take(RECORDED_BYTES_MAX as u64).read_to_end(&mut plain).ok()?;
             bytes = plain;
         }
-        if self.is_yaml { crate::handlers::yaml::read(&bytes).ok() } else { codec::decode_any(&bytes).ok() }
+        if self.is_yaml {
+            xebec_yaml::read(&bytes).ok().map(|document| document.value)
+        } else {
+            codec::decode_any(&bytes).ok()
+        }
     }
 }

@@ -67,9 +67,9 @@ impl Payload {
                 return Err(Status::unsupported_media_type(&["application/json", "application/yaml"]));
             }
             MediaType::Yaml => {
-                let value = yaml::read(&self.bytes)
+                let (value, duplicates) = yaml::read(&self.bytes)
                     .map_err(|error| Status::bad_request(format!("error converting YAML to JSON: {error}")))?;
-                found.extend(yaml::complaint(&self.bytes).filter(|_| validation != FieldValidation::Ignore));
+                found.extend(duplicates);
                 value
             }
             MediaType::Json => {
@@ -108,12 +108,10 @@ impl Payload {
         let mut found = Vec::new();
         let Decoded { mut value, strict } = match media {
             MediaType::Yaml => {
-                let value = yaml::read(&self.bytes)
+                let (value, duplicates) = yaml::read(&self.bytes)
                     .map_err(|error| Status::bad_request(format!("error converting YAML to JSON: {error}")))?;
                 expect_kind(gvk, meta::api_version(&value), meta::kind(&value))?;
-                if validation != FieldValidation::Ignore {
-                    found.extend(yaml::complaint(&self.bytes));
-                }
+                found.extend(duplicates);
                 codec::decode_value(gvk, &value).map_err(bad)?
             }
             _ => {

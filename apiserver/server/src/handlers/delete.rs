@@ -14,15 +14,7 @@ use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions,
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = options(request, payload)?;
     match delete_object(request, &request.info.name, &options).await? {
-        Deleted::Marked(object) => {
-            // Pods and others that linger are answered with themselves; 202 says that it is not done.
-            let waits_for_others = !meta::finalizers(&object).is_empty();
-            let code =
-                if waits_for_others && request.info.resource != "pods" { StatusCode::ACCEPTED } else { StatusCode::OK };
-            let code =
-                if code == StatusCode::ACCEPTED && options.propagation.is_none() { StatusCode::OK } else { code };
-            respond::object(request, code, &object)
-        }
+        Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),
         Deleted::Gone(object) if returns_object(request) => respond::object(request, StatusCode::OK, &object),
         Deleted::Gone(object) => {
             let status = Status::deleted(&request.served.descriptor.resource, meta::name(&object), meta::uid(&object));

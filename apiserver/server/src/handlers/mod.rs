@@ -17,7 +17,7 @@ mod tables;
 mod token_request;
 mod update;
 mod watch;
-pub mod yaml;
+mod yaml;
 
 pub use tables::include_object;
 
@@ -239,6 +239,8 @@ pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>)
         return connect::serve(&request, http_request).await;
     }
     let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
+    let (group, resource) = (&request.info.api_group, &request.info.resource);
+    request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
     if reads {
         read(&request).await

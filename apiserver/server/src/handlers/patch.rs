@@ -2,13 +2,13 @@
 
 use super::body::{Payload, strict_warnings};
 use super::patch_body::PatchBody;
-use super::update::{of_subresource, writer};
+use super::update::{of_subresource, track, writer};
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
 use crate::storage::{ObjectUpdater, update_object};
 use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
-use xebec_apiserver_core::patch::apply::{apply, track_update};
+use xebec_apiserver_core::patch::apply::apply;
 use xebec_apiserver_core::patch::{PatchError, PatchType, json_patch, merge_patch, strategic_merge_patch};
 use xebec_apiserver_core::request::WriteOptions;
 
@@ -29,6 +29,15 @@ struct Patch<'a> {
 }
 
 impl Patch<'_> {
+    /// The result of a server-side apply, decoded like a body.
+    fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
+        let (request, descriptor) = (self.request, &self.request.served.descriptor);
+        let merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
+        let mut new = descriptor.decode(&merged).map_err(Status::bad_request)?.value;
+        meta::set_gvk(&mut new, &descriptor.gvk);
+        Ok(new)
+    }
+
     /// The patched object, decoded like a body.
     fn patched(&mut self, stored: &Value) -> Result<Value, Status> {
         let descriptor = &self.request.served.descriptor;
@@ -40,15 +49,11 @@ impl Patch<'_> {
             PatchType::Strategic => strategic_merge_patch(gvk, stored, document),
             PatchType::Apply => {
                 let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
-                let applied = apply(
-                    descriptor,
-                    Some(stored),
-                    &stated,
-                    writer(self.request),
-                    self.options.force,
-                    &self.request.ctx,
-                )?;
-                return of_subresource(self.request, stored, applied);
+                return of_subresource(
+                    self.request,
+                    stored,
+                    self.applied(Some(&descriptor.defaulted(stored)), &stated)?,
+                );
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
@@ -61,8 +66,12 @@ impl Patch<'_> {
             .warn_all(strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?);
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
+        // Decoding drops an empty list, which here asks to clear the managed fields.
+        if patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
+            meta::set(&mut new, &["metadata", "managedFields"], Value::Array(Vec::new()));
+        }
         let mut new = of_subresource(self.request, stored, new)?;
-        track_update(descriptor, &mut new, Some(stored), writer(self.request), &self.request.ctx);
+        track(self.request, &mut new, Some(stored));
         Ok(new)
     }
 }
@@ -84,7 +93,7 @@ impl ObjectUpdater for Patch<'_> {
         }
         let descriptor = &self.request.served.descriptor;
         let stated = descriptor.confine_configuration("", &self.body.value);
-        let mut new = apply(descriptor, None, &stated, writer(self.request), self.options.force, &self.request.ctx)?;
+        let mut new = self.applied(None, &stated)?;
         meta::set_name(&mut new, &self.request.info.name);
         Ok(Some(new))
     }

@@ -6,6 +6,7 @@ use serde_json::Value;
 use xebec_api::codec::{Decoded, StrictError};
 use xebec_api::{GroupVersionKind, Status, codec, meta};
 use xebec_apiserver_core::patch::PatchType;
+use xebec_apiserver_core::patch::apply::schema_errors;
 use xebec_apiserver_core::request::{FieldValidation, OptionsError, WriteOptions};
 
 /// The members of a JSON Patch operation.
@@ -80,7 +81,7 @@ fn applied(
         let why = "is required for apply patch";
         return Err(OptionsError::required("PatchOptions", "fieldManager", why).to_status());
     }
-    let value =
+    let (value, duplicates) =
         yaml::read(&payload.bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
     let descriptor = &request.served.descriptor;
     let decoded = if *gvk == descriptor.gvk {
@@ -91,11 +92,8 @@ fn applied(
     };
     let decoded = decoded.map_err(Status::bad_request)?;
     check_applied(request, gvk, &value)?;
-    declared(request, gvk, &decoded.strict)?;
-    let complaint = Some(options.field_validation)
-        .filter(|validation| *validation != FieldValidation::Ignore)
-        .and_then(|_| yaml::complaint(&payload.bytes));
-    let warnings = match complaint {
+    declared(gvk, &value, &decoded.strict)?;
+    let warnings = match duplicates.filter(|_| options.field_validation != FieldValidation::Ignore) {
         Some(complaint) if options.field_validation == FieldValidation::Strict => {
             let message = format!("error strict decoding YAML: error converting YAML to JSON: {complaint}");
             return Err(Status::bad_request(message));
@@ -105,9 +103,8 @@ fn applied(
     Ok(PatchBody { kind: PatchType::Apply, value, strict: Vec::new(), warnings })
 }
 
-/// Who applies owns every field he states, so that an unknown one is refused whatever `fieldValidation` says
-/// (apimachinery `managedfields/internal/structuredmerge.go`; its errors have neither a code nor a reason of their own).
-fn declared(request: &ResourceRequest, gvk: &GroupVersionKind, strict: &[StrictError]) -> Result<(), Status> {
+/// An applier owns every field that it states, so an unknown one is rejected whatever `fieldValidation` says.
+fn declared(gvk: &GroupVersionKind, config: &Value, strict: &[StrictError]) -> Result<(), Status> {
     let unknown: Vec<String> = strict
         .iter()
         .map(|error| match error {
@@ -115,20 +112,7 @@ fn declared(request: &ResourceRequest, gvk: &GroupVersionKind, strict: &[StrictE
             StrictError::DuplicateField(path) => format!(".{path}: duplicate entries for key"),
         })
         .collect();
-    let list = match unknown.as_slice() {
-        [] => return Ok(()),
-        [one] => one.clone(),
-        many => format!("errors:\n  {}", many.join("\n  ")),
-    };
-    let info = &request.info;
-    let message = format!(
-        "failed to create typed patch object ({}/{}; {}, Kind={}): {list}",
-        info.namespace,
-        info.name,
-        gvk.api_version(),
-        gvk.kind
-    );
-    Err(Status::failure(500, "", message))
+    schema_errors(gvk, config, &unknown)
 }
 
 fn check_applied(request: &ResourceRequest, gvk: &GroupVersionKind, body: &Value) -> Result<(), Status> {

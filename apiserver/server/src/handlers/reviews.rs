@@ -13,6 +13,10 @@ use xebec_apiserver_core::authz::{Verdict, read_review, validate_review};
 pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("CreateOptions")?;
     let (mut review, warnings) = payload.object(request, options.field_validation)?;
+    if request.served.descriptor.namespaced {
+        request.served.descriptor.check_namespace(&mut review, &request.info.namespace)?;
+    }
+    request.served.descriptor.invalid_unless_empty(&Value::Null, &xebec_apiserver_core::validate::object(&review))?;
     match request.served.descriptor.gvk.kind.as_str() {
         "TokenReview" => token_review(request, &mut review).await?,
         "SelfSubjectReview" => review["status"] = json!({"userInfo": request.ctx.user.to_user_info()}),

@@ -8,6 +8,7 @@ use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
 use xebec_apiserver_core::subresource;
+use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
 /// POST of an object.
 pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
@@ -17,7 +18,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let options = request.write_options("CreateOptions")?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
-    track_update(&request.served.descriptor, &mut object, None, writer(request), &request.ctx);
+    track(request, &mut object, None);
     let written = create_object(request, object, &options).await?;
     respond::written(request, &written)
 }
@@ -46,6 +47,20 @@ pub fn writer(request: &ResourceRequest) -> Writer<'_> {
     Writer { manager: &request.ctx.field_manager, subresource: &request.info.subresource }
 }
 
+/// Records the ownership of what a POST, PUT or PATCH changes. The writer also owns the defaults that it causes.
+pub fn track(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>) {
+    let descriptor = &request.served.descriptor;
+    if let Some(warning) = remove_duplicate_owners(new) {
+        request.recorder.warn(warning);
+    }
+    if !request.info.subresource.is_empty() {
+        return track_update(descriptor, new, stored, writer(request), &request.ctx);
+    }
+    descriptor.default(new);
+    let stored = stored.map(|stored| descriptor.defaulted(stored));
+    track_update(descriptor, new, stored.as_ref(), writer(request), &request.ctx);
+}
+
 struct Replace<'a> {
     request: &'a ResourceRequest,
     object: Value,
@@ -54,7 +69,7 @@ struct Replace<'a> {
 impl ObjectUpdater for Replace<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let mut new = of_subresource(self.request, stored, self.object.clone())?;
-        track_update(&self.request.served.descriptor, &mut new, Some(stored), writer(self.request), &self.request.ctx);
+        track(self.request, &mut new, Some(stored));
         Ok(new)
     }
 
@@ -67,7 +82,7 @@ impl ObjectUpdater for Replace<'_> {
             return Ok(None);
         }
         let mut new = self.object.clone();
-        track_update(&self.request.served.descriptor, &mut new, None, writer(self.request), &self.request.ctx);
+        track(self.request, &mut new, None);
         Ok(Some(new))
     }
 

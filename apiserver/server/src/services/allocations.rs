@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::service::{
-    PortError, Refusal, Want, assign, held_addresses, held_ports, ip_address, is_settled, keep_allocated, pick, want,
+    PortError, Refusal, Want, assign, family_error, held_addresses, held_ports, ip_address, is_settled, keep_allocated,
+    pick, want,
 };
 
 /// An address that the write takes.
@@ -82,6 +83,13 @@ impl Allocations {
     async fn between(request: &ResourceRequest, new: &mut Value, old: Option<&Value>) -> Result<Self, Status> {
         if !is_service(request) {
             return Ok(Self::default());
+        }
+        let range = &request.app.settings.service_range;
+        // An update may keep the families that an earlier release accepted.
+        if let Some(error) =
+            family_error(new, range).filter(|_| old.is_none_or(|old| family_error(old, range).is_none()))
+        {
+            request.served.descriptor.invalid_unless_empty(new, &[error])?;
         }
         let explicit = held_addresses(new);
         check_range(request, new, &explicit)?;

@@ -8,7 +8,7 @@ use crate::handlers::ResourceRequest;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
 use serde_json::Value;
-use xebec_api::{GroupKind, Status, field, meta};
+use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::limits;
 use xebec_apiserver_core::request::WriteOptions;
@@ -110,10 +110,6 @@ fn check_name(request: &ResourceRequest, object: &Value) -> Result<(), Status> {
         let message = format!("the name of the object ({name}) does not match the name on the URL ({in_url})");
         return Err(Status::bad_request(message));
     }
-    if name.is_empty() && meta::generate_name(object).is_empty() {
-        let error = field::Error::required(&field::Path::new("metadata.name"), "name or generateName is required");
-        let gvk = &request.served.descriptor.gvk;
-        return Err(Status::invalid(&GroupKind::new(&*gvk.group, &*gvk.kind), "", &[error]));
-    }
+
     Ok(())
 }

@@ -1,6 +1,9 @@
 //! Between the version of a kind that is served and the one that is stored, where they differ in more than their name.
 
+mod autoscaler_annotations;
+
 use serde_json::{Map, Value, json};
+use xebec_api::{GroupVersionKind, codec};
 
 /// What has to be done between the served and the stored form of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +17,7 @@ pub enum Conversion {
 }
 
 /// Fields of an Event: their names in the core group, and in events.k8s.io.
-const EVENT_FIELDS: [(&str, &str); 7] = [
+pub(crate) const EVENT_FIELDS: [(&str, &str); 7] = [
     ("involvedObject", "regarding"),
     ("message", "note"),
     ("reportingComponent", "reportingController"),
@@ -24,7 +27,7 @@ const EVENT_FIELDS: [(&str, &str); 7] = [
     ("count", "deprecatedCount"),
 ];
 
-/// Where autoscaling/v1 carries what it has no field for: the annotation, and the field of v2 (in v2's own form).
+/// Where autoscaling/v1 carries what it has no field for: the annotation, and the field of v2 .
 const AUTOSCALER_ANNOTATIONS: [(&str, &str); 4] = [
     ("autoscaling.alpha.kubernetes.io/metrics", "/spec/metrics"),
     ("autoscaling.alpha.kubernetes.io/behavior", "/spec/behavior"),
@@ -74,9 +77,10 @@ fn store_autoscaler(object: &mut Value) {
     for (annotation, path) in AUTOSCALER_ANNOTATIONS {
         let text = annotations(object).and_then(|map| map.remove(annotation));
         let value = text.as_ref().and_then(Value::as_str).and_then(|text| serde_json::from_str::<Value>(text).ok());
-        match (value, text) {
+        let value = value.map(|value| autoscaler_annotations::convert(split(path).1, value, true));
+        match (value.filter(|value| fits_autoscaler(path, value)), text) {
             (Some(value), _) => set(object, path, value),
-            // What is not ours to understand stays where it was.
+            // An annotation that cannot be read stays an annotation.
             (None, Some(text)) => {
                 if let Some(map) = annotations(object) {
                     map.insert(annotation.to_owned(), text);
@@ -97,6 +101,15 @@ fn store_autoscaler(object: &mut Value) {
     }
 }
 
+/// Whether a value has the type of the field of v2 at `path`.
+fn fits_autoscaler(path: &str, value: &Value) -> bool {
+    let mut autoscaler = json!({});
+    set(&mut autoscaler, path, value.clone());
+    !value.is_null()
+        && codec::decode_value(&GroupVersionKind::new("autoscaling", "v2", "HorizontalPodAutoscaler"), &autoscaler)
+            .is_ok()
+}
+
 fn serve_autoscaler(object: &mut Value) {
     let target = "/resource/target/averageUtilization";
     if let Some(percent) = take_cpu(object, "/spec/metrics", target) {
@@ -108,12 +121,12 @@ fn serve_autoscaler(object: &mut Value) {
     for (annotation, path) in AUTOSCALER_ANNOTATIONS {
         let (parent, field) = split(path);
         let Some(value) = take(object, parent, field) else { continue };
-        if value.as_array().is_some_and(Vec::is_empty) {
+        if value.is_null() || value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
         set(object, "/metadata/annotations", Value::Null);
         if let Some(map) = annotations(object) {
-            map.insert(annotation.to_owned(), Value::String(value.to_string()));
+            map.insert(annotation.to_owned(), autoscaler_annotations::convert(field, value, false).to_string().into());
         }
     }
 }
@@ -199,6 +212,19 @@ mod tests {
         assert!(object["spec"].get("metrics").is_none() && object["spec"].get("behavior").is_none(), "{object}");
         Conversion::AutoscalerV1.store(&mut object);
         assert_eq!(object, stored);
+    }
+
+    #[test]
+    fn annotations_have_upstreams_form() {
+        let annotated =
+            |metrics: &str| json!({"metadata": {"annotations": {"autoscaling.alpha.kubernetes.io/metrics": metrics}}});
+        let mut object = annotated(r#"[{"type":"Pods","pods":{"metricName":"m","targetAverageValue":"2"}}]"#);
+        Conversion::AutoscalerV1.store(&mut object);
+        let pods = json!({"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "2"}});
+        assert_eq!(object["spec"]["metrics"], json!([{"type": "Pods", "pods": pods}]));
+        let mut unreadable = annotated("7");
+        Conversion::AutoscalerV1.store(&mut unreadable);
+        assert_eq!(unreadable, annotated("7"));
     }
 
     #[test]

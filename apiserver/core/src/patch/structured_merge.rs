@@ -1,0 +1,129 @@
+//! Merging an applied configuration into an object, by the schema (structured-merge-diff's `typed` package).
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::{Map, Value};
+
+use super::fieldset::{FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_entry, walk_field};
+
+/// Errors reported for one configuration.
+const KEY_ERRORS_MAX: usize = 100;
+
+/// The list items of a configuration that no later apply could address: those without a key, or with another's.
+pub(super) fn key_errors(config: &Value, walk: Walk<'_>) -> Vec<String> {
+    let mut errors = Vec::new();
+    check_keys(config, walk, &mut String::new(), &mut errors);
+    errors
+}
+
+fn check_keys(value: &Value, walk: Walk<'_>, path: &mut String, errors: &mut Vec<String>) {
+    let (mut seen, length) = (HashSet::new(), path.len());
+    for (index, (element, child, below)) in children(value, walk).into_iter().enumerate() {
+        if errors.len() >= KEY_ERRORS_MAX {
+            return;
+        }
+        if let (Walk::Keyed(keys, _), "k:{}") = (walk, element.as_str()) {
+            let keys = match keys {
+                Keys::Typed(keys) => keys.join("\" \""),
+                Keys::Custom(keys) => keys.join("\" \""),
+            };
+            errors.push(format!(
+                "{path}: element {index}: associative list with keys has an element that omits all key fields \
+                 [\"{keys}\"] (and doesn't have default values for any key fields)"
+            ));
+        } else if value.is_array() && !seen.insert(element.clone()) {
+            errors.push(format!("{path}: duplicate entries for key {}", shown(&element)));
+        } else if !matches!(below, Walk::Leaf) {
+            path.push_str(&shown(&element));
+            check_keys(child, below, path, errors);
+            path.truncate(length);
+        }
+    }
+}
+
+fn walk_key<'s>(walk: Walk<'s>, key: &str, value: &Value) -> Walk<'s> {
+    match walk {
+        Walk::Struct(shape) => walk_field(shape, key, value),
+        Walk::FreeMap(shape) => walk_entry(shape, value),
+        _ => Walk::Leaf,
+    }
+}
+
+fn walk_item(walk: Walk<'_>) -> Walk<'_> {
+    if let Walk::Keyed(_, shape) = walk { Walk::Struct(shape) } else { Walk::Leaf }
+}
+
+/// The configuration laid over the live value: maps by key, keyed lists by item, everything else replaced.
+pub(super) fn merge(live: &Value, config: &Value, walk: Walk<'_>) -> Value {
+    match (walk, live, config) {
+        (Walk::Struct(_) | Walk::FreeMap(_), Value::Object(live), Value::Object(config)) => {
+            let unstated = live.iter().filter(|(key, _)| !config.contains_key(*key));
+            let mut merged: Map<String, Value> = unstated.map(|(key, value)| (key.clone(), value.clone())).collect();
+            for (key, value) in config {
+                let before = live.get(key).unwrap_or(&Value::Null);
+                let below = walk_key(walk, key, if value.is_null() { before } else { value });
+                merged.insert(key.clone(), merge(before, value, below));
+            }
+            Value::Object(merged)
+        }
+        (Walk::Set | Walk::Keyed(..), Value::Array(live), Value::Array(config)) => merge_items(live, config, walk),
+        // Null states no item of a map or list; `prune` removes those that the applier owned.
+        (Walk::Struct(_) | Walk::FreeMap(_) | Walk::Set | Walk::Keyed(..), _, Value::Null) => live.clone(),
+        _ => config.clone(),
+    }
+}
+
+/// Stated items follow the configuration's order; the others keep their place among them.
+fn merge_items(live: &[Value], config: &[Value], walk: Walk<'_>) -> Value {
+    let elements = |items: &[Value]| items.iter().map(|item| item_element(walk, item)).collect::<Vec<_>>();
+    let (live_elements, config_elements) = (elements(live), elements(config));
+    let stated: HashSet<&String> = config_elements.iter().collect();
+    let existing: HashMap<&String, &Value> = live_elements.iter().zip(live).rev().collect();
+    let mut shared = config_elements.iter().filter(|element| existing.contains_key(element)).peekable();
+    let mut pending = config_elements
+        .iter()
+        .zip(config)
+        .map(|(element, item)| (element, merge(existing.get(element).unwrap_or(&&Value::Null), item, walk_item(walk))));
+    let mut merged = Vec::with_capacity(live.len().max(config.len()));
+    for (element, item) in live_elements.iter().zip(live) {
+        if !stated.contains(element) {
+            merged.push(item.clone());
+        } else if shared.next_if_eq(&element).is_some() {
+            for (next, item) in pending.by_ref() {
+                merged.push(item);
+                if next == element {
+                    break;
+                }
+            }
+        }
+    }
+    merged.extend(pending.map(|(_, item)| item));
+    Value::Array(merged)
+}
+
+/// Removes what the applier stated `previous`ly, unless it is `kept` by a manager. A declared field counts as owned by
+/// whoever owns anything below it, so that a struct goes together with its defaults.
+pub(super) fn prune(value: &mut Value, previous: &FieldSet, kept: &FieldSet, walk: Walk<'_>) {
+    let none = FieldSet::default();
+    let stays = |element: &str, child: &mut Value, below: Walk<'_>| {
+        let Some((was_member, previous)) = previous.below(element) else { return true };
+        // Metadata has fields without an owner.
+        let implicit = is_declared_field(walk, element) && element != "f:metadata";
+        let owner = kept.below(element);
+        if (was_member || implicit) && !owner.is_some_and(|(member, _)| member || implicit) {
+            return false;
+        }
+        prune(child, previous, owner.map_or(&none, |(_, kept)| kept), below);
+        true
+    };
+    match (value, walk) {
+        (Value::Object(map), Walk::Struct(_) | Walk::FreeMap(_)) => map.retain(|key, child| {
+            let below = walk_key(walk, key, child);
+            stays(&format!("f:{key}"), child, below)
+        }),
+        (Value::Array(items), Walk::Set | Walk::Keyed(..)) => {
+            items.retain_mut(|item| stays(&item_element(walk, item), item, walk_item(walk)));
+        }
+        _ => {}
+    }
+}

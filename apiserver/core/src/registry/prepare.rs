@@ -1,0 +1,136 @@
+//! What the server sets in an object at creation, and keeps through updates (the `PrepareForCreate` and
+//! `PrepareForUpdate` of upstream's strategies).
+
+use serde_json::{Value, json};
+use xebec_api::meta;
+use xebec_api::pod_resources::qos_class;
+
+use crate::context::RequestContext;
+
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
+/// A new Pod is Pending, and has a QoS class by its resources.
+pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
+    let class = qos_class(pod);
+    pod["status"] = json!({"phase": "Pending", "qosClass": class});
+    // Gated pods say so from the start (KEP-3521).
+    if !meta::list_at(pod, &["spec", "schedulingGates"]).is_empty() {
+        pod["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
+            "message": "Scheduling is blocked due to non-empty scheduling gates", "lastTransitionTime": ctx.now_text()}]);
+    }
+    merge_label_keys(pod);
+}
+
+/// `matchLabelKeys` select by the labels that the pod has when it is created (KEP-3633).
+fn merge_label_keys(pod: &mut Value) {
+    let labels = pod["metadata"]["labels"].clone();
+    let merge = |term: &mut Value| {
+        let mut requirements = meta::list_at(term, &["labelSelector", "matchExpressions"]).to_vec();
+        for (list, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
+            let keys = meta::list_at(term, &[list]).iter().filter_map(Value::as_str);
+            let known = keys.filter_map(|key| Some((key, labels.get(key)?)));
+            requirements.extend(known.map(|(key, value)| json!({"key": key, "operator": operator, "values": [value]})));
+        }
+        if term["labelSelector"].is_object() && !requirements.is_empty() {
+            term["labelSelector"]["matchExpressions"] = requirements.into();
+        }
+    };
+    let mut each = |path: &[&str], change: &dyn Fn(&mut Value)| {
+        meta::get_mut(pod, path).and_then(Value::as_array_mut).into_iter().flatten().for_each(change);
+    };
+    each(&["spec", "topologySpreadConstraints"], &merge);
+    for kind in ["podAffinity", "podAntiAffinity"] {
+        each(&["spec", "affinity", kind, "requiredDuringSchedulingIgnoredDuringExecution"], &merge);
+        each(&["spec", "affinity", kind, "preferredDuringSchedulingIgnoredDuringExecution"], &|weighted| {
+            weighted.get_mut("podAffinityTerm").into_iter().for_each(merge);
+        });
+    }
+}
+
+/// What a write of the status may leave out and keeps all the same.
+pub(super) fn status(new: &mut Value, old: &Value) {
+    let class = meta::str_at(old, &["status", "qosClass"]);
+    if meta::kind(old) == "Pod" && !class.is_empty() && meta::str_at(new, &["status", "qosClass"]).is_empty() {
+        meta::set(new, &["status", "qosClass"], class.into());
+    }
+}
+
+/// A new Namespace is Active and is finalized by the namespace controller.
+pub(crate) fn namespace(object: &mut Value, _: &RequestContext) {
+    object["status"] = json!({"phase": "Active"});
+    let mut finalizers = meta::list_at(object, &["spec", "finalizers"]).to_vec();
+    if !finalizers.iter().any(|f| f == "kubernetes") {
+        finalizers.push("kubernetes".into());
+    }
+    meta::set(object, &["spec", "finalizers"], finalizers.into());
+}
+
+/// Only the `finalize` subresource changes `spec.finalizers`.
+pub(crate) fn namespace_update(new: &mut Value, old: &Value) {
+    meta::set(new, &["spec", "finalizers"], old["spec"]["finalizers"].clone());
+}
+
+/// Volumes and claims begin Pending.
+pub(crate) fn pending_phase(object: &mut Value, _: &RequestContext) {
+    object["status"] = json!({"phase": "Pending"});
+}
+
+pub(super) fn volume(volume: &mut Value, ctx: &RequestContext) {
+    volume["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": ctx.now_text()});
+}
+
+/// `dataSource` and `dataSourceRef` are two names of one reference (KEP-1495).
+pub(super) fn claim(claim: &mut Value, ctx: &RequestContext) {
+    pending_phase(claim, ctx);
+    claim_update(claim, &Value::Null);
+}
+
+pub(super) fn claim_update(claim: &mut Value, old: &Value) {
+    let [source, reference] = ["dataSource", "dataSourceRef"].map(|field| claim["spec"][field].clone());
+    if reference.is_null() && !source.is_null() {
+        // A claim stored without the newer field keeps its form.
+        let is_legacy = !old.is_null() && old["spec"]["dataSourceRef"].is_null();
+        if !is_legacy {
+            claim["spec"]["dataSourceRef"] = source;
+        }
+    } else if source.is_null() && !reference.is_null() && reference["namespace"].is_null() {
+        let is_legacy = !old["spec"]["dataSourceRef"].is_null() && old["spec"]["dataSource"].is_null();
+        if !is_legacy {
+            claim["spec"]["dataSource"] = reference;
+        }
+    }
+}
+
+/// Older controllers and `kubectl rollout` read the generation of a DaemonSet's template from an annotation.
+pub(super) fn daemon_set(set: &mut Value, _: &RequestContext) {
+    if meta::annotation(set, TEMPLATE_GENERATION).is_none() {
+        meta::set_annotation(set, TEMPLATE_GENERATION, "1");
+    }
+}
+
+pub(super) fn daemon_set_update(new: &mut Value, old: &Value) {
+    let Some(before) = meta::annotation(old, TEMPLATE_GENERATION).and_then(|text| text.parse::<i64>().ok()) else {
+        return;
+    };
+    let is_changed = new["spec"]["template"] != old["spec"]["template"];
+    meta::set_annotation(new, TEMPLATE_GENERATION, &before.saturating_add(is_changed.into()).to_string());
+}
+
+/// A CertificateSigningRequest names its requester: by the server's word, not the client's.
+pub(crate) fn csr(object: &mut Value, ctx: &RequestContext) {
+    let user = &ctx.user;
+    for (key, value) in [
+        ("username", json!(user.name)),
+        ("uid", json!(user.uid)),
+        ("groups", json!(user.groups)),
+        ("extra", json!(user.extra)),
+    ] {
+        meta::set(object, &["spec", key], value);
+    }
+    meta::remove(object, &["status"]);
+}
+
+/// A request never changes after it was made.
+pub(crate) fn csr_update(new: &mut Value, old: &Value) {
+    new["spec"] = old["spec"].clone();
+}

@@ -1,0 +1,222 @@
+//! What an update of a Pod, or of one of its subresources, may change.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::Value;
+use xebec_api::meta;
+use xebec_api::pod_resources::qos_class;
+
+use super::cursor::{Cursor, list, lookup, text};
+use super::formats;
+use super::pod::MIRROR_ANNOTATION;
+
+checks!(pod_update, pod_status_update, ephemeral_update, pod_resize, pod_ips);
+
+const UPDATE_RULE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
+    `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
+    tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+const REQUIRED_TERMS: &str = "affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms";
+
+fn pod_update(pod: &Cursor<'_>) {
+    fixed_annotations(pod);
+    if !pod.changed("spec") {
+        return;
+    }
+    let (spec, old) = (pod.at("spec"), &pod.old["spec"]);
+    for name in ["containers", "initContainers"] {
+        if spec.list(name).len() != list(old, name).len() {
+            return spec.at(name).forbidden("pod updates may not add or remove containers");
+        }
+    }
+    if !deadline(&spec.at("activeDeadlineSeconds"), old["activeDeadlineSeconds"].as_i64()) {
+        return;
+    }
+    tolerations(&spec, old);
+    let gates: HashSet<&Value> = list(old, "schedulingGates").iter().collect();
+    for gate in spec.each("schedulingGates").filter(|gate| !gates.contains(gate.value)) {
+        let name = gate.text("name");
+        gate.at("name").forbidden(format!("only deletion is allowed, but found new scheduling gate '{name}'"));
+    }
+    // A gated pod's placement may be narrowed (KEP-3838).
+    if !gates.is_empty() {
+        narrowed_placement(&spec, old);
+    }
+    let ends_negative_grace = old["terminationGracePeriodSeconds"].as_i64().is_some_and(|seconds| seconds < 0)
+        && spec.number("terminationGracePeriodSeconds") == Some(1);
+    let fixed = |spec: &Value| fixed_part(spec, !gates.is_empty(), ends_negative_grace);
+    if fixed(spec.value) != fixed(old) {
+        spec.forbidden(UPDATE_RULE);
+    }
+}
+
+fn fixed_part(spec: &Value, is_gated: bool, ends_negative_grace: bool) -> Value {
+    let mut spec = spec.clone();
+    let grace = ends_negative_grace.then_some("terminationGracePeriodSeconds");
+    for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"].into_iter().chain(grace) {
+        meta::remove(&mut spec, &[field]);
+    }
+    for name in ["containers", "initContainers"] {
+        let containers = spec.get_mut(name).and_then(Value::as_array_mut).into_iter().flatten();
+        containers.for_each(|container| drop(meta::remove(container, &["image"])));
+    }
+    if is_gated {
+        meta::remove(&mut spec, &["nodeSelector"]);
+        meta::set(&mut spec, &["affinity", "nodeAffinity"], Value::Null);
+    }
+    spec
+}
+
+/// Returns whether the other fields are worth comparing.
+fn deadline(deadline: &Cursor<'_>, before: Option<i64>) -> bool {
+    match (deadline.value.as_i64(), before) {
+        (Some(seconds), _) if seconds < 0 => deadline.invalid("must be between 0 and 2147483647, inclusive"),
+        (Some(seconds), Some(before)) if seconds > before => {
+            deadline.invalid("must be less than or equal to previous value");
+        }
+        (None, Some(_)) => {
+            deadline.invalid("must not update from a positive integer to nil value");
+            return true;
+        }
+        _ => return true,
+    }
+    false
+}
+
+fn tolerations(spec: &Cursor<'_>, old: &Value) {
+    fn identity(toleration: &Value) -> [&str; 4] {
+        ["key", "operator", "value", "effect"].map(|field| text(toleration, field))
+    }
+    let kept: HashSet<_> = spec.list("tolerations").iter().map(identity).collect();
+    if !list(old, "tolerations").iter().all(|toleration| kept.contains(&identity(toleration))) {
+        spec.at("tolerations").forbidden("existing toleration can not be modified except its tolerationSeconds");
+    }
+}
+
+fn narrowed_placement(spec: &Cursor<'_>, old: &Value) {
+    let selector = spec.at("nodeSelector");
+    if old["nodeSelector"].as_object().into_iter().flatten().any(|(key, value)| selector.value[key] != *value) {
+        selector.invalid("only additions to spec.nodeSelector are allowed (no mutations or deletions)");
+    }
+    let before = list(old, REQUIRED_TERMS);
+    if !before.is_empty() && before.len() != spec.list(REQUIRED_TERMS).len() {
+        return spec
+            .at(REQUIRED_TERMS)
+            .invalid("no additions/deletions to non-empty NodeSelectorTerms list are allowed");
+    }
+    for (term, before) in spec.each(REQUIRED_TERMS).zip(before) {
+        let extends = |field: &str| term.list(field).starts_with(list(before, field));
+        if !extends("matchExpressions")
+            || !extends("matchFields")
+            || (before == &serde_json::json!({}) && term.value != before)
+        {
+            term.invalid("only additions are allowed (no mutations or deletions)");
+        }
+    }
+}
+
+/// The node authorizer trusts the references of a pod that is no mirror pod, and PodSecurity has admitted the AppArmor
+/// profiles: both stay as they were created.
+fn fixed_annotations(pod: &Cursor<'_>) {
+    let (annotations, before) = (pod.at("metadata.annotations"), lookup(pod.old, "metadata.annotations"));
+    let keys = [annotations.value, before].into_iter().filter_map(Value::as_object).flat_map(|map| map.keys());
+    let changed: std::collections::BTreeSet<_> = keys.filter(|key| annotations.value[key] != before[key]).collect();
+    for key in changed {
+        let what = match key.as_str() {
+            MIRROR_ANNOTATION => "mirror pod annotation",
+            key if key.starts_with(super::security::APP_ARMOR_ANNOTATION) => "AppArmor annotations",
+            _ => continue,
+        };
+        let verb = if before[key].is_null() { "add" } else { "remove or update" };
+        annotations.key(key).forbidden(format!("may not {verb} {what}"));
+    }
+}
+
+fn pod_status_update(pod: &Cursor<'_>) {
+    fixed_annotations(pod);
+    if !text(pod.old, "status.qosClass").is_empty() {
+        pod.immutable("status.qosClass", "status.qosClass");
+    }
+    let claims: HashSet<&str> = pod.list("spec.resourceClaims").iter().map(|claim| text(claim, "name")).collect();
+    for claim in pod.each("status.resourceClaimStatuses") {
+        if !claims.contains(claim.text("name")) {
+            claim.at("name").invalid("must match the name of an entry in `spec.resourceClaims`");
+        }
+        claim.get("resourceClaimName").iter().for_each(formats::dns_subdomain);
+    }
+}
+
+/// Upstream also allows only one address per IP family. The node agent reports every address that the runtime gives it.
+fn pod_ips(status: &Cursor<'_>) {
+    for entry in status.each("podIPs").chain(status.each("hostIPs")) {
+        formats::ip(&entry.with(&entry.value["ip"], entry.path.clone()));
+    }
+    if let Some(first) = status.each("hostIPs").next().filter(|first| first.text("ip") != status.text("hostIP")) {
+        first.at("ip").invalid("must be equal to `hostIP`");
+    }
+}
+
+/// Ephemeral containers are only ever added.
+fn ephemeral_update(pod: &Cursor<'_>) {
+    let containers = pod.at("spec.ephemeralContainers");
+    if meta::annotation(pod.old, MIRROR_ANNOTATION).is_some() && pod.changed("spec") {
+        return containers.forbidden("static pods do not support ephemeral containers");
+    }
+    let by_name: HashMap<&str, &Value> = containers.items().map(|one| (one.text("name"), one.value)).collect();
+    for before in list(pod.old, "spec.ephemeralContainers") {
+        let name = text(before, "name");
+        match by_name.get(name) {
+            None => containers.forbidden(format!("existing ephemeral containers {name:?} may not be removed\n")),
+            Some(now) if *now != before => {
+                containers.forbidden(format!("existing ephemeral containers {name:?} may not be changed\n"));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// In-place resize (KEP-1287) changes CPU and memory of running containers, within the pod's QoS class.
+fn pod_resize(pod: &Cursor<'_>) {
+    let spec = pod.at("spec");
+    if !pod.changed("spec") {
+        return;
+    }
+    if meta::annotation(pod.old, MIRROR_ANNOTATION).is_some() {
+        return spec.forbidden("static pods cannot be resized");
+    }
+    if spec.text("os.name") == "windows" {
+        return spec.forbidden("windows pods cannot be resized");
+    }
+    if qos_class(pod.value) != qos_class(pod.old) {
+        spec.invalid_as(qos_class(pod.old), "Pod QOS Class may not change as a result of resizing");
+    }
+    for name in ["containers", "initContainers"] {
+        for (container, before) in spec.each(name).zip(list(&pod.old["spec"], name)) {
+            let runs_once = name == "initContainers" && container.text("restartPolicy") != "Always";
+            if runs_once && container.value["resources"] != before["resources"] {
+                spec.forbidden("resources for non-sidecar init containers are immutable");
+            } else {
+                resized_resources(&spec, &container.at("resources"), &before["resources"]);
+            }
+        }
+    }
+}
+
+fn resized_resources(spec: &Cursor<'_>, resources: &Cursor<'_>, before: &Value) {
+    const RESIZABLE: [&str; 2] = ["cpu", "memory"];
+    let others = |amounts: &Value| {
+        let mut amounts = amounts.as_object().cloned().unwrap_or_default();
+        amounts.retain(|name, _| !RESIZABLE.contains(&name.as_str()));
+        amounts
+    };
+    let mut is_fixed_part_changed = resources.value["claims"] != before["claims"];
+    for name in ["requests", "limits"] {
+        let (now, before) = (&resources.value[name], &before[name]);
+        if RESIZABLE.iter().any(|resource| now[resource].is_null() && !before[resource].is_null()) {
+            resources.at(name).forbidden(format!("resource {name} cannot be removed"));
+        }
+        is_fixed_part_changed |= others(now) != others(before);
+    }
+    if is_fixed_part_changed {
+        spec.forbidden("only cpu and memory resources are mutable");
+    }
+}

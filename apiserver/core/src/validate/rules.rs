@@ -1,0 +1,234 @@
+//! The rules of `api/schema/v1_35.rules`, whose header explains the format.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use xebec_api::schema::{Field, Type, built_in_schema};
+
+use super::{Check, named_check};
+
+/// A rule on one value.
+#[derive(Clone)]
+pub(super) enum ValueRule {
+    Enum(Vec<&'static str>),
+    Bounds { min: i64, max: i64, message: String },
+    MaxBytes(usize),
+    Check(Check),
+}
+
+/// Who validates what is below a field.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Descent {
+    #[default]
+    Rules,
+    Code,
+    Free,
+}
+
+/// The rules of one field.
+#[derive(Clone, Default)]
+pub(super) struct FieldRules {
+    /// The message for an absent value.
+    pub required: Option<String>,
+    pub always: bool,
+    pub values: Vec<ValueRule>,
+    pub items_max: Option<usize>,
+    /// The field that tells items apart; empty for the items themselves.
+    pub unique: Option<&'static str>,
+    pub immutable: bool,
+    pub flat: bool,
+    pub alias: Option<&'static str>,
+    pub descent: Descent,
+}
+
+/// Fields of which exactly one is set.
+pub(super) struct Union {
+    /// Names, each with its alias in errors.
+    pub members: Vec<(&'static str, &'static str)>,
+    pub noun: &'static str,
+}
+
+/// The rules of one type.
+#[derive(Default)]
+pub(super) struct TypeRules {
+    pub fields: HashMap<&'static str, FieldRules>,
+    /// Checks by operation; the empty one runs on every value.
+    pub checks: Vec<(&'static str, Check)>,
+    pub union: Option<Union>,
+}
+
+type Rules = HashMap<&'static str, TypeRules>;
+
+static RULES: LazyLock<Rules> = LazyLock::new(|| {
+    parse(include_str!("../../../../api/schema/v1_35.rules"))
+        .expect("the embedded rules are well-formed, as a test shows")
+});
+
+pub(super) fn rules_of(ty: &Type) -> Option<&'static TypeRules> {
+    RULES.get(ty.name)
+}
+
+/// `name=argument"message"`.
+struct Word {
+    name: &'static str,
+    argument: &'static str,
+    message: &'static str,
+}
+
+fn words(mut line: &'static str) -> Vec<Word> {
+    let mut words = Vec::new();
+    while !line.is_empty() {
+        let (head, rest) = line.split_at(line.find([' ', '"']).unwrap_or(line.len()));
+        let (message, rest) = rest.strip_prefix('"').and_then(|rest| rest.split_once('"')).unwrap_or(("", rest));
+        let (name, argument) = head.split_once('=').unwrap_or((head, ""));
+        words.push(Word { name, argument, message });
+        line = rest.trim_start_matches([' ', '"']);
+    }
+    words
+}
+
+fn parse(text: &'static str) -> Result<Rules, String> {
+    let mut rules = Rules::new();
+    let (mut packages, mut types) = (Vec::new(), Vec::new());
+    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+        let result = if let Some(names) = line.strip_prefix('[') {
+            packages = names.trim_end_matches(']').split(' ').collect();
+            Ok(())
+        } else if let Some(line) = line.strip_prefix("  ") {
+            field_line(&mut rules, &types, line)
+        } else {
+            type_line(&mut rules, &packages, line).map(|named| types = named)
+        };
+        result.map_err(|error| format!("line {}: {error}", index + 1))?;
+    }
+    Ok(rules)
+}
+
+fn type_line(rules: &mut Rules, packages: &[&str], line: &'static str) -> Result<Vec<&'static Type>, String> {
+    let (names, directives) = line.split_once(' ').unwrap_or((line, ""));
+    let mut types = Vec::new();
+    for name in names.split(',') {
+        let before = types.len();
+        types.extend(packages.iter().filter_map(|package| built_in_schema().by_name(&format!("{package}.{name}"))));
+        if types.len() == before {
+            return Err(format!("unknown type {name}"));
+        }
+    }
+    for ty in &types {
+        let rules = rules.entry(ty.name).or_default();
+        for word in words(directives) {
+            match (word.name, word.argument) {
+                ("union", members) => {
+                    let members = members.split('|').map(|member| member.split_once('>').unwrap_or((member, member)));
+                    rules.union = Some(Union { members: members.collect(), noun: word.message });
+                }
+                (check, "") => rules.checks.push(("", named_check(check)?)),
+                (operation, check) => rules.checks.push((operation, named_check(check)?)),
+            }
+        }
+    }
+    Ok(types)
+}
+
+fn field_line(rules: &mut Rules, types: &[&'static Type], line: &'static str) -> Result<(), String> {
+    let (names, line) = line.split_once(' ').ok_or("a field without rules")?;
+    for (ty, name) in types.iter().flat_map(|ty| names.split(',').map(move |name| (ty, name))) {
+        let field = ty.fields.iter().find(|field| field.name == name);
+        let field = field.ok_or_else(|| format!("{} has no field {name}", ty.name))?;
+        let rules = rules.entry(ty.name).or_default().fields.entry(name).or_default();
+        words(line).iter().try_for_each(|word| add_rule(rules, field, word))?;
+    }
+    Ok(())
+}
+
+fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), String> {
+    let Word { name, argument, message } = *word;
+    let malformed = || format!("malformed argument of {name}");
+    let number = |text: &str| text.parse::<i64>().map_err(|_| malformed());
+    let length = || argument.parse::<usize>().map_err(|_| malformed());
+    let bounds = |min: i64, max: i64, default: String| ValueRule::Bounds {
+        min,
+        max,
+        message: if message.is_empty() { default } else { message.to_owned() },
+    };
+    match name {
+        "required" => rules.required = Some(message.replace('\'', "\"")),
+        "always" => rules.always = true,
+        "enum" if argument.is_empty() => {
+            let values = field.named.and_then(|named| built_in_schema().enum_values(named));
+            let values = values.filter(|values| values.len() > 1).ok_or("the schema has no values for this enum")?;
+            rules.values.push(ValueRule::Enum(values.to_vec()));
+        }
+        "enum" => rules.values.push(ValueRule::Enum(argument.split('|').collect())),
+        "min" => {
+            let default = format!("must be greater than or equal to {argument}");
+            rules.values.push(bounds(number(argument)?, i64::MAX, default));
+        }
+        "max" => {
+            let default = format!("must be less than or equal to {argument}");
+            rules.values.push(bounds(i64::MIN, number(argument)?, default));
+        }
+        "range" => {
+            let (min, max) = argument.split_once("..").ok_or_else(malformed)?;
+            rules.values.push(bounds(
+                number(min)?,
+                number(max)?,
+                format!("must be between {min} and {max}, inclusive"),
+            ));
+        }
+        "max-bytes" => rules.values.push(ValueRule::MaxBytes(length()?)),
+        "max-items" => rules.items_max = Some(length()?),
+        "unique" => rules.unique = Some(argument),
+        "immutable" => rules.immutable = true,
+        "flat" => rules.flat = true,
+        "at" => rules.alias = Some(argument),
+        "code" => rules.descent = Descent::Code,
+        "free" => rules.descent = Descent::Free,
+        check => rules.values.push(ValueRule::Check(named_check(check)?)),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use xebec_api::schema::{Element, Scalar};
+
+    use super::*;
+
+    /// The fields below `ty` that have no line. A boolean has no invalid value, and a struct has the rules of its type.
+    fn unruled(ty: &'static Type, seen: &mut BTreeSet<&'static str>, found: &mut Vec<String>) {
+        for field in ty.fields.iter().filter(|field| field.number != 0 && field.name != "metadata") {
+            let rules = rules_of(ty).and_then(|rules| rules.fields.get(field.name));
+            match field.element_type().filter(|below| below.special.is_none()) {
+                Some(_) if rules.is_some_and(|rules| rules.descent == Descent::Free) => {}
+                Some(below) if below.name.starts_with("apiextensions.") || !seen.insert(below.name) => {}
+                Some(below) => unruled(below, seen, found),
+                None if rules.is_some() || field.element == Element::Scalar(Scalar::Bool) => {}
+                None => found.push(format!("{} {}", ty.name, field.name)),
+            }
+        }
+    }
+
+    #[test]
+    fn every_field_of_a_served_kind_has_a_rule_or_is_declared_free() {
+        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        for line in include_str!("../../../../api/schema/v1_35.resources").lines() {
+            if let ["R", api_version, _, kind, ..] = line.split(' ').collect::<Vec<_>>()[..] {
+                let gvk = xebec_api::GroupVersionKind::from_api_version(api_version, kind).unwrap();
+                unruled(built_in_schema().kind(&gvk).unwrap(), &mut seen, &mut found);
+            }
+        }
+        assert!(seen.len() > 300, "only {} types were visited", seen.len());
+        assert!(found.is_empty(), "fields without a line in v1_35.rules:\n{}", found.join("\n"));
+    }
+
+    #[test]
+    fn mistakes_in_the_rules_are_named() {
+        let error = |text| parse(text).err().unwrap();
+        assert_eq!(error("[core.v1]\nPodd"), "line 2: unknown type Podd");
+        assert_eq!(error("[core.v1]\nPod\n  size min=0"), "line 3: core.v1.Pod has no field size");
+        assert_eq!(error("[core.v1]\nSecret\n  type shiny"), "line 3: unknown check shiny");
+    }
+}

@@ -1,0 +1,248 @@
+//! Warnings about objects that are valid, but probably do not do what their writer wants (the `WarningsOnCreate` and
+//! `WarningsOnUpdate` of upstream's strategies), and about settings that Xebec does not enforce.
+
+mod pod;
+mod unenforced;
+
+use std::collections::HashSet;
+
+use base64::Engine as _;
+use ipnet::IpNet;
+use serde_json::Value;
+use xebec_api::field::Path;
+use xebec_api::{Quantity, meta};
+
+/// Warnings collected for one object; a response has room for fewer.
+const WARNINGS_MAX: usize = 100;
+
+#[derive(Default)]
+struct Warnings(Vec<String>);
+
+impl Warnings {
+    fn add(&mut self, warning: impl std::fmt::Display) {
+        if self.0.len() < WARNINGS_MAX {
+            self.0.push(warning.to_string());
+        }
+    }
+
+    fn at(&mut self, path: &Path, warning: impl std::fmt::Display) {
+        self.add(format_args!("{path}: {warning}"));
+    }
+}
+
+/// The items of the list `name`, each with its path below `path`.
+fn items<'a>(value: &'a Value, path: &Path, name: &str) -> impl Iterator<Item = (&'a Value, Path)> + use<'a> {
+    let list = name.split('.').fold(value, |value, step| &value[step]).as_array();
+    let list = list.map(|items| (items, path.child(name)));
+    list.into_iter()
+        .flat_map(|(items, path)| items.iter().enumerate().map(move |(index, item)| (item, path.index(index))))
+}
+
+/// The pod template of a workload, or the Pod itself, and its path.
+pub(crate) fn pod_template(object: &Value) -> Option<(&Value, &'static str)> {
+    let path = match meta::kind(object) {
+        "Pod" => return Some((object, "")),
+        "PodTemplate" => "template",
+        "ReplicationController" | "ReplicaSet" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" => "spec.template",
+        "CronJob" => "spec.jobTemplate.spec.template",
+        _ => return None,
+    };
+    Some((path.split('.').try_fold(object, |value, step| value.get(step))?, path))
+}
+
+/// The warnings about a valid object of a built-in kind. `old` is `None` for a create.
+pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
+    let (mut warnings, root) = (Warnings::default(), Path::root());
+    let has_class_annotation = meta::annotation(new, "kubernetes.io/ingress.class").is_some();
+    let changes = |field: &str| old.is_none_or(|old| old[field] != new[field]);
+    // Most of a Pod cannot change, so repeating its warnings would not help.
+    let is_due = old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template")));
+    if let Some((template, path)) = pod_template(new).filter(|_| is_due) {
+        pod::check(template, &Path::new(path), &mut warnings);
+        unenforced::of_pod(template, &Path::new(path), &mut warnings);
+    }
+    let spec = &new["spec"];
+    match meta::kind(new) {
+        "StatefulSet" if is_due => stateful_set(new, &mut warnings),
+        "PersistentVolumeClaim" => {
+            fractional_storage(spec, &Path::new("spec"), &mut warnings);
+            storage_class_annotation(new, &mut warnings);
+        }
+        "PersistentVolume" => persistent_volume(new, &mut warnings),
+        "Service" => service(new, &mut warnings),
+        "Node" => {
+            items(new, &root, "spec.podCIDRs").for_each(|(range, path)| ambiguous_cidr(range, &path, &mut warnings));
+            if !spec["externalID"].is_null() {
+                warnings.add("spec.externalID: this field is deprecated, and is unused by Kubernetes");
+            }
+        }
+        "NetworkPolicy" => network_policy(new, changes("spec"), &mut warnings),
+        "EndpointSlice" if new["addressType"] == "FQDN" => {
+            warnings.add("spec.addressType: FQDN endpoints are deprecated")
+        }
+        "Ingress" if old.is_none() && spec["ingressClassName"].is_null() && has_class_annotation => warnings.add(
+            "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' instead",
+        ),
+        "Secret" if new["type"] == "kubernetes.io/tls" => {
+            let chain = base64::engine::general_purpose::STANDARD.decode(meta::str_at(new, &["data", "tls.crt"]));
+            if crate::validate::pem_blocks(&chain.unwrap_or_default()).is_empty() {
+                warnings.add("tls: failed to find any PEM data in certificate input");
+            }
+        }
+        _ => {}
+    }
+    warnings.0
+}
+
+/// The warning that every request for a deprecated built-in resource gets.
+pub fn of_resource(group: &str, resource: &str) -> Option<&'static str> {
+    match (group, resource) {
+        ("", "endpoints") => Some("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"),
+        ("", "componentstatuses") => Some("v1 ComponentStatus is deprecated in v1.19+"),
+        _ => None,
+    }
+}
+
+/// Removes repeated owner references, and returns upstream's warning if there were any.
+pub fn remove_duplicate_owners(object: &mut Value) -> Option<String> {
+    let owners =
+        meta::get_mut(object, &["metadata", "ownerReferences"])?.as_array_mut().filter(|owners| owners.len() > 1)?;
+    let (mut seen, mut repeated) = (HashSet::new(), Vec::new());
+    owners.retain(|owner| {
+        let is_new = seen.insert(owner.clone());
+        repeated.extend((!is_new).then(|| meta::str_at(owner, &["uid"]).to_owned()));
+        is_new
+    });
+    (!repeated.is_empty()).then(|| {
+        format!(
+            ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may \
+             reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",
+            repeated.join(", ")
+        )
+    })
+}
+
+fn stateful_set(set: &Value, warnings: &mut Warnings) {
+    for (claim, path) in items(set, &Path::root(), "spec.volumeClaimTemplates") {
+        fractional_storage(&claim["spec"], &path, warnings);
+    }
+    if set["spec"]["revisionHistoryLimit"].as_i64().is_some_and(|limit| limit < 0) {
+        warnings.add(
+            "spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended",
+        );
+    }
+}
+
+fn fractional_bytes(holder: &Value, path: &Path, names: &[&str], warnings: &mut Warnings) {
+    for (list, name) in ["requests", "limits"].into_iter().flat_map(|list| names.iter().map(move |name| (list, name))) {
+        let amount = holder["resources"][list][name].as_str().filter(|text| text.ends_with('m'));
+        if let Some(amount) = amount.and_then(|text| text.parse::<Quantity>().ok()) {
+            let path = path.child("resources").child(list).key(name);
+            warnings.at(&path, format_args!("fractional byte value \"{amount}\" is invalid, must be an integer"));
+        }
+    }
+}
+
+fn fractional_storage(claim_spec: &Value, path: &Path, warnings: &mut Warnings) {
+    fractional_bytes(claim_spec, path, &["storage"], warnings);
+}
+
+fn storage_class_annotation(object: &Value, warnings: &mut Warnings) {
+    const KEY: &str = "volume.beta.kubernetes.io/storage-class";
+    if meta::annotation(object, KEY).is_some() {
+        warnings.add(format_args!(
+            "metadata.annotations[{KEY}]: deprecated since v1.8; use \"storageClassName\" attribute instead"
+        ));
+    }
+}
+
+fn persistent_volume(volume: &Value, warnings: &mut Warnings) {
+    storage_class_annotation(volume, warnings);
+    pod::removed_plugins(&volume["spec"], &Path::new("spec"), warnings);
+    if volume["spec"]["persistentVolumeReclaimPolicy"] == "Recycle" {
+        warnings.add(
+            "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. Instead, the recommended \
+             approach is to use dynamic provisioning.",
+        );
+    }
+}
+
+fn service(service: &Value, warnings: &mut Warnings) {
+    let spec = &service["spec"];
+    for (range, path) in items(service, &Path::root(), "spec.loadBalancerSourceRanges") {
+        ambiguous_cidr(range, &path, warnings);
+    }
+    let (is_headless, is_name) = (spec["clusterIP"] == "None", spec["type"] == "ExternalName");
+    let has = |field: &str| !spec[field].is_null();
+    for (applies, warning) in [
+        (is_headless && has("loadBalancerIP"), "spec.loadBalancerIP is ignored for headless services"),
+        (is_headless && has("externalIPs"), "spec.externalIPs is ignored for headless services"),
+        (is_headless && spec["sessionAffinity"] == "ClientIP", "spec.SessionAffinity is ignored for headless services"),
+        (is_name && has("externalIPs"), "spec.externalIPs is ignored when spec.type is \"ExternalName\""),
+        (!is_name && has("externalName"), "spec.externalName is ignored when spec.type is not \"ExternalName\""),
+    ] {
+        if applies {
+            warnings.add(warning);
+        }
+    }
+}
+
+fn network_policy(policy: &Value, changes_spec: bool, warnings: &mut Warnings) {
+    if changes_spec {
+        warnings.add(unenforced::NETWORK_POLICY);
+    }
+    for (rules, peers) in [("spec.ingress", "from"), ("spec.egress", "to")] {
+        for (peer, path) in items(policy, &Path::root(), rules).flat_map(|(rule, path)| items(rule, &path, peers)) {
+            ambiguous_cidr(&peer["ipBlock"]["cidr"], &path.child("ipBlock.cidr"), warnings);
+            items(peer, &path, "ipBlock.except").for_each(|(range, path)| ambiguous_cidr(range, &path, warnings));
+        }
+    }
+}
+
+fn ambiguous_cidr(range: &Value, path: &Path, warnings: &mut Warnings) {
+    let Some(net) = range.as_str().and_then(|text| text.parse::<IpNet>().ok()).filter(|net| *net != net.trunc()) else {
+        return;
+    };
+    let (subnet, address) = (net.trunc(), IpNet::from(net.addr()));
+    warnings.at(
+        path,
+        format_args!("CIDR value {range} is ambiguous in this context (should be \"{subnet}\" or \"{address}\"?)"),
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_workload_is_warned_of_repeated_variables_and_ports_when_its_spec_changes() {
+        let container =
+            json!({"env": [{"name": "A"}, {"name": "A"}], "ports": [{"containerPort": 81}, {"containerPort": 81}]});
+        let deployment = json!({"kind": "Deployment", "spec": {"template": {"spec": {"containers": [container]}}}});
+        let path = "spec.template.spec.containers[0]";
+        assert_eq!(
+            of_object(&deployment, None),
+            [
+                format!("{path}.env[1]: hides previous definition of \"A\", which may be dropped when using apply"),
+                format!("{path}.ports[1]: duplicate port definition with {path}.ports[0]"),
+            ]
+        );
+        assert_eq!(of_object(&deployment, Some(&deployment)), [""; 0]);
+    }
+
+    #[test]
+    fn what_is_not_enforced_is_said() {
+        assert_eq!(of_object(&json!({"kind": "NetworkPolicy"}), None), [unenforced::NETWORK_POLICY]);
+        let warnings = of_object(&json!({"kind": "Pod", "spec": {"hostUsers": false}}), None);
+        assert!(matches!(&warnings[..], [one] if one.starts_with("spec.hostUsers: ")), "{warnings:?}");
+    }
+
+    #[test]
+    fn an_owner_is_kept_once() {
+        let mut object = json!({"metadata": {"ownerReferences": [{"uid": "a"}, {"uid": "b"}, {"uid": "a"}]}});
+        assert!(remove_duplicate_owners(&mut object).unwrap().ends_with("observed: a"));
+        assert_eq!(object["metadata"]["ownerReferences"], json!([{"uid": "a"}, {"uid": "b"}]));
+    }
+}
