@@ -30,6 +30,8 @@ pub struct Settings {
     pub advertise_address: IpAddr,
     /// Port under which they do.
     pub port: u16,
+    /// The PodSecurity admission plugin with its defaults and exemptions.
+    pub pod_security: xebec_apiserver_core::admission::PodSecurity,
     /// Range of ClusterIPs.
     pub service_range: ipnet::IpNet,
     /// Range of node ports.

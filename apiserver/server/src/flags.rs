@@ -56,6 +56,9 @@ pub struct Flags {
     /// Longest lifetime of a ServiceAccount token, in seconds (0: no bound).
     #[arg(long, default_value_t = 0)]
     pub service_account_max_token_expiration_seconds: u64,
+    /// AdmissionConfiguration file (YAML) with the defaults and exemptions of the PodSecurity plugin.
+    #[arg(long)]
+    pub admission_control_config_file: Option<PathBuf>,
     /// Range of ClusterIPs.
     #[arg(long, default_value = "10.96.0.0/16")]
     pub service_cluster_ip_range: String,

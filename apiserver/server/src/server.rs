@@ -115,7 +115,11 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?);
     let address = SocketAddr::new(advertise_address, port);
     let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
+    let pod_security =
+        flags.admission_control_config_file.as_deref().map(crate::admission::read_pod_security).transpose();
+    let pod_security = pod_security.map_err(|reason| Error::Flag { flag: "admission-control-config-file", reason })?;
     let settings = Settings {
+        pod_security: pod_security.unwrap_or_default(),
         advertise_address,
         port,
         service_range: flags.service_cluster_ip_range.parse().map_err(|error: ipnet::AddrParseError| Error::Flag {

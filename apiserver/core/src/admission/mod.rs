@@ -6,15 +6,21 @@
 
 mod attributes;
 mod connect;
+mod devices;
 mod limits;
 pub mod matching;
 mod namespace;
 mod node;
 mod node_pods;
 mod permissions;
+#[cfg(test)]
+mod plugin_tests;
 mod pod;
+mod pod_security;
 pub mod quota;
+mod runtime_class;
 mod service_account;
+mod storage;
 pub mod webhook;
 
 use std::sync::Arc;
@@ -28,6 +34,8 @@ pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
+
+pub use pod_security::PodSecurity;
 
 use crate::context::RequestContext;
 
@@ -114,8 +122,12 @@ pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value
     node::restrict(snapshot, request, object)?;
     pod::priority(snapshot, request, object)?;
     pod::toleration_seconds(request, object);
-    pod::default_storage_class(snapshot, request, object);
-    pod::runtime_class(snapshot, request, object)
+    storage::default_storage_class(snapshot, request, object);
+    storage::protect_in_use(request, object);
+    runtime_class::admit(snapshot, request, object)?;
+    storage::default_ingress_class(snapshot, request, object);
+    pod::topology_labels(snapshot, request, object);
+    Ok(())
 }
 
 /// Runs the plugins that only refuse.
@@ -123,7 +135,13 @@ pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value
 /// # Errors
 /// The Status that refuses the request.
 pub fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
-    limits::check_limits(snapshot, request, object)
+    limits::check_limits(snapshot, request, object)?;
+    service_account::validate(snapshot, request, object)?;
+    pod::single_default_priority(snapshot, request, object)?;
+    storage::check_resize(snapshot, request, object)?;
+    runtime_class::validate(snapshot, request, object)?;
+    permissions::restrict_subject(request, object)?;
+    devices::check_admin_access(snapshot, request, object)
 }
 
 #[cfg(test)]

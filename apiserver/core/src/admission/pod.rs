@@ -1,19 +1,23 @@
-//! Priority, DefaultTolerationSeconds, RuntimeClass, DefaultStorageClass.
-
-use std::cmp::Reverse;
+//! Priority, DefaultTolerationSeconds and PodTopologyLabels.
 
 use serde_json::{Value, json};
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request, Snapshot};
+use crate::validate::SYSTEM_PRIORITIES;
 
 /// How long a pod stays on a node that is not ready or not reachable.
 const TOLERATION_SECONDS: i64 = 300;
-/// Priority classes that exist before anyone has created them.
-const SYSTEM_CLASSES: [(&str, i64); 2] =
-    [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut Value) -> Result<(), Status> {
+    if let Some(old) = request.old.filter(|_| request.operation == Operation::Update && request.is("", "pods")) {
+        // A client that sends its manifest again does not know what admission added to it.
+        for path in [["spec", "priority"], ["spec", "preemptionPolicy"]] {
+            if let (None, Some(value)) = (meta::get(pod, &path), meta::get(old, &path)) {
+                meta::set(pod, &path, value.clone());
+            }
+        }
+    }
     if !request.creates("", "pods") {
         return Ok(());
     }
@@ -22,7 +26,7 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
         default_class(snapshot)
     } else {
         let class = snapshot.get("scheduling.k8s.io", "priorityclasses", "", &name);
-        let built_in = SYSTEM_CLASSES.iter().find(|(class, _)| *class == name).map(|(_, value)| *value);
+        let built_in = SYSTEM_PRIORITIES.iter().find(|(class, _)| *class == name).map(|(_, value)| *value);
         match (class, built_in) {
             (Some(class), _) => (
                 name,
@@ -44,10 +48,16 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
         meta::set(pod, &["spec", "priorityClassName"], class_name.into());
     }
     meta::set(pod, &["spec", "priority"], value.into());
-    if meta::str_at(pod, &["spec", "preemptionPolicy"]).is_empty() {
-        let policy = if policy.is_empty() { "PreemptLowerPriority".into() } else { policy };
-        meta::set(pod, &["spec", "preemptionPolicy"], policy.into());
+    let policy = if policy.is_empty() { "PreemptLowerPriority".into() } else { policy };
+    if let Some(given) =
+        meta::get(pod, &["spec", "preemptionPolicy"]).and_then(Value::as_str).filter(|given| *given != policy)
+    {
+        return Err(request.forbidden(format!(
+            "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; \
+             priority admission controller computed {policy} from the given PriorityClass name"
+        )));
     }
+    meta::set(pod, &["spec", "preemptionPolicy"], policy.into());
     Ok(())
 }
 
@@ -82,41 +92,39 @@ pub(super) fn toleration_seconds(request: &Request<'_>, pod: &mut Value) {
     meta::set(pod, &["spec", "tolerations"], tolerations.into());
 }
 
-pub(super) fn runtime_class(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut Value) -> Result<(), Status> {
-    let name = meta::str_at(pod, &["spec", "runtimeClassName"]).to_owned();
-    if !request.creates("", "pods") || name.is_empty() {
-        return Ok(());
-    }
-    let Some(class) = snapshot.get("node.k8s.io", "runtimeclasses", "", &name) else {
-        return Err(request.forbidden(format!("pod rejected: RuntimeClass {name:?} not found")));
+/// PodTopologyLabels (KEP-4742): a pod gets the zone and region of its node, for the downward API to read. The labels
+/// of a Binding go to its pod.
+pub(super) fn topology_labels(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value) {
+    let binds = request.is("", "bindings") || (request.is("", "pods") && request.subresource == "binding");
+    let name = match request.operation {
+        Operation::Create if binds => meta::str_at(object, &["target", "name"]),
+        _ if request.creates("", "pods") => meta::str_at(object, &["spec", "nodeName"]),
+        _ => "",
     };
-    if let Some(overhead) = meta::get(&class, &["overhead", "podFixed"]) {
-        meta::set(pod, &["spec", "overhead"], overhead.clone());
+    let Some(node) = Some(name).filter(|name| !name.is_empty()).and_then(|name| snapshot.get("", "nodes", "", name))
+    else {
+        return;
+    };
+    for key in ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"] {
+        meta::label(&node, key).into_iter().for_each(|value| meta::set_label(object, key, value));
     }
-    for (key, value) in
-        meta::get(&class, &["scheduling", "nodeSelector"]).and_then(Value::as_object).into_iter().flatten()
-    {
-        meta::set(pod, &["spec", "nodeSelector", key], value.clone());
-    }
-    Ok(())
 }
 
-pub(super) fn default_storage_class(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &mut Value) {
-    let unset = meta::get(claim, &["spec", "storageClassName"]).is_none_or(Value::is_null);
-    if !request.creates("", "persistentvolumeclaims") || !unset {
-        return;
+/// At most one PriorityClass is the global default.
+pub(super) fn single_default_priority(
+    snapshot: &dyn Snapshot,
+    request: &Request<'_>,
+    class: &Value,
+) -> Result<(), Status> {
+    let is_default = |class: &Value| class["globalDefault"] == true;
+    if !request.is("scheduling.k8s.io", "priorityclasses") || !is_default(class) || request.old.is_some_and(is_default)
+    {
+        return Ok(());
     }
-    const DEFAULT: [&str; 2] =
-        ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-    let classes = snapshot.list("storage.k8s.io", "storageclasses", "");
-    let defaults =
-        classes.iter().filter(|class| DEFAULT.iter().any(|key| meta::annotation(class, key) == Some("true")));
-    // The newest default wins, then the first by name.
-    let chosen = defaults.min_by_key(|class| {
-        (Reverse(meta::creation_timestamp(class).unwrap_or("").to_owned()), meta::name(class).to_owned())
-    });
-    if let Some(class) = chosen {
-        meta::set(claim, &["spec", "storageClassName"], meta::name(class).into());
+    match default_class(snapshot) {
+        (other, ..) if other.is_empty() || other == meta::name(class) => Ok(()),
+        (other, ..) => Err(request
+            .forbidden(format!("PriorityClass {other} is already marked as default. Only one default can exist"))),
     }
 }
 

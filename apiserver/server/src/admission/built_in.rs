@@ -27,6 +27,7 @@ pub async fn mutate(
 pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
     let admitted = &attributes.request;
     let audience = with_snapshot(request, |snapshot| {
+        request.app.settings.pod_security.validate(snapshot, attributes, object)?;
         admission::run_validating(snapshot, attributes, object)?;
         Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
     });

@@ -4,12 +4,14 @@
 
 mod built_in;
 mod conditions;
+mod config_file;
 mod configuration;
 mod equivalent;
 mod freshness;
 mod lookups;
 mod webhooks;
 
+pub use config_file::read_pod_security;
 pub use configuration::WebhookConfigurations;
 pub use freshness::{Freshness, announce_change};
 

@@ -1,0 +1,84 @@
+//! DefaultStorageClass, StorageObjectInUseProtection and PersistentVolumeClaimResize; and DefaultIngressClass, which
+//! chooses a default in the same way.
+
+use std::cmp::Reverse;
+
+use serde_json::Value;
+use xebec_api::pod_resources::amounts;
+use xebec_api::{Status, meta};
+
+use super::{Operation, Request, Snapshot};
+
+const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+
+/// The name of the class that is marked as default: of several the newest, then the first by name.
+fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[&str]) -> Option<Value> {
+    let classes = snapshot.list(group, resource, "");
+    let defaults = classes.iter().filter(|class| marks.iter().any(|key| meta::annotation(class, key) == Some("true")));
+    let chosen = defaults.min_by_key(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class)));
+    chosen.map(|class| meta::name(class).into())
+}
+
+fn class_of(claim: &Value) -> Option<&str> {
+    meta::annotation(claim, CLASS_ANNOTATION).or(claim["spec"]["storageClassName"].as_str())
+}
+
+pub(super) fn default_storage_class(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &mut Value) {
+    const MARKS: [&str; 2] =
+        ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+    if request.creates("", "persistentvolumeclaims")
+        && class_of(claim).is_none()
+        && let Some(name) = default_class(snapshot, "storage.k8s.io", "storageclasses", &MARKS)
+    {
+        meta::set(claim, &["spec", "storageClassName"], name);
+    }
+}
+
+pub(super) fn default_ingress_class(snapshot: &dyn Snapshot, request: &Request<'_>, ingress: &mut Value) {
+    const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
+    if request.creates("networking.k8s.io", "ingresses")
+        && meta::get(ingress, &["spec", "ingressClassName"]).is_none()
+        && meta::annotation(ingress, "kubernetes.io/ingress.class").is_none()
+        && let Some(name) = default_class(snapshot, "networking.k8s.io", "ingressclasses", &[MARK])
+    {
+        meta::set(ingress, &["spec", "ingressClassName"], name);
+    }
+}
+
+/// Adds the finalizers that the protection controllers remove once a claim or volume is not in use. Upstream also adds
+/// one to a VolumeAttributesClass, which no controller of Xebec would remove.
+pub(super) fn protect_in_use(request: &Request<'_>, object: &mut Value) {
+    for (resource, finalizer) in [
+        ("persistentvolumeclaims", "kubernetes.io/pvc-protection"),
+        ("persistentvolumes", "kubernetes.io/pv-protection"),
+    ] {
+        if request.creates("", resource) && !meta::finalizers(object).contains(&finalizer) {
+            let finalizers: Vec<String> =
+                meta::finalizers(object).into_iter().chain([finalizer]).map(str::to_owned).collect();
+            meta::set_finalizers(object, &finalizers);
+        }
+    }
+}
+
+/// A claim grows only if it is bound and its class can expand volumes.
+pub(super) fn check_resize(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &Value) -> Result<(), Status> {
+    let is_update = request.operation == Operation::Update && request.subresource.is_empty();
+    let Some(old) = request.old.filter(|_| is_update && request.is("", "persistentvolumeclaims")) else {
+        return Ok(());
+    };
+    let size = |claim: &Value| amounts(meta::get(claim, &["spec", "resources", "requests"])).remove("storage");
+    if size(claim) <= size(old) {
+        return Ok(());
+    }
+    if old["status"]["phase"] != "Bound" {
+        return Err(request.forbidden("Only bound persistent volume claims can be expanded"));
+    }
+    let name = class_of(claim).filter(|name| !name.is_empty() && class_of(old) == Some(*name));
+    let class = name.and_then(|name| snapshot.get("storage.k8s.io", "storageclasses", "", name));
+    if class.is_some_and(|class| class["allowVolumeExpansion"] == true) {
+        return Ok(());
+    }
+    Err(request.forbidden(
+        "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
+    ))
+}
