@@ -5,7 +5,8 @@ use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
 
-const API_SERVER_TARGETS: &str = "router,selector,json,protobuf,json-patch,merge-patch,strategic,apply,cel,crd-schema";
+const API_SERVER_TARGETS: &str =
+    "router,selector,json,yaml,protobuf,json-patch,merge-patch,strategic,apply,cel,crd-schema";
 
 fn fuzz(arguments: &[&str], planted: Option<&str>) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xebec-store-fuzz"));

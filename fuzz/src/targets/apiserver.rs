@@ -76,6 +76,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("json", "JSON objects: decoded, defaulted, validated, stored and read back", || {
             Ok(Box::new(objects::JSON))
         }),
+        row("yaml", "the same from YAML", || Ok(Box::new(objects::YAML))),
         row("protobuf", "the same from protobuf", || Ok(Box::new(objects::PROTOBUF))),
         row("json-patch", "JSON patches of stored objects", || Ok(Box::new(patches::JSON))),
         row("merge-patch", "JSON merge patches", || Ok(Box::new(patches::MERGE))),
@@ -107,6 +108,7 @@ mod tests {
             requests::ROUTER,
             requests::SELECTOR,
             objects::JSON,
+            objects::YAML,
             objects::PROTOBUF,
             patches::JSON,
             patches::MERGE,

@@ -19,6 +19,8 @@ pub(super) const JSON: Stateless = Stateless {
     words: OBJECT_WORDS,
     is_text: true,
 };
+pub(super) const YAML: Stateless =
+    Stateless { seeds: || Ok(vec![Input::one(0, POD_YAML)]), run: from_yaml, words: YAML_WORDS, is_text: true };
 pub(super) const PROTOBUF: Stateless =
     Stateless { seeds: protobuf_seeds, run: from_protobuf, words: OBJECT_WORDS, is_text: false };
 
@@ -29,6 +31,34 @@ pub(super) const OBJECT_WORDS: &[&[u8]] = &[
     b"0000-01-01T00:00:00Z", b"9999-12-31T23:59:59+23:59", b"Ei", b"Ki", b"n", b"e", b"e-999999999", b"e999999999",
     b"-", b".", b"/", b"..", b"%", b"*", b"::", b"/0", b"/128", b"@every ", b"\0", b"\n", b"\xc3\xa9",
 ];
+#[rustfmt::skip]
+const YAML_WORDS: &[&[u8]] = &[
+    b"\n", b"\n  ", b": ", b"- ", b"? ", b"&a ", b"*a", b"*labels", b"<<: ", b"[", b"]", b"{", b"}", b",", b"|",
+    b">-", b"\"", b"\'", b"#", b"---", b"...", b"!!binary ", b"!!float ", b"!!str ", b"~", b"yes", b"0x", b"0o7",
+    b"1_0", b".inf", b".nan", b"1e999", b"\\u", b"\t", b"\xff\xfe", b"\xef\xbb\xbf",
+];
+
+const POD_YAML: &str = "---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: 'web'  # a comment
+  labels: &labels {app: web}
+  annotations:
+    <<: *labels
+    note: |
+      two
+      lines
+spec:
+  hostNetwork: no
+  priority: 0x10
+  containers:
+  - &first
+    name: a
+    image: \"nginx:1\"
+    args: [-v, !!str 1]
+  - {<<: *first, name: b}
+";
 
 /// A valid object and its kind.
 pub(super) struct Sample {
@@ -90,6 +120,12 @@ pub(super) fn store(descriptor: &ResourceDescriptor, object: &Value) -> Result<V
 fn from_json(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
     create(descriptor, codec::decode_json(&descriptor.gvk, part(input, 0)).map_err(Rejection::of)?.value).map(drop)
+}
+
+fn from_yaml(input: &Input) -> Result<(), Rejection> {
+    let descriptor = &sample(input).descriptor;
+    let document = xebec_yaml::read(part(input, 0)).map_err(Rejection::of)?;
+    create(descriptor, descriptor.decode(&document.value).map_err(Rejection)?.value).map(drop)
 }
 
 fn from_protobuf(input: &Input) -> Result<(), Rejection> {
