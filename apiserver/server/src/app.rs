@@ -1,6 +1,6 @@
 //! What every request needs, in one place.
 
-use crate::admission::WebhookConfigurations;
+use crate::admission::{Policies, WebhookConfigurations};
 use crate::aggregation::Aggregator;
 use crate::audit::Auditor;
 use crate::authn::{Authenticator, SigningKey};
@@ -64,6 +64,8 @@ pub struct App {
     pub bodies: BodyBudget,
     /// The admission webhooks.
     pub webhooks: WebhookConfigurations,
+    /// The admission policies.
+    pub policies: Policies,
     /// What `/metrics` shows.
     pub metrics: Metrics,
     /// Priority and fairness.
@@ -103,6 +105,7 @@ impl App {
             settings,
             bodies: BodyBudget::default(),
             webhooks: WebhookConfigurations::default(),
+            policies: Policies::default(),
             metrics: Metrics::new(),
             fairness,
             store_health: StoreHealth::new(stop.clone()),

@@ -69,6 +69,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
     tasks.spawn(post_start::run_service_cidrs(Arc::clone(&app)));
     tasks.spawn(follow_api_services(Arc::clone(&app)));
+    tasks.spawn(post_start::run_policy_status_controller(Arc::clone(&app)));
     let present = tokio::spawn(post_start::present(Arc::clone(&app)));
     tracing::info!(address = %local, "API server listens");
     let reloaded = Arc::clone(&app);

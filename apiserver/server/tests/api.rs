@@ -6,6 +6,7 @@ mod fairness;
 mod guards;
 mod limits;
 mod lists;
+mod policies;
 mod proxying;
 mod security;
 mod silence;

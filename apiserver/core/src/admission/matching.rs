@@ -6,7 +6,7 @@ use xebec_api::{GroupResource, GroupVersionResource, Status, meta};
 
 use super::{Attributes, Operation, Snapshot, Target};
 
-/// Whether no webhook or policy sees the request. Their own configuration is exempt, so that a broken one can always be
+/// Whether no webhook sees the request. The configuration of admission is exempt, so that a broken one can always be
 /// changed or deleted.
 pub fn is_exempt(attributes: &Attributes<'_>) -> bool {
     attributes.request.resource.group == "admissionregistration.k8s.io"

@@ -17,6 +17,7 @@ mod permissions;
 mod plugin_tests;
 mod pod;
 mod pod_security;
+pub mod policy;
 pub mod quota;
 mod runtime_class;
 mod service_account;

@@ -38,7 +38,7 @@ impl Environment {
         self
     }
 
-    pub(super) fn constructible(&self, name: &str) -> Option<Type> {
+    pub(crate) fn constructible(&self, name: &str) -> Option<Type> {
         match name.split_once('.') {
             None => self.constructible.get(name).cloned(),
             Some((root, _)) => self.constructible.contains_key(root).then(|| Type::open_object(name)),

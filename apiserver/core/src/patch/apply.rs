@@ -1,5 +1,9 @@
 //! Server-side apply and the ownership of fields (KEP-555, structured-merge-diff `merge.Updater`).
 
+mod configuration;
+
+pub(crate) use configuration::merge_configuration;
+
 use serde_json::{Value, json};
 use xebec_api::schema::built_in_schema;
 use xebec_api::status::Cause;

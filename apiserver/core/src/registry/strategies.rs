@@ -4,6 +4,7 @@ use xebec_api::name_rules;
 
 use super::prepare;
 use super::strategy::{GenerationRule, Strategy, path_segment_name};
+use crate::admission::policy::expression_errors;
 use crate::{custom, defaults, service, validate};
 
 const D: Strategy = Strategy::DEFAULT;
@@ -108,9 +109,12 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
         ("certificates.k8s.io", "ClusterTrustBundle") => &Strategy { name: path_segment_name, ..D },
         ("policy", "PodDisruptionBudget") => &Strategy { name: path_segment_name, unconditional_update: false, ..SPEC },
         ("scheduling.k8s.io", "PriorityClass") => &Strategy { default: defaults::priority_class, ..SPEC },
-        ("admissionregistration.k8s.io", _) => {
-            &Strategy { default: defaults::webhooks, unconditional_update: false, ..CONTENT }
-        }
+        ("admissionregistration.k8s.io", _) => &Strategy {
+            default: defaults::webhooks,
+            validate: |object| [validate::object(object), expression_errors(object)].concat(),
+            unconditional_update: false,
+            ..CONTENT
+        },
         ("flowcontrol.apiserver.k8s.io", "FlowSchema") => &Strategy { default: defaults::flow_schema, ..SPEC },
         ("flowcontrol.apiserver.k8s.io", _) => &Strategy { default: defaults::priority_level, ..SPEC },
         ("apiextensions.k8s.io", _) => &Strategy {

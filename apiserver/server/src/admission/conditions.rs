@@ -1,17 +1,19 @@
 //! The `matchConditions` of a webhook.
 
+use super::authorizer::with_authorizer;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
-use xebec_api::meta;
+use xebec_apiserver_core::admission::policy::{self, Inputs};
 use xebec_apiserver_core::admission::{Attributes, Target};
+use xebec_apiserver_core::cel::AccessDecisions;
 
 /// The conditions of one webhook.
-pub struct MatchConditions(Vec<Value>);
+pub struct MatchConditions(policy::MatchConditions);
 
 impl MatchConditions {
-    /// Reads a webhook's conditions.
+    /// Compiles a webhook's conditions.
     pub fn compile(webhook: &Value) -> Self {
-        Self(meta::list_at(webhook, &["matchConditions"]).to_vec())
+        Self(policy::MatchConditions::compile(webhook))
     }
 
     /// Whether all hold for the request, whose object and old object are in the version of `seen_as`.
@@ -20,11 +22,17 @@ impl MatchConditions {
     /// A condition failed to evaluate and none is false; the webhook's failure policy then decides.
     pub async fn hold(
         &self,
-        _request: &ResourceRequest,
-        _attributes: &Attributes<'_>,
-        _seen_as: &Target,
-        (_object, _old): (&Value, &Value),
+        request: &ResourceRequest,
+        attributes: &Attributes<'_>,
+        seen_as: &Target,
+        (object, old_object): (&Value, &Value),
     ) -> Result<bool, String> {
-        if self.0.is_empty() { Ok(true) } else { Err("matchConditions cannot be evaluated".into()) }
+        if self.0.is_empty() {
+            return Ok(true);
+        }
+        let admission_request = attributes.to_value(seen_as);
+        let inputs =
+            Inputs { object, old_object, request: &admission_request, namespace: &Value::Null, params: &Value::Null };
+        with_authorizer(request, &mut AccessDecisions::new(), |decisions| self.0.evaluate(&inputs, decisions)).await
     }
 }

@@ -68,7 +68,8 @@ impl<'a> Equivalents<'a> {
         convert(&self.request.app.objects, served, &self.request.served, object).await
     }
 
-    fn resource(&self, target: &Target) -> &ServedResource {
+    /// The resource that serves `target`.
+    pub fn resource(&self, target: &Target) -> &ServedResource {
         let position = self.targets.iter().position(|other| other == target);
         position.map_or(&self.request.served, |position| &self.served[position])
     }

@@ -1,7 +1,8 @@
-//! The admission chain: built-in plugins, then webhooks, for CREATE, UPDATE, DELETE and CONNECT.
+//! The admission chain: built-in plugins, then policies, then webhooks, for CREATE, UPDATE, DELETE and CONNECT.
 //!
 //! A subresource is admitted as its own kind: `deployments/scale` as a Scale, `pods/exec` as PodExecOptions.
 
+mod authorizer;
 mod built_in;
 mod conditions;
 mod config_file;
@@ -9,13 +10,16 @@ mod configuration;
 mod equivalent;
 mod freshness;
 mod lookups;
+mod policy;
 mod webhooks;
 
 pub use config_file::read_pod_security;
 pub use configuration::WebhookConfigurations;
 pub use freshness::{Freshness, announce_change};
+pub use policy::{Policies, served_kind};
 
 use crate::handlers::ResourceRequest;
+use futures::FutureExt as _;
 use serde_json::Value;
 use webhooks::Reinvocation;
 use xebec_api::{Status, meta};
@@ -65,8 +69,8 @@ impl<'a> Admission<'a> {
         self.validate(object).await
     }
 
-    /// The mutating phase. If a webhook changes the object, the phase runs once more, for the built-in plugins and
-    /// for those webhooks that ask for it.
+    /// The mutating phase. If a policy or a webhook changes the object, the phase runs once more, for the built-in
+    /// plugins and for those that ask for it.
     pub async fn mutate(&self, object: &mut Value) -> Result<(), Status> {
         if self.request.admission == Scope::Admitted {
             return Ok(());
@@ -78,10 +82,13 @@ impl<'a> Admission<'a> {
             if built_in::mutate(self.request, &attributes, object).await? {
                 reinvocation.object_changed();
             }
-            if !self.is_extensible(&attributes) {
+            if self.request.admission != Scope::Full {
                 return Ok(());
             }
-            webhooks::mutate(self.request, &attributes, object, &mut reinvocation).await?;
+            policy::mutate(self.request, &attributes, object, &mut reinvocation).boxed().await?;
+            if !is_exempt(&attributes) {
+                webhooks::mutate(self.request, &attributes, object, &mut reinvocation).await?;
+            }
             if !reinvocation.next_round() {
                 return Ok(());
             }
@@ -95,7 +102,13 @@ impl<'a> Admission<'a> {
         }
         let attributes = self.attributes(self.name(object));
         built_in::validate(self.request, &attributes, object).await?;
-        if self.is_extensible(&attributes) {
+        if self.request.admission != Scope::Full {
+            return Ok(());
+        }
+        // Boxed, to keep their state out of the future of every request.
+        policy::authorize_params(self.request, &attributes, object).boxed().await?;
+        policy::validate(self.request, &attributes, object).boxed().await?;
+        if !is_exempt(&attributes) {
             webhooks::validate(self.request, &attributes, object).await?;
         }
         Ok(())
@@ -120,10 +133,5 @@ impl<'a> Admission<'a> {
     fn name<'b>(&'b self, object: &'b Value) -> &'b str {
         let candidates = [self.old.map_or("", meta::name), &self.request.info.name, meta::name(object)];
         candidates.into_iter().find(|name| !name.is_empty()).unwrap_or_default()
-    }
-
-    /// Whether webhooks and policies see the request.
-    fn is_extensible(&self, attributes: &Attributes<'_>) -> bool {
-        self.request.admission == Scope::Full && !is_exempt(attributes)
     }
 }

@@ -8,6 +8,7 @@ mod compaction;
 mod crd;
 mod endpoints;
 mod flow_control;
+mod policy_status;
 mod service_cidr;
 
 pub use api_services::register_api_services;
@@ -16,6 +17,7 @@ pub use compaction::compact;
 pub use crd::run_crd_controller;
 pub use endpoints::present;
 pub use flow_control::run_flow_control;
+pub use policy_status::run_policy_status_controller;
 pub use service_cidr::run_service_cidrs;
 
 use crate::app::App;

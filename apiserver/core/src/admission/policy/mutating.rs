@@ -1,0 +1,140 @@
+//! The mutations of a MutatingAdmissionPolicy (apiserver `pkg/admission/plugin/policy/mutating`).
+
+use serde_json::Value;
+use xebec_api::{GroupVersionKind, Status, codec, meta};
+
+use super::expression::{Evaluated, Expression, Inputs, wrong_type};
+use super::validating::forbidden;
+use super::{Binding, Policy};
+use crate::admission::Attributes;
+use crate::cel::{AccessDecisions, Budget, Environment, Type};
+use crate::patch::apply::{Target, merge_configuration};
+use crate::patch::{PatchError, json_patch};
+use crate::registry::ResourceDescriptor;
+
+/// One item of `spec.mutations`.
+#[derive(Debug)]
+pub struct Mutation {
+    pub(super) expression: Expression,
+    is_json_patch: bool,
+}
+
+/// The result of a mutation's expression.
+#[derive(Debug)]
+pub enum Patch {
+    /// A partial object, merged as by server-side apply.
+    ApplyConfiguration(Value),
+    /// A list of JSON patch operations.
+    Json(Vec<Value>),
+}
+
+fn field_of(is_json_patch: bool) -> &'static str {
+    if is_json_patch { "jsonPatch" } else { "applyConfiguration" }
+}
+
+impl Mutation {
+    /// Declares `Object{...}`, `Object.spec{...}` and `JSONPatch{...}`.
+    pub(super) fn with_constructors(environment: Environment) -> Environment {
+        let fields = [("op", Type::String), ("path", Type::String), ("from", Type::String), ("value", Type::Dyn)];
+        environment
+            .constructor("Object", Type::open_object("Object"))
+            .constructor("JSONPatch", Type::object("JSONPatch", fields))
+    }
+
+    pub(super) fn compile(environment: &Environment, mutation: &Value) -> Self {
+        let is_json_patch = mutation["patchType"] == "JSONPatch";
+        let constructible = |name: &str| environment.constructible(name).unwrap_or(Type::Dyn);
+        let result = if is_json_patch { Type::list(constructible("JSONPatch")) } else { constructible("Object") };
+        let source = meta::str_at(mutation, &[field_of(is_json_patch), "expression"]);
+        Self { expression: Expression::compile(environment, source, &[result]), is_json_patch }
+    }
+
+    /// The field that holds the expression.
+    pub(super) fn field(&self) -> &'static str {
+        field_of(self.is_json_patch)
+    }
+}
+
+impl Policy {
+    /// Evaluates one of the policy's mutations. Variables are evaluated again for each, on the object as it then is.
+    ///
+    /// # Errors
+    /// The authorization check that an expression needs.
+    pub fn patch(
+        &self,
+        mutation: &Mutation,
+        inputs: &Inputs<'_>,
+        decisions: &AccessDecisions,
+    ) -> Evaluated<Result<Patch, String>> {
+        let (resource, budget) = (inputs.request_resource(), Budget::default());
+        let activation = inputs.activation(&resource, decisions).with_variables(&self.variables);
+        let patch = mutation.expression.evaluate(&activation, &budget, |value| {
+            match (value.to_json(&budget)?, mutation.is_json_patch) {
+                (Value::Array(operations), true) => Ok(Patch::Json(operations)),
+                (configuration @ Value::Object(_), false) => Ok(Patch::ApplyConfiguration(configuration)),
+                (_, true) => Err(wrong_type("list(JSONPatch)", &value)),
+                (_, false) => Err(wrong_type("Object", &value)),
+            }
+        })?;
+        Ok(patch.map_err(|failure| failure.message))
+    }
+
+    /// Applies the failure policy to an error of a mutating policy, or of its binding.
+    ///
+    /// # Errors
+    /// 403 under `failurePolicy: Fail`.
+    pub fn mutation_failed(
+        &self,
+        attributes: &Attributes<'_>,
+        binding: Option<&Binding>,
+        error: &str,
+    ) -> Result<(), Status> {
+        let message = match binding {
+            _ if self.fails_open => return Ok(()),
+            Some(binding) => format!("policy '{}' with binding '{}' denied request: {error}", self.name, binding.name),
+            None => format!("policy {:?} denied request: {error}", self.name),
+        };
+        Err(Status { message: message.clone(), ..forbidden(attributes, message) })
+    }
+}
+
+impl Patch {
+    /// The patched object, which is of `kind`: that of the resource, or of its subresource. A JSON patch whose `test`
+    /// operation fails changes nothing.
+    ///
+    /// # Errors
+    /// The patch does not apply, or its result is too large or has unknown or mistyped fields.
+    pub fn apply(
+        &self,
+        resource: &ResourceDescriptor,
+        kind: &GroupVersionKind,
+        object: &Value,
+    ) -> Result<Value, String> {
+        let is_own_kind = *kind == resource.gvk;
+        let patched = self.patched(if is_own_kind { resource.into() } else { kind.into() }, object)?;
+        crate::limits::check_object(&patched, Some(object)).map_err(|status| status.message)?;
+        let decoded = match is_own_kind {
+            true => resource.decode(&patched)?,
+            false => codec::decode_value(kind, &patched).map_err(|error| error.to_string())?,
+        };
+        decoded.strict.first().map_or(Ok(patched), |error| Err(format!("strict decoding error: {error}")))
+    }
+
+    fn patched(&self, target: Target<'_>, object: &Value) -> Result<Value, String> {
+        let operations = match self {
+            Self::ApplyConfiguration(configuration) => return merge_configuration(target, object, configuration),
+            Self::Json(operations) => operations,
+        };
+        let apply_first = |count: usize| json_patch(object, &Value::Array(operations[..count].to_vec()));
+        apply_first(operations.len()).or_else(|error| {
+            if matches!(error, PatchError::DoesNotApply(_)) {
+                let counts: Vec<usize> = (1..operations.len()).collect();
+                let failed = counts.partition_point(|count| apply_first(*count).is_ok());
+                if operations[failed]["op"] == "test" {
+                    return Ok(object.clone());
+                }
+            }
+            Err(format!("JSON Patch: {error}"))
+        })
+    }
+}

@@ -1,0 +1,171 @@
+//! Runs MutatingAdmissionPolicies and ValidatingAdmissionPolicies: by policy name, then binding name, then param.
+
+mod invocations;
+mod params;
+mod source;
+
+pub use params::{authorize_params, served_kind};
+pub use source::Policies;
+
+use super::authorizer::with_authorizer;
+use super::equivalent::Equivalents;
+use super::lookups::with_snapshot;
+use super::webhooks::Reinvocation;
+use crate::handlers::ResourceRequest;
+use invocations::{Bound, Matched, matching};
+use serde_json::Value;
+use xebec_api::{GroupResource, Status, meta};
+use xebec_apiserver_core::admission::policy::{Inputs, Mutation, Policy, Report};
+use xebec_apiserver_core::admission::{Attributes, Target};
+use xebec_apiserver_core::cel::AccessDecisions;
+
+/// The variables that are the same for all bindings and params of one policy.
+struct Context<'a> {
+    request: &'a ResourceRequest,
+    equivalents: &'a Equivalents<'a>,
+    seen_as: &'a Target,
+    old_object: Value,
+    admission_request: Value,
+    namespace: Value,
+}
+
+impl<'a> Context<'a> {
+    async fn new(
+        request: &'a ResourceRequest,
+        attributes: &Attributes<'_>,
+        equivalents: &'a Equivalents<'a>,
+        seen_as: &'a Target,
+    ) -> Result<Self, Status> {
+        let name = attributes.request.namespace;
+        let mut namespace = Value::Null;
+        if !name.is_empty() && !attributes.is_namespace() {
+            let found = with_snapshot(request, |snapshot| snapshot.get("", "namespaces", "", name)).await?;
+            let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "namespaces"), name))?;
+            namespace = Value::clone(&found);
+        }
+        let old_object = equivalents.convert_to(seen_as, attributes.request.old.unwrap_or(&Value::Null)).await?;
+        Ok(Self {
+            request,
+            equivalents,
+            seen_as,
+            old_object,
+            admission_request: attributes.to_value(seen_as),
+            namespace,
+        })
+    }
+
+    fn inputs<'i>(&'i self, object: &'i Value, params: &'i Value) -> Inputs<'i> {
+        let Self { old_object, admission_request, namespace, .. } = self;
+        Inputs { object, old_object, request: admission_request, namespace, params }
+    }
+
+    /// Whether the policy's match conditions hold; the inner error is for the failure policy.
+    async fn conditions_hold(
+        &self,
+        policy: &Policy,
+        (object, params): (&Value, &Value),
+        decisions: &mut AccessDecisions,
+    ) -> Result<Result<bool, String>, Status> {
+        let seen = self.equivalents.convert_to(self.seen_as, object).await?;
+        let inputs = self.inputs(&seen, params);
+        Ok(with_authorizer(self.request, decisions, |decisions| policy.conditions.evaluate(&inputs, decisions)).await)
+    }
+
+    /// The object after one mutation; the inner error is for the failure policy.
+    async fn mutated(
+        &self,
+        (policy, mutation): (&Policy, &Mutation),
+        (object, params): (&Value, &Value),
+        decisions: &mut AccessDecisions,
+    ) -> Result<Result<Value, String>, Status> {
+        let seen = self.equivalents.convert_to(self.seen_as, object).await?;
+        let inputs = self.inputs(&seen, params);
+        let patch =
+            with_authorizer(self.request, decisions, |decisions| policy.patch(mutation, &inputs, decisions)).await;
+        let descriptor = &self.equivalents.resource(self.seen_as).descriptor;
+        match patch.and_then(|patch| patch.apply(descriptor, &self.seen_as.kind, &seen)) {
+            Ok(patched) => self.equivalents.convert_back(self.seen_as, &patched).await.map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+}
+
+/// One round of the mutating policies. All are matched against the object as it is before the round.
+pub async fn mutate(
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    object: &mut Value,
+    reinvocation: &mut Reinvocation,
+) -> Result<(), Status> {
+    // A DELETE has no object to mutate.
+    if object.is_null() {
+        return Ok(());
+    }
+    let policies = request.app.policies.current(request, attributes, true).await?;
+    if policies.is_empty() {
+        return Ok(());
+    }
+    let (equivalents, mut decisions) = (Equivalents::of(request), AccessDecisions::new());
+    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, &policies, object).await? {
+        let (seen_as, bindings) = match outcome {
+            Ok(matched) => matched,
+            Err(error) => {
+                policy.mutation_failed(attributes, None, &error)?;
+                continue;
+            }
+        };
+        let context = Context::new(request, attributes, &equivalents, seen_as).await?;
+        for Bound { binding, params } in bindings {
+            let failed = |error: &str| policy.mutation_failed(attributes, Some(binding), error);
+            for params in params.or_else(|error| failed(&error).map(|()| Vec::new()))? {
+                let identity = format!("policy/{}/{}/{}", binding.name, meta::namespace(&params), meta::name(&params));
+                if !reinvocation.is_due(&identity) {
+                    continue;
+                }
+                let holds = context.conditions_hold(policy, (object, &params), &mut decisions).await?;
+                if !holds.or_else(|error| failed(&error).map(|()| false))? {
+                    continue;
+                }
+                let before = object.clone();
+                for mutation in &policy.mutations {
+                    match context.mutated((policy, mutation), (object, &params), &mut decisions).await? {
+                        Ok(mutated) => *object = mutated,
+                        Err(error) => failed(&error)?,
+                    }
+                }
+                reinvocation.invoked(identity, policy.is_reinvocable, *object != before);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The validating policies. All run, for their warnings and audit annotations; the client gets the first denial.
+pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
+    let policies = request.app.policies.current(request, attributes, false).await?;
+    if policies.is_empty() {
+        return Ok(());
+    }
+    let (equivalents, mut decisions, mut report) =
+        (Equivalents::of(request), AccessDecisions::new(), Report::default());
+    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, &policies, object).await? {
+        let (seen_as, bindings) = match outcome {
+            Ok(matched) => matched,
+            Err(error) => {
+                report.add_error(policy, None, &error);
+                continue;
+            }
+        };
+        let context = Context::new(request, attributes, &equivalents, seen_as).await?;
+        let seen = equivalents.convert_to(seen_as, object).await?;
+        for Bound { binding, params } in bindings {
+            let params = params.inspect_err(|error| report.add_error(policy, Some(binding), error));
+            for params in params.unwrap_or_default() {
+                let inputs = context.inputs(&seen, &params);
+                let validated = with_authorizer(request, &mut decisions, |known| policy.validate(&inputs, known)).await;
+                report.add(attributes, policy, binding, validated);
+            }
+        }
+    }
+    report.finish(attributes)
+}
