@@ -12,8 +12,8 @@ use super::budget::{MINOR_STEP, UNIT};
 use super::compare::equal;
 use super::error::excerpt;
 use super::limits::EVALUATION_DEPTH_MAX;
-use super::value::{ITEM_TICKS, Key, Outcome};
-use super::{Budget, CompileError, Error, Program, Value, types};
+use super::value::{ITEM_TICKS, Key, Map, Outcome};
+use super::{Budget, CompileError, Error, Program, Value, types, unescape};
 
 /// A policy's variables by name, in the order of their declaration.
 pub type Variables = IndexMap<String, Result<Program, CompileError>>;
@@ -117,7 +117,17 @@ impl<'a> Interpreter<'_, 'a> {
 
     fn select(&mut self, operand: &'a Expr, field: &'a str, selection: Selection) -> Outcome<'a> {
         let operand = self.evaluate(operand)?;
-        self.access(operand, &Value::from(field), selection)
+        let key = self.field_key(&operand, field)?;
+        self.access(operand, &key, selection)
+    }
+
+    /// The key for a field name. In JSON without a schema, an escaped name finds its property too.
+    fn field_key(&self, operand: &Value<'a>, field: &'a str) -> Outcome<'a> {
+        let name = match operand {
+            Value::Map(Map::Json(map, None)) => unescape(field).filter(|_| !map.contains_key(field)),
+            _ => None,
+        };
+        name.map_or_else(|| Ok(field.into()), |name| Value::string(&name, self.budget))
     }
 
     fn index(&mut self, [operand, key]: &'a [Expr; 2], is_optional: bool) -> Outcome<'a> {

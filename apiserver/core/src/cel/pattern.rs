@@ -87,7 +87,10 @@ impl Pattern {
 
     fn compile(text: &str) -> Result<Self, PatternError> {
         let (translated, ast) = parse(text)?;
-        let work = (text.matches(r"\p").count() + text.matches(r"\P").count()) * UNICODE_CLASS_TICKS;
+        // With flags such as `(?i)`, any range may have to be case-folded.
+        let has_flags = text.split("(?").skip(1).any(|group| !group.starts_with([':', 'P', '<']));
+        let ranges = if has_flags { text.matches('-').count() } else { 0 };
+        let work = (text.matches(r"\p").count() + text.matches(r"\P").count() + ranges) * UNICODE_CLASS_TICKS;
         let hir =
             Translator::new().translate(&translated, &ast).map_err(|error| PatternError::new(error.kind(), work))?;
         let config = Config::new()

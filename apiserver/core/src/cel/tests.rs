@@ -41,6 +41,7 @@ fn the_language_follows_its_definition() {
         (o.gone || true) && !(o.gone && false) && [0, 1].exists(x, 1 / x == 1) && ![0, 1].all(x, 1 / x == 2)
         has(o.n) && !has(o.gone) && has(o.null) && o.null == null && o.map == {'b': 2, 'a': 1} && o.n != 'x'
         'a' in o.map && 2 in o.list && !(5 in [1, 2]) && 'b' in ['a', 'b'] && {1: 'a'}[1u] == 'a' && o.list[0] == 3
+        o.__null__ == null && !('__null__' in o)
         o.list.map(x, x * 2) == [6, 2, 4] && o.list.map(x, x > 1, -x) == [-3, -2] && o.map.filter(k, k > 'a') == ['b']
         o.list.exists_one(x, x == 1) && [[1]].all(x, x.all(x, x == 1)) && o.list.sortBy(x, -x) == [3, 2, 1]
         o.map.all(k, v, o.map[k] == v) && o.list.existsOne(i, v, i == v - 3) && o.list.transformList(i, v, i) == [0, 1, 2]

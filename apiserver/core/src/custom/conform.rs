@@ -1,13 +1,22 @@
 //! Whether a value is what its schema demands, in the words of kube-openapi (`pkg/validation/validate`, `errors`), as
 //! apiextensions-apiserver `pkg/apiserver/validation` turns them into field errors.
 
+use std::cell::Cell;
+
 use serde_json::{Number, Value};
 use xebec_api::field::{Error, Path};
 
 use super::formats;
+use super::limits::{ERRORS_MAX, cost_exceeded, path_key};
 use super::lists::OldItems;
 use super::schema::{Additional, Schema};
-use crate::cel::Budget;
+use crate::cel::{self, Budget};
+use crate::limits::Extent;
+
+/// Cost of visiting a value, or of looking one property or `enum` value up, in the budget's ticks.
+const STEP_TICKS: usize = 5;
+/// Cost of each byte of an error. More than that of a byte read, since errors are kept.
+const ERROR_BYTE_TICKS: usize = 4;
 
 /// What was found out about a value.
 #[derive(Default)]
@@ -19,7 +28,7 @@ struct Report {
 
 impl Report {
     fn absorb(&mut self, other: Self) {
-        self.errors.extend(other.errors);
+        self.errors.extend(other.errors.into_iter().take(ERRORS_MAX.saturating_sub(self.errors.len())));
         self.passed += other.passed;
     }
 }
@@ -27,12 +36,42 @@ impl Report {
 /// Where a value is: paths in messages begin at the value that is checked, those of errors at the object.
 struct Checker<'a> {
     prefix: &'a str,
-    budget: Budget,
+    budget: &'a Budget,
+    /// Set when the budget is used up. Junctions discard errors, so this cannot be one.
+    is_exhausted: Cell<bool>,
 }
 
 /// Checks a value at `prefix` (`""`: a whole object). What is as it was in `old` is not complained of (KEP-4008).
 pub(crate) fn check(schema: &Schema, value: &Value, old: Option<&Value>, prefix: &str) -> Vec<Error> {
-    Checker { prefix, budget: Budget::default() }.check(schema, value, old, "").errors
+    check_within(schema, value, old, prefix, &Budget::default()).unwrap_or_else(|| {
+        let path = if prefix.is_empty() { Path::root() } else { Path::new(prefix) };
+        vec![cost_exceeded(&path, "validation against the schema")]
+    })
+}
+
+/// As [`check`]; `None` if the budget does not last.
+pub(super) fn check_within(
+    schema: &Schema,
+    value: &Value,
+    old: Option<&Value>,
+    prefix: &str,
+    budget: &Budget,
+) -> Option<Vec<Error>> {
+    let checker = Checker { prefix, budget, is_exhausted: Cell::new(false) };
+    let errors = checker.check(schema, value, old, "").errors;
+    (!checker.is_exhausted.get()).then_some(errors)
+}
+
+/// The ticks for checking a value itself, without its children and its pattern.
+fn cost(schema: &Schema, value: &Value) -> usize {
+    let choices = schema.limits.values.len();
+    let comparisons = if choices == 0 { 0 } else { choices * (STEP_TICKS + Extent::of(value).bytes / 16) };
+    let reads = match value {
+        Value::String(text) => text.len(),
+        Value::Object(map) => (map.len() + schema.properties.len() + schema.limits.required.len()) * STEP_TICKS,
+        _ => 0,
+    };
+    STEP_TICKS + comparisons + reads
 }
 
 /// As Go prints a float.
@@ -89,11 +128,29 @@ impl Checker<'_> {
     }
 
     fn check(&self, schema: &Schema, value: &Value, old: Option<&Value>, path: &str) -> Report {
-        let mut report = Report::default();
         if old == Some(value) {
-            report.passed = 1;
-            return report;
+            return Report { errors: Vec::new(), passed: 1 };
         }
+        if !self.afford(path.len() + cost(schema, value)) {
+            return Report::default();
+        }
+        let report = self.check_node(schema, value, old, path);
+        let bytes = |error: &Error| {
+            let value_bytes = error.bad_value.as_ref().map_or(0, |value| Extent::of(value).bytes);
+            error.field.as_str().len() + error.detail.len() + value_bytes
+        };
+        self.afford(report.errors.iter().map(bytes).sum::<usize>() * ERROR_BYTE_TICKS);
+        report
+    }
+
+    /// Charges the budget; `false` once it is used up.
+    fn afford(&self, ticks: usize) -> bool {
+        self.is_exhausted.set(self.is_exhausted.get() || self.budget.charge(ticks).is_err());
+        !self.is_exhausted.get()
+    }
+
+    fn check_node(&self, schema: &Schema, value: &Value, old: Option<&Value>, path: &str) -> Report {
+        let mut report = Report::default();
         report.errors.extend(self.check_type(schema, value, path));
         if value.is_null() {
             report.errors.extend(self.check_values(schema, value, path));
@@ -148,9 +205,10 @@ impl Checker<'_> {
         } else if let Some(min) = limits.length_min.filter(|min| length < *min) {
             errors.push(self.invalid(path, text, &format!("be at least {min} chars long")));
         } else if let Some(pattern) = &limits.pattern {
-            match self.budget.pattern(pattern).and_then(|compiled| compiled.is_match(text, &self.budget)) {
+            match self.budget.pattern(pattern).and_then(|compiled| compiled.is_match(text, self.budget)) {
                 Ok(true) => {}
                 Ok(false) => errors.push(self.invalid(path, text, &format!("match '{pattern}'"))),
+                Err(cel::Error::BudgetExhausted) => self.is_exhausted.set(true),
                 Err(error) => errors.push(Error::forbidden(&self.place(path), format!("pattern not checked: {error}"))),
             }
         }
@@ -195,7 +253,7 @@ impl Checker<'_> {
     fn check_list(&self, schema: &Schema, items: &[Value], old: Option<&Value>, path: &str, report: &mut Report) {
         let before = OldItems::new(schema, old);
         if let Some(below) = &schema.items {
-            for (index, item) in items.iter().enumerate() {
+            for (index, item) in items.iter().enumerate().take_while(|_| !self.is_exhausted.get()) {
                 let was = before.correlate(item);
                 report.absorb(self.check(below, item, was, &format!("{path}[{index}]")));
             }
@@ -222,7 +280,7 @@ impl Checker<'_> {
         }
         if let Additional::Schema(below) = &schema.additional {
             for (key, value) in map.iter().filter(|(key, _)| !schema.properties.contains_key(*key)) {
-                report.absorb(self.check(below, value, old.and_then(|old| old.get(key)), &child(path, key)));
+                report.absorb(self.check(below, value, old.and_then(|old| old.get(key)), &child(path, path_key(key))));
             }
         }
         for (name, property) in &schema.properties {
@@ -230,7 +288,7 @@ impl Checker<'_> {
                 report.absorb(self.check(property, value, old.and_then(|old| old.get(name)), &child(path, name)));
             }
         }
-        let missing = limits.required.iter().filter(|name| !map.contains_key(*name));
+        let missing = limits.required.iter().filter(|name| !map.contains_key(*name)).take(ERRORS_MAX);
         report.errors.extend(missing.map(|name| Error::required(&self.place(&format!("{path}.{name}")), "")));
     }
 

@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use super::limits::JSON_PATH_BYTES_MAX;
+
 /// One step from a value to those below it.
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
@@ -37,6 +39,9 @@ pub(super) struct JsonPath(Vec<Step>);
 impl JsonPath {
     /// Reads `.status.conditions[?(@.type=="Ready")].status`; `None`: it makes no sense.
     pub(super) fn parse(text: &str) -> Option<Self> {
+        if text.len() > JSON_PATH_BYTES_MAX {
+            return None;
+        }
         let mut steps = Vec::new();
         let mut rest = text;
         while !rest.is_empty() {

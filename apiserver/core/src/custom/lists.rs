@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use xebec_api::field::{Error, Path};
 use xebec_api::{GroupVersion, meta, name_rules};
 
+use super::limits::ERRORS_MAX;
 use super::schema::{ListType, Schema};
 use crate::registry::validate_metadata;
 
@@ -38,65 +39,69 @@ impl<'a> OldItems<'a> {
     }
 }
 
-/// Items that are there twice.
-pub(super) fn duplicates(schema: &Schema, value: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    match value {
-        Value::Array(items) => {
-            let identity = |item: &Value| match &schema.list_type {
-                ListType::Map(keys) => keys_of(item, keys),
-                _ => item.clone(),
-            };
-            if schema.list_type != ListType::Atomic {
-                let mut counts: HashMap<Value, usize> = HashMap::new();
-                for (index, item) in items.iter().enumerate() {
-                    let count = counts.entry(identity(item)).or_default();
-                    *count += 1;
-                    // Each duplicate is reported once.
-                    if *count == 2 {
-                        errors.push(Error::duplicate(&path.index(index), identity(item)));
-                    }
-                }
-            }
-            if let Some(below) = &schema.items {
-                let each = items.iter().enumerate();
-                errors.extend(each.flat_map(|(index, item)| duplicates(below, item, &path.index(index))));
+/// Calls `check` for each value whose schema passes `is_relevant`, as do all above it, until there are enough errors.
+fn visit(
+    (schema, value, path): (&Schema, &Value, &Path),
+    is_relevant: fn(&Schema) -> bool,
+    check: fn(&Schema, &Value, &Path, &mut Vec<Error>),
+    errors: &mut Vec<Error>,
+) {
+    if errors.len() >= ERRORS_MAX || !is_relevant(schema) {
+        return;
+    }
+    check(schema, value, path, errors);
+    errors.truncate(ERRORS_MAX);
+    let is_container = |value: &Value| value.is_array() || value.is_object();
+    match (value, &schema.items) {
+        (Value::Array(items), Some(below)) => {
+            for (index, item) in items.iter().enumerate().filter(|(_, item)| is_container(item)) {
+                visit((below, item, &path.index(index)), is_relevant, check, errors);
             }
         }
-        Value::Object(map) => {
-            for (key, value) in map {
+        (Value::Object(map), _) => {
+            for (key, value) in map.iter().filter(|(_, value)| is_container(value)) {
                 if let Some((below, place)) = schema.field_at(key, path) {
-                    errors.extend(duplicates(below, value, &place));
+                    visit((below, value, &place), is_relevant, check, errors);
                 }
             }
         }
         _ => {}
     }
+}
+
+/// The duplicate items of all lists of type `set` or `map`.
+pub(super) fn duplicates(schema: &Schema, value: &Value, path: &Path) -> Vec<Error> {
+    let mut errors = Vec::new();
+    visit((schema, value, path), |_| true, duplicates_in_list, &mut errors);
     errors
 }
 
-/// What is wrong with `apiVersion`, `kind` and `metadata` of objects within the object.
-pub(super) fn embedded(schema: &Schema, value: &Value, path: &Path) -> Vec<Error> {
-    let mut errors = Vec::new();
-    match value {
-        Value::Object(map) => {
-            if schema.embedded {
-                errors.extend(object_errors(value, path));
-            }
-            for (key, value) in map {
-                if let Some((below, place)) = schema.field_at(key, path) {
-                    errors.extend(embedded(below, value, &place));
-                }
-            }
+fn duplicates_in_list(schema: &Schema, list: &Value, path: &Path, errors: &mut Vec<Error>) {
+    let Some(items) = list.as_array().filter(|_| schema.list_type != ListType::Atomic) else { return };
+    let identity = |item: &Value| match &schema.list_type {
+        ListType::Map(keys) => keys_of(item, keys),
+        _ => item.clone(),
+    };
+    let mut counts: HashMap<Value, usize> = HashMap::new();
+    for (index, item) in items.iter().enumerate() {
+        let count = counts.entry(identity(item)).or_default();
+        *count += 1;
+        // Each duplicate is reported once.
+        if *count == 2 && errors.len() < ERRORS_MAX {
+            errors.push(Error::duplicate(&path.index(index), identity(item)));
         }
-        Value::Array(items) => {
-            if let Some(below) = &schema.items {
-                let each = items.iter().enumerate();
-                errors.extend(each.flat_map(|(index, item)| embedded(below, item, &path.index(index))));
-            }
-        }
-        _ => {}
     }
+}
+
+/// The errors in `apiVersion`, `kind` and `metadata` of all embedded resources.
+pub(super) fn embedded(schema: &Schema, value: &Value, path: &Path) -> Vec<Error> {
+    fn check(schema: &Schema, value: &Value, path: &Path, errors: &mut Vec<Error>) {
+        if schema.embedded && value.is_object() {
+            errors.extend(object_errors(value, path));
+        }
+    }
+    let mut errors = Vec::new();
+    visit((schema, value, path), |schema| schema.has_embedded, check, &mut errors);
     errors
 }
 

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use xebec_api::codec::{self, StrictError};
 use xebec_api::{GroupVersionKind, field::Path};
 
+use super::limits::{ERRORS_MAX, path_key};
 use super::schema::Schema;
 
 /// Brings an object's `metadata` into the form of built-in kinds. `at` is where the object is.
@@ -17,10 +18,12 @@ pub(super) fn coerce(object: &mut Value, at: &Path, unknown: &mut Vec<StrictErro
     let gvk = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
     let mut decoded = codec::decode_value(&gvk, &json!({ "metadata": metadata })).map_err(|error| error.to_string())?;
     let placed = |path: String| at.child(&path).as_str().to_owned();
-    unknown.extend(decoded.strict.into_iter().map(|error| match error {
-        StrictError::UnknownField(path) => StrictError::UnknownField(placed(path)),
-        StrictError::DuplicateField(path) => StrictError::DuplicateField(placed(path)),
-    }));
+    unknown.extend(decoded.strict.into_iter().take(ERRORS_MAX.saturating_sub(unknown.len())).map(
+        |error| match error {
+            StrictError::UnknownField(path) => StrictError::UnknownField(placed(path)),
+            StrictError::DuplicateField(path) => StrictError::DuplicateField(placed(path)),
+        },
+    ));
     let mut metadata = decoded.value["metadata"].take();
     if let Some(map) = metadata.as_object_mut() {
         map.retain(|_, value| !value.is_null());
@@ -39,6 +42,9 @@ pub(super) fn coerce_embedded(
     at: &Path,
     unknown: &mut Vec<StrictError>,
 ) -> Result<(), String> {
+    if !schema.has_embedded {
+        return Ok(());
+    }
     if schema.embedded && value.is_object() {
         coerce(value, at, unknown)?;
     }
@@ -46,7 +52,7 @@ pub(super) fn coerce_embedded(
         Value::Object(map) => {
             for (key, value) in map {
                 let Some(below) = schema.field(key) else { continue };
-                coerce_embedded(value, below, &at.child(key), unknown)?;
+                coerce_embedded(value, below, &at.child(path_key(key)), unknown)?;
             }
         }
         Value::Array(items) => {

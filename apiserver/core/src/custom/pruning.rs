@@ -3,7 +3,9 @@
 
 use serde_json::Value;
 
+use super::limits::{ERRORS_MAX, path_key};
 use super::schema::{Additional, Schema};
+use crate::limits::{BODY_BYTES_MAX, BODY_MAPS_MAX, BODY_VALUES_MAX, Extent};
 
 /// Fields that every object has, whatever its schema says.
 pub(super) const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -22,14 +24,16 @@ impl Unknown {
         if length > 0 && !step.starts_with('[') {
             self.at.push('.');
         }
-        self.at.push_str(step);
+        self.at.push_str(path_key(step));
         inner(self);
         self.at.truncate(length);
     }
 
     fn record(&mut self, field: &str) {
-        let path = if self.at.is_empty() { field.to_owned() } else { format!("{}.{field}", self.at) };
-        self.paths.push(path);
+        if self.paths.len() < ERRORS_MAX {
+            let field = path_key(field);
+            self.paths.push(if self.at.is_empty() { field.to_owned() } else { format!("{}.{field}", self.at) });
+        }
     }
 }
 
@@ -97,36 +101,70 @@ pub(super) fn drop_nulls(value: &mut Value, schema: Option<&Schema>) {
     }
 }
 
-/// Fills in defaults, also below what was just filled in.
+/// Applies defaults, also within the defaults themselves. Nested defaults multiply, so this stops once they alone
+/// make the object larger than [`crate::limits::check_object`] admits.
 pub(super) fn default(value: &mut Value, schema: &Schema) {
-    match value {
-        Value::Object(map) => {
-            for (name, property) in &schema.properties {
-                let Some(wanted) = &property.default else { continue };
-                if map.get(name).is_none_or(|value| is_stray(value, Some(property))) {
-                    map.insert(name.clone(), wanted.clone());
-                }
-            }
-            for (key, value) in map {
-                if let Some(below) = schema.field(key) {
-                    fill(value, below);
-                }
-            }
-        }
-        Value::Array(items) => {
-            if let Some(below) = &schema.items {
-                items.iter_mut().for_each(|item| fill(item, below));
-            }
-        }
-        _ => {}
-    }
+    Defaulter::default().apply(value, schema);
 }
 
-fn fill(value: &mut Value, schema: &Schema) {
-    if let (true, Some(wanted)) = (is_stray(value, Some(schema)), &schema.default) {
-        *value = wanted.clone();
+/// The size of the defaults that were applied to one object.
+#[derive(Default)]
+struct Defaulter {
+    bytes: usize,
+    maps: usize,
+    values: usize,
+}
+
+impl Defaulter {
+    fn is_full(&self) -> bool {
+        self.bytes > BODY_BYTES_MAX || self.maps > 2 * BODY_MAPS_MAX || self.values > 2 * BODY_VALUES_MAX
     }
-    default(value, schema);
+
+    fn copy(&mut self, default: &Value) -> Value {
+        let extent = Extent::of(default);
+        self.bytes += extent.bytes;
+        self.maps += extent.census.maps;
+        self.values += extent.census.values;
+        default.clone()
+    }
+
+    fn apply(&mut self, value: &mut Value, schema: &Schema) {
+        if self.is_full() {
+            return;
+        }
+        match value {
+            Value::Object(map) => {
+                for name in &schema.defaulted {
+                    if !map.contains_key(name)
+                        && let Some(default) = &schema.properties[name].default
+                    {
+                        self.bytes += name.len();
+                        self.maps += usize::from(map.is_empty());
+                        map.insert(name.clone(), self.copy(default));
+                    }
+                }
+                for (key, value) in map {
+                    if let Some(below) = schema.field(key) {
+                        self.apply_to_child(value, below);
+                    }
+                }
+            }
+            Value::Array(items) => {
+                if let Some(below) = &schema.items {
+                    items.iter_mut().for_each(|item| self.apply_to_child(item, below));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A null that the schema does not allow is replaced by the default too.
+    fn apply_to_child(&mut self, value: &mut Value, schema: &Schema) {
+        if let Some(default) = schema.default.as_ref().filter(|_| is_stray(value, Some(schema)) && !self.is_full()) {
+            *value = self.copy(default);
+        }
+        self.apply(value, schema);
+    }
 }
 
 #[cfg(test)]

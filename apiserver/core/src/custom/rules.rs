@@ -8,13 +8,11 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
+use super::limits::ERRORS_MAX;
 use super::lists::OldItems;
 use super::schema::Schema;
 use crate::cel::limits::MESSAGE_BYTES_MAX;
 use crate::cel::{self, Activation, Budget, CompileError, Program};
-
-/// Errors reported for one object. Each may quote a rule and a value.
-const ERRORS_MAX: usize = 100;
 
 /// One rule, compiled when it is first needed.
 #[derive(Debug)]

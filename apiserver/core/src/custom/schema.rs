@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use xebec_api::{field::Path, meta};
 
+use super::limits::path_key;
 use super::rules::Rule;
 
 /// What an object holds beside its properties.
@@ -62,6 +63,10 @@ pub struct Schema {
     pub(super) rules: Vec<Rule>,
     /// Whether there are rules here or below.
     pub(super) has_rules: bool,
+    /// Whether there is an embedded resource here or below.
+    pub(super) has_embedded: bool,
+    /// The names of the properties that have a default.
+    pub(super) defaulted: Vec<String>,
     pub(super) all_of: Vec<Schema>,
     pub(super) any_of: Vec<Schema>,
     pub(super) one_of: Vec<Schema>,
@@ -141,14 +146,22 @@ impl Schema {
         };
         let rules: Vec<Rule> = meta::list_at(schema, &["x-kubernetes-validations"]).iter().map(Rule::parse).collect();
         let items = boxed("items");
-        let below = matches!(&additional, Additional::Schema(inner) if inner.has_rules)
-            || items.as_ref().is_some_and(|items| items.has_rules)
-            || properties.values().any(|property| property.has_rules);
+        let any_child = |test: fn(&Self) -> bool| {
+            matches!(&additional, Additional::Schema(inner) if test(inner))
+                || items.as_deref().is_some_and(test)
+                || properties.values().any(test)
+        };
         Self {
             type_name: meta::str_at(schema, &["type"]).to_owned(),
             nullable: flag("nullable"),
             default: schema.get("default").filter(|default| !default.is_null()).cloned(),
-            has_rules: below || !rules.is_empty(),
+            has_rules: any_child(|child| child.has_rules) || !rules.is_empty(),
+            has_embedded: any_child(|child| child.has_embedded) || flag("x-kubernetes-embedded-resource"),
+            defaulted: properties
+                .iter()
+                .filter(|(_, one)| one.default.is_some())
+                .map(|(name, _)| name.clone())
+                .collect(),
             properties,
             additional,
             items,
@@ -181,7 +194,7 @@ impl Schema {
 
     /// The same, with the place of the field in an object at `path`.
     pub(super) fn field_at(&self, name: &str, path: &Path) -> Option<(&Self, Path)> {
-        let place = || if self.properties.contains_key(name) { path.child(name) } else { path.key(name) };
+        let place = || if self.properties.contains_key(name) { path.child(name) } else { path.key(path_key(name)) };
         self.field(name).map(|schema| (schema, place()))
     }
 }

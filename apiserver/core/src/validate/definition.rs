@@ -80,6 +80,9 @@ fn enumerated(object: &Value, key: &str, supported: &[&str], path: &Path) -> Opt
 
 fn versions(spec: &Value, path: &Path) -> Vec<Error> {
     let (versions, path) = (meta::list_at(spec, &["versions"]), path.child("versions"));
+    if let Some(error) = custom::exceeded_limit(versions, &path) {
+        return vec![error];
+    }
     let mut errors = Vec::new();
     let preserves = meta::bool_at(spec, &["preserveUnknownFields"]);
     if preserves {
