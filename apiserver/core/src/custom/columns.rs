@@ -1,4 +1,4 @@
-//! What `kubectl get` shows of custom resources (apiextensions-apiserver `pkg/registry/customresource/tableconvertor`).
+//! The printer columns of custom resources (apiextensions-apiserver `pkg/registry/customresource/tableconvertor`).
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use xebec_api::{meta, time};
 use super::json_path::JsonPath;
 use crate::table::since;
 
-/// Shown where a definition names no columns.
+/// The column of a CRD that declares none.
 const AGE: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It is not guaranteed to be set in happens-before order across separate operations. Clients may not set this value. It is represented in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 
 /// One of `additionalPrinterColumns`.
@@ -18,12 +18,12 @@ pub struct Column {
     format: String,
     description: String,
     priority: i64,
-    /// `None`: unreadable, so that the column is empty.
+    /// `None` if the JSONPath is invalid; the column is then empty.
     path: Option<JsonPath>,
 }
 
 impl Column {
-    /// The columns of a version, behind the name.
+    /// The columns of a version, which follow the name.
     pub(super) fn of_version(version: &Value) -> Vec<Self> {
         let columns = meta::list_at(version, &["additionalPrinterColumns"]);
         if columns.is_empty() {
@@ -52,16 +52,16 @@ impl Column {
         }
     }
 
-    /// As a Table defines it.
+    /// The column's definition in a Table.
     pub fn definition(&self) -> Value {
         json!({"name": self.name, "type": self.kind, "format": self.format, "description": self.description,
             "priority": self.priority})
     }
 
-    /// What an object has there; null: nothing.
+    /// The cell for an object; null if the path finds nothing.
     pub fn cell(&self, object: &Value, now: Timestamp) -> Value {
         let found = self.path.as_ref().map(|path| path.find(object)).unwrap_or_default();
-        // As upstream: the first of several.
+        // Like upstream, show the first match.
         let Some(value) = found.first().filter(|value| !value.is_null()) else { return Value::Null };
         match (self.kind.as_str(), *value) {
             ("string", Value::String(_)) | ("boolean", Value::Bool(_)) => (*value).clone(),

@@ -1,4 +1,4 @@
-//! Whether a value is what its schema demands, in the words of kube-openapi (`pkg/validation/validate`, `errors`), as
+//! OpenAPI validation of a value, with kube-openapi's messages (`pkg/validation/validate`, `errors`) as
 //! apiextensions-apiserver `pkg/apiserver/validation` turns them into field errors.
 
 use std::cell::Cell;
@@ -18,11 +18,11 @@ const STEP_TICKS: usize = 5;
 /// Cost of each byte of an error. More than that of a byte read, since errors are kept.
 const ERROR_BYTE_TICKS: usize = 4;
 
-/// What was found out about a value.
+/// The result of validating one value.
 #[derive(Default)]
 struct Report {
     errors: Vec<Error>,
-    /// Values that were as they should be: of several schemas that all refuse a value, the nearest one's errors are shown.
+    /// Values that passed. If all alternatives of a junction fail, the errors of the closest one are reported.
     passed: usize,
 }
 
@@ -33,7 +33,7 @@ impl Report {
     }
 }
 
-/// Where a value is: paths in messages begin at the value that is checked, those of errors at the object.
+/// Validates one value. Paths in messages are relative to that value; field paths begin with `prefix`.
 struct Checker<'a> {
     prefix: &'a str,
     budget: &'a Budget,
@@ -41,7 +41,7 @@ struct Checker<'a> {
     is_exhausted: Cell<bool>,
 }
 
-/// Checks a value at `prefix` (`""`: a whole object). What is as it was in `old` is not complained of (KEP-4008).
+/// Checks a value at `prefix` (`""`: a whole object). Values unchanged from `old` are skipped (ratcheting, KEP-4008).
 pub(crate) fn check(schema: &Schema, value: &Value, old: Option<&Value>, prefix: &str) -> Vec<Error> {
     check_within(schema, value, old, prefix, &Budget::default()).unwrap_or_else(|| {
         let path = if prefix.is_empty() { Path::root() } else { Path::new(prefix) };
@@ -100,7 +100,7 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// Equal but for how a number is written.
+/// Equality that ignores the notation of numbers.
 fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),
@@ -122,7 +122,7 @@ impl Checker<'_> {
         Error::invalid(&self.place(path), value, format!("{path} in body should {what}"))
     }
 
-    /// An error that concerns a junction of schemas has no field of its own upstream.
+    /// An error of `anyOf`, `oneOf`, `allOf` or `not`; upstream gives it no field path.
     fn junction(&self, message: String) -> Error {
         Error::invalid(&self.place(""), "", message)
     }
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_read_as_upstream_prints_them() {
+    fn errors_have_upstreams_messages() {
         for (schema, value, expected) in [
             (
                 json!({"type": "integer"}),
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_wrong_before_may_stay_but_not_change() {
+    fn unchanged_invalid_values_are_ratcheted() {
         let schema = Schema::parse(&json!({"properties": {"a": {"type": "integer"}, "b": {"type": "integer"}}}));
         let old = json!({"a": "x", "b": 1});
         assert!(check(&schema, &json!({"a": "x", "b": 2}), Some(&old), "").is_empty());

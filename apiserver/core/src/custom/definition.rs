@@ -1,4 +1,4 @@
-//! A CustomResourceDefinition, read: the kinds that it has the API server serve.
+//! A parsed CustomResourceDefinition: the kinds that the API server serves for it.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use super::kind::{Kind, ScalePaths};
 use super::schema::Schema;
 use crate::subresource;
 
-/// The finalizer that waits until a definition's objects are gone.
+/// The finalizer that holds a CRD until its custom resources are deleted.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// What a definition comes to.
+/// A parsed CRD.
 #[derive(Clone, Debug, Default)]
 pub struct Definition {
-    /// The versions that are served; none, until the definition is established.
+    /// The served versions; none until the CRD is established.
     pub kinds: Vec<Arc<Kind>>,
-    /// The version at rest, be it served or not.
+    /// The storage version, whether or not it is served.
     pub stored: Option<Arc<Kind>>,
 }
 
-/// A condition of a definition.
+/// A status condition of a CRD.
 pub fn condition<'a>(definition: &'a Value, kind: &str) -> Option<&'a Value> {
     meta::list_at(definition, &["status", "conditions"]).iter().find(|one| meta::str_at(one, &["type"]) == kind)
 }
@@ -51,7 +51,7 @@ pub fn storage_version(definition: &Value) -> Option<&str> {
 }
 
 impl Definition {
-    /// Reads a definition.
+    /// Parses a CRD.
     pub fn parse(definition: &Value) -> Self {
         let Some(storage_version) = storage_version(definition).filter(|_| is_true(definition, "Established")) else {
             return Self::default();
@@ -113,7 +113,7 @@ fn kind(definition: &Value, version: &Value) -> Kind {
     }
 }
 
-/// What a deprecated version says of itself, or else which version to use instead.
+/// The `deprecationWarning` of a version, or a default that names the version to use instead.
 fn warning(definition: &Value, version: &Value) -> String {
     if let Some(text) = version.get("deprecationWarning").and_then(Value::as_str) {
         return text.to_owned();
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_definition_serves_once_it_is_established() {
+    fn a_crd_is_served_once_it_is_established() {
         let names = json!({"plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList", "shortNames": ["wd"]});
         let versions = json!([
             {"name": "v1beta1", "served": true, "storage": false, "deprecated": true},

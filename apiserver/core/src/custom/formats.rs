@@ -49,7 +49,7 @@ static SSN: LazyLock<Regex> = LazyLock::new(|| pattern(r"^\d{3}[- ]?\d{2}[- ]?\d
 static HEX_COLOR: LazyLock<Regex> = LazyLock::new(|| pattern("^#?([0-9a-fA-F]{3}|[0-9a-fA-F]{6})$"));
 static RGB_COLOR: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^rgb\(\s*(\d{1,3})\s*,\s*(\d{1,3})\s*,\s*(\d{1,3})\s*\)$"));
-/// What go-openapi reads beside Go's own durations: `3 days`.
+/// The durations that go-openapi accepts besides Go's: `3 days`.
 static WORDY_DURATION: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"^\s*(\d+)\s*(ns|nano|us|µs|micro|ms|milli|s|sec|second|m|min|minute|h|hr|hour|d|day|w|wk|week)s?\s*$")
 });
@@ -68,7 +68,7 @@ pub(crate) fn is_known(format: &str) -> bool {
     KNOWN.contains(&normalized(format).as_str())
 }
 
-/// Whether `text` is of the format; everything is of an unknown one.
+/// Whether `text` has the format. An unknown format accepts everything.
 pub(crate) fn holds(format: &str, text: &str) -> bool {
     match normalized(format).as_str() {
         "bsonobjectid" => text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit()),

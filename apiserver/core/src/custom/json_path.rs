@@ -37,7 +37,7 @@ enum Operator {
 pub(super) struct JsonPath(Vec<Step>);
 
 impl JsonPath {
-    /// Reads `.status.conditions[?(@.type=="Ready")].status`; `None`: it makes no sense.
+    /// Parses `.status.conditions[?(@.type=="Ready")].status`; `None` if it is invalid or too long.
     pub(super) fn parse(text: &str) -> Option<Self> {
         if text.len() > JSON_PATH_BYTES_MAX {
             return None;
@@ -65,7 +65,7 @@ impl JsonPath {
         Some(Self(steps))
     }
 
-    /// What is there, in order.
+    /// The matching values, in order.
     pub(super) fn find<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let mut found = vec![value];
         for step in &self.0 {
@@ -89,7 +89,7 @@ fn field(text: &str) -> (String, &str) {
     (name, "")
 }
 
-/// Where the bracket that is open already is closed; those within quotes do not count.
+/// The offset of the matching `]`; brackets within quotes are skipped.
 fn closing(text: &str) -> Option<usize> {
     let (mut depth, mut quote) = (0, None);
     for (at, c) in text.char_indices() {
@@ -189,7 +189,7 @@ impl Step {
     }
 }
 
-/// Negative places count from the end.
+/// Resolves an index; a negative one counts from the end.
 fn place(index: i64, length: usize) -> usize {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     usize::try_from(if index < 0 { index + length } else { index }).unwrap_or(usize::MAX)

@@ -1,4 +1,4 @@
-//! One version of a defined resource, and the rules of its objects.
+//! One version of a custom resource: decoding, defaulting and validation of its objects.
 
 use std::sync::Arc;
 
@@ -13,23 +13,23 @@ use super::pruning::{self, Unknown, prune};
 use super::schema::Schema;
 use super::{conform, lists, metadata, rules};
 
-/// Where a Scale's values are in the object.
+/// The paths of the scale subresource's fields in the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScalePaths {
     /// `.spec.replicas`.
     pub spec: String,
     /// `.status.replicas`.
     pub status: String,
-    /// `.status.selector`; empty: there is none.
+    /// `.status.selector`; empty if there is none.
     pub selector: String,
 }
 
-/// The steps of `.spec.replicas`.
+/// The field names of a path such as `.spec.replicas`.
 pub(crate) fn steps(path: &str) -> Vec<&str> {
     path.trim_start_matches('.').split('.').collect()
 }
 
-/// A defined resource in one version.
+/// One version of a custom resource.
 #[derive(Debug)]
 pub struct Kind {
     /// Group, version and kind of the objects.
@@ -46,24 +46,24 @@ pub struct Kind {
     pub categories: Vec<String>,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// The version at rest.
+    /// The storage version.
     pub storage_version: String,
     /// Whether `status` is written through a subresource.
     pub has_status: bool,
-    /// Where its Scale is, if it has one.
+    /// The paths of its scale subresource, if it has one.
     pub scale: Option<ScalePaths>,
-    /// What `kubectl get` shows beside the name.
+    /// Its printer columns.
     pub columns: Vec<Column>,
-    /// Fields that may be selected by: `spec.color`.
+    /// Its selectable fields: `spec.color`.
     pub selectable: Vec<String>,
-    /// What users of a deprecated version are told.
+    /// The warning for requests to a deprecated version.
     pub warning: Option<String>,
-    /// Whether the definition is being deleted, so that nothing new may be created.
+    /// Whether the CRD is being deleted; creates are then rejected.
     pub is_terminating: bool,
     pub(super) schema: Option<Arc<Schema>>,
-    /// The schema of the version at rest.
+    /// The schema of the storage version.
     pub(super) stored_schema: Option<Arc<Schema>>,
-    /// `spec.preserveUnknownFields`, which definitions from before v1 may still have.
+    /// `spec.preserveUnknownFields`, which CRDs created before v1 may still have.
     pub(super) preserves_unknown: bool,
     pub(super) conversion_webhook: Option<Arc<ConversionWebhook>>,
 }
@@ -74,16 +74,16 @@ impl Kind {
         self.conversion_webhook.as_ref()
     }
 
-    /// The schema of its objects; `None`: anything goes.
+    /// The schema of its objects; `None` if it has none.
     pub fn schema(&self) -> Option<&Schema> {
         self.schema.as_deref()
     }
 
-    /// Brings an object that a client sent into its form: metadata like that of built-in kinds, without unknown fields.
-    /// These are returned, too, with what metadata has twice.
+    /// Decodes an object from a client: coerces its metadata and prunes unknown fields. Also returns the unknown
+    /// and duplicate fields, for field validation.
     ///
     /// # Errors
-    /// Go's words for metadata of the wrong type.
+    /// Returns Go's error message if a metadata field has the wrong type.
     pub fn decode(&self, mut object: Value) -> Result<(Value, Vec<StrictError>), String> {
         if !object.is_object() {
             return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
@@ -104,17 +104,17 @@ impl Kind {
         Ok((object, unknown))
     }
 
-    /// Fills in what is absent.
+    /// Applies the schema's defaults.
     pub fn default(&self, object: &mut Value) {
         if let Some(schema) = &self.schema {
             pruning::default(object, schema);
         }
     }
 
-    /// Turns the stored form into the served one: the schema may be another than when the object was written, and defaults
-    /// may have come since.
+    /// Prunes and defaults a stored object for this version: the schema may have changed since the object
+    /// was written.
     pub fn serve(&self, object: &mut Value) {
-        // A bookmark is no object.
+        // A watch bookmark is not defaulted.
         if meta::name(object).is_empty() {
             return;
         }
@@ -122,7 +122,7 @@ impl Kind {
         self.default(object);
     }
 
-    /// Turns the served form into the stored one.
+    /// Prunes an object for the storage version.
     pub fn store(&self, object: &mut Value) {
         if self.gvk.version != self.storage_version {
             self.fit(object, self.stored_schema.as_deref());
@@ -136,7 +136,7 @@ impl Kind {
         }
     }
 
-    /// What is wrong with an object beyond its metadata; `old` is the stored one on updates (apiextensions-apiserver
+    /// Validates an object apart from its metadata; `old` is the stored one on updates (apiextensions-apiserver
     /// `pkg/registry/customresource/strategy.go` and `status_strategy.go`).
     pub fn validate(&self, new: &Value, old: Option<&Value>, subresource: &str) -> Vec<Error> {
         let is_status = subresource == "status";
@@ -170,7 +170,7 @@ impl Kind {
         errors
     }
 
-    /// The object as a Scale; `None`: it has none, or no replicas are stated.
+    /// The object as a Scale; `None` without a scale subresource, or if the replicas are not set.
     pub fn scale_of(&self, object: &Value) -> Option<Value> {
         let paths = self.scale.as_ref()?;
         let replicas = |path: &str| meta::i64_at(object, &steps(path));
@@ -183,7 +183,7 @@ impl Kind {
     }
 }
 
-/// Errors after which rules would only repeat what has been said.
+/// Whether an error prevents the evaluation of CEL rules, which rely on the schema's types and bounds.
 fn blocks_rules(error: &Error) -> bool {
     matches!(
         error.error_type,
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_read_with_what_is_unknown() {
+    fn decoding_reports_unknown_fields() {
         let sent = json!({"apiVersion": "e.com/v1", "kind": "Widget", "metadata": {"name": "w", "odd": 1}, "data": 1,
             "spec": {"size": 1, "template": {"kind": "Pod", "metadata": {"odd": 1}, "spec": {}}}});
         let (object, unknown) = kind().decode(sent).expect("readable");
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_is_where_the_definition_says() {
+    fn the_scale_subresource_follows_the_crds_paths() {
         let object = json!({"spec": {"size": 3}, "status": {"size": 2, "sel": "a=b"}});
         let expected = json!({"spec": {"replicas": 3}, "status": {"replicas": 2, "selector": "a=b"}});
         assert_eq!(kind().scale_of(&object), Some(expected));

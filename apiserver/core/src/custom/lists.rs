@@ -1,4 +1,4 @@
-//! Lists whose items are distinct, and objects within objects (apiextensions-apiserver `pkg/apiserver/schema/listtype` and
+//! Validation of list types and embedded resources (apiextensions-apiserver `pkg/apiserver/schema/listtype` and
 //! `objectmeta`).
 
 use std::collections::HashMap;
@@ -11,7 +11,7 @@ use super::limits::ERRORS_MAX;
 use super::schema::{ListType, Schema};
 use crate::registry::validate_metadata;
 
-/// What tells an item of a list of type `map` from the others.
+/// The key fields of an item in a list of type `map`.
 fn keys_of(item: &Value, keys: &[String]) -> Value {
     let named = keys.iter().filter_map(|key| item.get(key).map(|value| (key.clone(), value.clone())));
     Value::Object(named.collect::<Map<_, _>>())
@@ -129,7 +129,7 @@ fn object_errors(object: &Value, path: &Path) -> Vec<Error> {
     if object.get("metadata").is_some() {
         let mut named = serde_json::json!({"metadata": object["metadata"]});
         if meta::name(&named).is_empty() {
-            // Names are given later.
+            // An embedded resource needs no name.
             meta::set_name(&mut named, "fakename");
         }
         let namespaced = !meta::namespace(&named).is_empty();
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn embedded_objects_say_what_they_are() {
+    fn embedded_resources_need_their_type() {
         let schema = Schema::parse(&json!({"properties": {"t": {"x-kubernetes-embedded-resource": true}}}));
         let check = |object: Value| shown(embedded(&schema, &json!({"t": object}), &Path::root()));
         assert_eq!(

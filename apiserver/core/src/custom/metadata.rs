@@ -1,4 +1,4 @@
-//! The metadata of custom resources, which no schema describes: it is that of all objects (apiextensions-apiserver
+//! The metadata of custom resources, which is an ObjectMeta whatever the schema says (apiextensions-apiserver
 //! `pkg/apiserver/schema/objectmeta`).
 
 use serde_json::{Value, json};
@@ -8,10 +8,10 @@ use xebec_api::{GroupVersionKind, field::Path};
 use super::limits::{ERRORS_MAX, path_key};
 use super::schema::Schema;
 
-/// Brings an object's `metadata` into the form of built-in kinds. `at` is where the object is.
+/// Coerces `metadata` to an ObjectMeta. `at` is the path of the object.
 ///
 /// # Errors
-/// Go's words for a field of the wrong type.
+/// Returns Go's error message if a field has the wrong type.
 pub(super) fn coerce(object: &mut Value, at: &Path, unknown: &mut Vec<StrictError>) -> Result<(), String> {
     let Some(metadata) = object.get("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
     // The one kind that is nothing but metadata.
@@ -32,7 +32,7 @@ pub(super) fn coerce(object: &mut Value, at: &Path, unknown: &mut Vec<StrictErro
     Ok(())
 }
 
-/// The same for objects within the object.
+/// Coerces the metadata of all embedded resources.
 ///
 /// # Errors
 /// As [`coerce`].

@@ -1,9 +1,9 @@
-//! Custom resources: what a CustomResourceDefinition says of its objects, as data, and what follows from that (kubernetes
+//! Custom resources: parsed CRDs, and the pruning, defaulting and validation of their objects (kubernetes
 //! `staging/src/k8s.io/apiextensions-apiserver`).
 //!
-//! A definition becomes a [`Kind`] for each version that is served; a [`ResourceDescriptor`](crate::registry::Row) holds it where
-//! built-in kinds have their strategy. An object is read ([`Kind::decode`]), defaulted and validated by its structural
-//! schema. [`naming`] decides which definitions are served.
+//! A CRD yields a [`Kind`] for each served version; a [`ResourceDescriptor`](crate::registry::ResourceDescriptor) holds it where
+//! built-in kinds have their strategy. An object is decoded ([`Kind::decode`]), defaulted and validated by its structural
+//! schema. [`naming`] decides which CRDs are served.
 
 mod columns;
 mod conform;

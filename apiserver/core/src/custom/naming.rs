@@ -1,7 +1,7 @@
-//! Which definitions get their names and are served (apiextensions-apiserver `pkg/controller/status` and `establish`).
+//! Accepts the names of CRDs and establishes them (apiextensions-apiserver `pkg/controller/status` and `establish`).
 //!
-//! Several API servers decide at once, each over all definitions as they were at one revision, and what one decided commits only
-//! if that is still so. Therefore they come to the same, and a definition is established as soon as its names are accepted.
+//! Every API server decides over all CRDs at one revision, and commits only if none has changed since. So they
+//! all reach the same result, and a CRD is established as soon as its names are accepted.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +10,19 @@ use xebec_api::{meta, name_rules};
 
 use super::definition::{condition, is_true, set_condition};
 
-/// Groups of the community, whose definitions name their approval (apiextensions-apiserver `pkg/apihelpers`).
+/// Protected groups, whose CRDs need an API approval annotation (apiextensions-apiserver `pkg/apihelpers`).
 const APPROVAL: &str = "api-approved.kubernetes.io";
 const APPROVAL_CONDITION: &str = "KubernetesAPIApprovalPolicyConformant";
 
-/// Whether definitions of a group need the community's approval.
+/// Whether CRDs of a group need an API approval annotation.
 pub fn is_protected(group: &str) -> bool {
     ["k8s.io", "kubernetes.io"].iter().any(|root| group == *root || group.ends_with(&format!(".{root}")))
 }
 
-/// Whether the approval that a protected definition names will do.
+/// Checks the API approval annotation of a CRD in a protected group.
 ///
 /// # Errors
-/// Upstream's words for what is missing (`true`) or malformed (`false`).
+/// Returns upstream's message, and whether the annotation is missing rather than malformed.
 pub fn approval(definition: &Value) -> Result<String, (bool, String)> {
     let given = meta::annotation(definition, APPROVAL).unwrap_or_default();
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
@@ -42,10 +42,10 @@ fn is_host(text: &str) -> bool {
     name_rules::dns_subdomain(text.split(':').next().unwrap_or_default()).is_empty()
 }
 
-/// The definitions whose status has to change, as they should be. `definitions` are all there are; their versions do not matter.
+/// The CRDs whose status must change, with the new status. `definitions` are all CRDs; their versions are not read.
 pub fn settle(definitions: &[Value], now: &str) -> Vec<Value> {
     let mut current = definitions.to_vec();
-    // Who was there first chooses first.
+    // The oldest CRD wins a name conflict.
     current.sort_by(|a, b| {
         let key = |d: &Value| (meta::creation_timestamp(d).unwrap_or_default().to_owned(), meta::name(d).to_owned());
         key(a).cmp(&key(b))
@@ -62,7 +62,7 @@ pub fn settle(definitions: &[Value], now: &str) -> Vec<Value> {
     changed
 }
 
-/// Names that definitions of the same group have, this one's own included.
+/// The accepted names of all CRDs in the same group, this one included.
 fn taken(definition: &Value, all: &[Value], keys: [&str; 2], with_short: bool) -> BTreeSet<String> {
     let group = meta::str_at(definition, &["spec", "group"]);
     let mut names = BTreeSet::new();
@@ -80,7 +80,7 @@ fn taken(definition: &Value, all: &[Value], keys: [&str; 2], with_short: bool) -
 fn settle_one(definition: &mut Value, all: &[Value], now: &str) {
     let wanted = definition["spec"]["names"].clone();
     let mut accepted = meta::get(definition, &["status", "acceptedNames"]).cloned().unwrap_or(json!({}));
-    // Nearly every definition has what it wants, and there may be a thousand.
+    // Fast path: nearly every CRD already has its names, and there may be a thousand.
     let rivals = if wanted == accepted { &[] } else { all };
     let resources = taken(definition, rivals, ["plural", "singular"], true);
     let kinds = taken(definition, rivals, ["kind", "listKind"], false);
@@ -147,7 +147,7 @@ fn set_or_remove(names: &mut Value, key: &str, value: &Value) {
     }
 }
 
-/// Sets a condition unless it says the same already.
+/// Sets a condition, unless it is unchanged.
 fn update(definition: &mut Value, kind: &str, is: bool, (reason, message): (&str, &str), now: &str) {
     let same = condition(definition, kind).is_some_and(|old| {
         let text = |key: &str| meta::str_at(old, &[key]);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn of_equal_names_the_first_definition_has_them() {
+    fn the_oldest_crd_wins_a_name_conflict() {
         let first = definition("widgets", "Widget", &["wd"], "2026-11-21T01:00:00Z");
         let second = definition("wardens", "Widget", &["wd"], NOW);
         for order in [[first.clone(), second.clone()], [second, first]] {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_of_the_community_say_who_approved_them() {
+    fn crds_in_protected_groups_need_an_approval() {
         let mut definition = definition("widgets", "Widget", &[], NOW);
         definition["spec"]["group"] = json!("x.k8s.io");
         assert!(approval(&definition).is_err_and(|(missing, _)| missing));

@@ -1,4 +1,4 @@
-//! Unknown fields go, absent ones get their defaults (apiextensions-apiserver `pkg/apiserver/schema/pruning` and
+//! Pruning of unknown fields, and defaulting (apiextensions-apiserver `pkg/apiserver/schema/pruning` and
 //! `defaulting`).
 
 use serde_json::Value;
@@ -10,7 +10,7 @@ use crate::limits::{BODY_BYTES_MAX, BODY_MAPS_MAX, BODY_VALUES_MAX, Extent};
 /// Fields that every object has, whatever its schema says.
 pub(super) const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
-/// The paths of fields that were dropped.
+/// The paths of pruned fields.
 #[derive(Debug, Default)]
 pub(crate) struct Unknown {
     at: String,
@@ -37,7 +37,7 @@ impl Unknown {
     }
 }
 
-/// Drops what the schema does not know. `root`: the value is an object of its own.
+/// Prunes the fields that the schema does not declare. `root`: the value is a whole resource.
 pub(crate) fn prune(value: &mut Value, schema: Option<&Schema>, root: bool, unknown: &mut Unknown) {
     let preserves = schema.is_some_and(|schema| schema.preserves_unknown);
     let is_object = root || schema.is_some_and(|schema| schema.embedded);
@@ -52,7 +52,7 @@ pub(crate) fn prune(value: &mut Value, schema: Option<&Schema>, root: bool, unkn
                 (None, Some(Additional::Schema(inner))) => {
                     unknown.within(key, |at| prune(value, Some(inner), false, at));
                 }
-                // Without a schema of its own, what is below is unknown, too.
+                // Without a schema, everything below is unknown.
                 (None, Some(Additional::Anything)) if !preserves => {
                     unknown.within(key, |at| prune(value, None, false, at));
                 }
@@ -77,8 +77,8 @@ pub(crate) fn prune(value: &mut Value, schema: Option<&Schema>, root: bool, unkn
     }
 }
 
-/// A null where none may be.
-fn is_stray(value: &Value, schema: Option<&Schema>) -> bool {
+/// Whether a value is null although its schema is not nullable.
+fn is_disallowed_null(value: &Value, schema: Option<&Schema>) -> bool {
     value.is_null() && schema.is_some_and(|schema| !schema.nullable)
 }
 
@@ -87,7 +87,7 @@ pub(super) fn drop_nulls(value: &mut Value, schema: Option<&Schema>) {
     match value {
         Value::Object(map) => map.retain(|key, value| {
             let below = schema.and_then(|schema| schema.field(key));
-            if is_stray(value, below) && below.is_none_or(|schema| schema.default.is_none()) {
+            if is_disallowed_null(value, below) && below.is_none_or(|schema| schema.default.is_none()) {
                 return false;
             }
             drop_nulls(value, below);
@@ -160,7 +160,9 @@ impl Defaulter {
 
     /// A null that the schema does not allow is replaced by the default too.
     fn apply_to_child(&mut self, value: &mut Value, schema: &Schema) {
-        if let Some(default) = schema.default.as_ref().filter(|_| is_stray(value, Some(schema)) && !self.is_full()) {
+        if let Some(default) =
+            schema.default.as_ref().filter(|_| is_disallowed_null(value, Some(schema)) && !self.is_full())
+        {
             *value = self.copy(default);
         }
         self.apply(value, schema);
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_fill_gaps_and_nulls_that_may_not_be() {
+    fn defaults_replace_absent_values_and_disallowed_nulls() {
         let mut object = json!({"metadata": {"name": "w"}});
         default(&mut object, &schema());
         assert_eq!(object["spec"], json!({"replicas": 1}));

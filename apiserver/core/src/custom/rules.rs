@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_by_the_rule() {
+    fn the_rule_sets_message_reason_and_path() {
         for (rule, expected) in [
             (json!({"rule": "self.n > 5"}), "spec: Invalid value: failed rule: self.n > 5"),
             (json!({"rule": "self.n > 5", "message": "too few"}), "spec: Invalid value: too few"),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn transitions_are_judged_where_there_was_something() {
+    fn transition_rules_need_an_old_value() {
         let rule = json!({"rule": "self.n >= oldSelf.n", "message": "may only grow"});
         assert!(errors(rule.clone(), json!({"n": 3}), None).is_empty());
         assert!(errors(rule.clone(), json!({"n": 3}), Some(json!({"n": 2}))).is_empty());

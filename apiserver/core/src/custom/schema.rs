@@ -1,4 +1,4 @@
-//! A structural schema: OpenAPI v3 as a definition states it, read once (apiextensions-apiserver `pkg/apiserver/schema`).
+//! A structural schema: the OpenAPI v3 schema of a CRD, parsed once (apiextensions-apiserver `pkg/apiserver/schema`).
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use xebec_api::{field::Path, meta};
 use super::limits::path_key;
 use super::rules::Rule;
 
-/// What an object holds beside its properties.
+/// `additionalProperties`.
 #[derive(Debug, Default)]
 pub enum Additional {
-    /// Nothing: unknown fields are dropped.
+    /// Not set: unknown fields are pruned.
     #[default]
     None,
     /// Anything (`additionalProperties: true`).
@@ -20,15 +20,15 @@ pub enum Additional {
     Schema(Box<Schema>),
 }
 
-/// How server-side apply and uniqueness see a list.
+/// `x-kubernetes-list-type`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub enum ListType {
-    /// One value.
+    /// Replaced as a whole.
     #[default]
     Atomic,
     /// Distinct items.
     Set,
-    /// Objects told apart by these fields.
+    /// Objects identified by these key fields.
     Map(Vec<String>),
 }
 
@@ -37,9 +37,9 @@ pub enum ListType {
 pub struct Schema {
     /// `object`, `string` and so on; `""`: any.
     pub type_name: String,
-    /// Whether null is a value of it.
+    /// Whether null is allowed.
     pub nullable: bool,
-    /// What stands where nothing does.
+    /// The default for an absent value.
     pub default: Option<Value>,
     /// Known fields.
     pub properties: BTreeMap<String, Schema>,
@@ -47,17 +47,17 @@ pub struct Schema {
     pub additional: Additional,
     /// Items of a list.
     pub items: Option<Box<Schema>>,
-    /// Whether unknown fields stay.
+    /// `x-kubernetes-preserve-unknown-fields`.
     pub preserves_unknown: bool,
-    /// Whether it is an object with `apiVersion`, `kind` and `metadata` of its own.
+    /// `x-kubernetes-embedded-resource`: an object with its own `apiVersion`, `kind` and `metadata`.
     pub embedded: bool,
-    /// Whether both integers and strings will do.
+    /// `x-kubernetes-int-or-string`.
     pub int_or_string: bool,
-    /// How its items belong together.
+    /// The list type, if it is a list.
     pub list_type: ListType,
     /// Whether apply replaces it as a whole.
     pub atomic: bool,
-    /// What OpenAPI demands of the value itself.
+    /// OpenAPI's value validations.
     pub(super) limits: Limits,
     /// `x-kubernetes-validations`.
     pub(super) rules: Vec<Rule>,
@@ -121,7 +121,7 @@ impl Limits {
 }
 
 impl Schema {
-    /// Reads a JSONSchemaProps. What is not structural is left out: validation of the definition refuses it.
+    /// Parses a JSONSchemaProps. Parts that are not structural are left out; CRD validation rejects them.
     pub fn parse(schema: &Value) -> Self {
         let flag = |key: &str| meta::bool_at(schema, &[key]);
         let list = |key: &str| meta::list_at(schema, &[key]).iter().map(Self::parse).collect::<Vec<_>>();
@@ -184,7 +184,7 @@ impl Schema {
         &self.limits.format
     }
 
-    /// The schema of a field, be it known or one of many.
+    /// The schema of a property, or of `additionalProperties`.
     pub fn field(&self, name: &str) -> Option<&Self> {
         self.properties.get(name).or(match &self.additional {
             Additional::Schema(schema) => Some(schema),
@@ -192,7 +192,7 @@ impl Schema {
         })
     }
 
-    /// The same, with the place of the field in an object at `path`.
+    /// The schema of a field, and its path in an object at `path`.
     pub(super) fn field_at(&self, name: &str, path: &Path) -> Option<(&Self, Path)> {
         let place = || if self.properties.contains_key(name) { path.child(name) } else { path.key(path_key(name)) };
         self.field(name).map(|schema| (schema, place()))
@@ -202,7 +202,7 @@ impl Schema {
 /// The schema at a path of fields (`.spec.color`), for selectable fields (upstream's `cel.ValidFieldPath`).
 ///
 /// # Errors
-/// Upstream's words for a path that leads nowhere.
+/// Returns upstream's message if the path names no field.
 pub(crate) fn resolve<'s>(path: &str, schema: &'s Schema) -> Result<&'s Schema, &'static str> {
     let steps = path.strip_prefix('.').ok_or("expected [ or . but got something else")?;
     steps.split('.').try_fold(schema, |schema, step| match step {

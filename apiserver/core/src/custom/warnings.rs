@@ -1,4 +1,4 @@
-//! What writers of definitions and of their objects are warned of (apiextensions-apiserver
+//! Warnings for writes of CRDs and custom resources (apiextensions-apiserver
 //! `pkg/registry/customresourcedefinition/strategy.go`, `customresource/validator.go`).
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use xebec_api::meta;
 use super::formats;
 use crate::registry::loose_finalizers;
 
-/// Formats of strings that nobody checks, unless the old definition has them, too.
+/// Warns of unrecognized string formats that the old CRD did not have.
 pub(crate) fn of_definition(new: &Value, old: Option<&Value>) -> Vec<String> {
     let unknown = |definition: &Value| {
         let mut found = BTreeSet::new();
@@ -39,7 +39,7 @@ fn collect_formats(schema: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Finalizers that others might use by accident, unless the object has had them.
+/// Warns of newly added finalizers that are not domain-qualified.
 pub(crate) fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     let known = old.map(meta::finalizers).unwrap_or_default();
     let added: BTreeSet<&str> = loose_finalizers(new).filter(|name| !known.contains(name)).collect();
@@ -57,7 +57,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn writers_are_warned_of_what_is_new() {
+    fn only_new_formats_and_finalizers_get_warnings() {
         let definition = |format: &str| {
             let schema = json!({"type": "object", "properties": {"a": {"type": "array", "items": {"type": "string", "format": format}},
                 "b": {"type": "integer", "format": "int32"}}});
