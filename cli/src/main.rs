@@ -11,8 +11,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_OPTIONS: &[u8; 93] =
     b"dirty_decay_ms:200,muzzy_decay_ms:0,background_thread:true,narenas_ratio:0.5,tcache_max:4096\0";
 
-/// The bugs that simulations and chaos runs plant are in no binary that people run.
-const _: () = assert!(!xebec_planted::BUGS_CAN_BE_PLANTED, "built with the feature planted-bugs");
+/// Failpoints are in no binary that people run.
+const _: () = assert!(!xebec_failpoints::ARE_COMPILED_IN, "built with the feature failpoints");
 
 fn main() {
     xebec_cli::main();

@@ -3,8 +3,8 @@
 use std::{os::unix::process::CommandExt as _, process::Command};
 
 use anyhow::{Context as _, Result, bail};
+use xebec_failpoints::VARIABLE;
 use xebec_machine::preflight;
-use xebec_planted::VARIABLE;
 
 use crate::{
     build::{self, Need, Profile},

@@ -59,7 +59,7 @@ enum Command {
         images: std::path::PathBuf,
     },
     /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
-    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --plant BUG --verbose")]
+    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose")]
     Sim(Forwarded),
     /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]

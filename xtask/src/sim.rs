@@ -9,11 +9,12 @@ use crate::{
     failpoints,
 };
 
-/// Runs the simulator with these arguments. Only a run that plants a bug is built with the means to.
+/// Runs the simulator with these arguments. Only a run that names a failpoint is built with failpoints.
 pub fn run(arguments: &[String]) -> Result<()> {
     install_missing(Need::Build)?;
-    let plants = arguments.iter().any(|argument| argument.starts_with("--plant"));
-    let mut command = match plants {
+    let has_failpoint =
+        arguments.iter().any(|argument| ["--failpoint", "--plant"].iter().any(|flag| argument.starts_with(flag)));
+    let mut command = match has_failpoint {
         true => Command::new(failpoints::simulator()?),
         false => cargo(&["run", "--quiet", "--package", "xebec-store-sim", "--"])?,
     };

@@ -88,7 +88,7 @@ fn run_all(quick: bool) -> Result<()> {
         return Ok(());
     }
     // Separately, since nothing else may be built with this feature.
-    run_visibly(tests(&["--quiet"])?.args(failpoints::FEATURES).args(["--test", "planted_bugs"]))?;
+    run_visibly(tests(&["--quiet"])?.args(failpoints::FEATURES).args(["--test", "failpoints"]))?;
     preflight::check_kernel()?;
     let binary = build::xebec(Profile::Dev)?;
     let mut command = tests(&[

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rocksdb::ReadTier;
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_store_core::{Applied, LogPosition, Revision};
 
 use crate::auth;
@@ -77,7 +77,7 @@ impl Keyspace {
             }
         };
         let mut state = check_state(&database, &marker, &options)?;
-        if is_planted(PlantedBug::ReuseRevision) && marker.manifest.is_some() && state.revision > state.compacted {
+        if is_enabled(Failpoint::ReuseRevision) && marker.manifest.is_some() && state.revision > state.compacted {
             state.revision.0 -= 1;
         }
         if database.disk_bytes()? <= options.verify_bytes_max {

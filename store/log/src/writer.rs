@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 use crate::{
     commit_hint::CommitHint,
@@ -195,7 +195,7 @@ impl<E: LogEntry> Writer<E> {
         if let Some((file, path, at)) = self.active()
             && at == self.synced_bytes
             && !self.buffer.is_empty()
-            && !is_planted(PlantedBug::SkipFsync)
+            && !is_enabled(Failpoint::SkipFsync)
         {
             let begun = Instant::now();
             if file.write_prepared(&self.buffer, at).map_err(LogError::io(&path))? {
@@ -243,7 +243,7 @@ impl<E: LogEntry> Writer<E> {
 
     fn sync(&mut self) -> Result<(), LogError> {
         if let Some((file, path, size)) = self.active() {
-            if !is_planted(PlantedBug::SkipFsync) {
+            if !is_enabled(Failpoint::SkipFsync) {
                 let begun = Instant::now();
                 file.sync_data().map_err(LogError::io(&path))?;
                 self.shared.fsyncs.observe(begun.elapsed());
@@ -262,8 +262,8 @@ impl<E: LogEntry> Writer<E> {
         // Whole blocks allow direct I/O.
         let end = (size + step).next_multiple_of(step.clamp(1, BLOCK_BYTES as u64));
         let (from, to) = (self.prepared_bytes.max(size), end.min(self.segment_bytes_max));
-        // The planted bug's entries would be synced with the zeros.
-        if from - size >= step / PREPARED_LEFT_PART || to <= from || is_planted(PlantedBug::SkipFsync) {
+        // The failpoint's entries would be synced with the zeros.
+        if from - size >= step / PREPARED_LEFT_PART || to <= from || is_enabled(Failpoint::SkipFsync) {
             return Ok(());
         }
         let prepared = file.prepare(from, to);

@@ -10,7 +10,7 @@ use openraft::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataMap, service::interceptor::InterceptedService};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::xebec::peer::v1::{
     Answer, Frame, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest, LeaseRenewResponse,
     MoveLeaderRequest, MoveLeaderResponse, ProposeRequest, ProposeResponse, Question, ReadIndexRequest,
@@ -85,19 +85,19 @@ fn write<T: Serialize>(message: &T) -> Result<Response<Frame>, Status> {
     frame(message).map(Response::new).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The planted bug: whoever asks for a vote is taken to have the longest log, and nobody who leads is in its way.
-fn as_planted(request: VoteRequest<TypeConfig>) -> VoteRequest<TypeConfig> {
-    if !is_planted(PlantedBug::VoteForStaleLogs) {
+/// Failpoint: whoever asks for a vote is taken to have the longest log, and nobody who leads is in its way.
+fn request_with_failpoint(request: VoteRequest<TypeConfig>) -> VoteRequest<TypeConfig> {
+    if !is_enabled(Failpoint::VoteForStaleLogs) {
         return request;
     }
     let longest = log_id(&LogPosition { term: request.vote.leader_id.term, node: 0, index: u64::MAX });
     VoteRequest { last_log_id: Some(longest), leadership_transfer: true, ..request }
 }
 
-/// The planted bug's other half: who does not look at logs tells nobody that its own is longer. openraft lets a candidate that
+/// The failpoint's other half: who does not look at logs tells nobody that its own is longer. openraft lets a candidate that
 /// was told so wait longer than the others before it stands again.
-fn as_planted_answer(response: VoteResponse<TypeConfig>) -> VoteResponse<TypeConfig> {
-    if is_planted(PlantedBug::VoteForStaleLogs) { VoteResponse { last_log_id: None, ..response } } else { response }
+fn response_with_failpoint(response: VoteResponse<TypeConfig>) -> VoteResponse<TypeConfig> {
+    if is_enabled(Failpoint::VoteForStaleLogs) { VoteResponse { last_log_id: None, ..response } } else { response }
 }
 
 fn stopped<E: std::error::Error>(error: &E) -> Status {
@@ -171,21 +171,21 @@ impl Raft for PeerService {
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let mut request = as_planted(read(request.get_ref())?);
+        let mut request = request_with_failpoint(read(request.get_ref())?);
         // Ignore a dead leader's lease. This flag is how openraft bypasses it.
         request.leadership_transfer |= self.0.failover.vote_state_if_leader_dead().await.is_some();
         let response = self.0.node.raft().vote(request).await.map_err(|error| stopped(&error))?;
-        write(&as_planted_answer(response))
+        write(&response_with_failpoint(response))
     }
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        let request = as_planted(read(request.get_ref())?);
+        let request = request_with_failpoint(read(request.get_ref())?);
         if let Some(response) = self.0.failover.pre_vote_for_successor(&request).await {
-            return write(&as_planted_answer(response));
+            return write(&response_with_failpoint(response));
         }
         let response =
             self.0.node.raft().pre_vote(request).await.map_err(|error: RaftError<TypeConfig>| stopped(&error))?;
-        write(&as_planted_answer(response))
+        write(&response_with_failpoint(response))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

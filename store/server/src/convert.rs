@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use tonic::Status;
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::{
     etcdserverpb::{
         self as pb, compare::TargetUnion, range_request, request_op::Request as PbRequest,
@@ -121,7 +121,7 @@ fn check_put(request: &pb::PutRequest) -> Result<(), RequestError> {
 
 pub(crate) fn txn(request: pb::TxnRequest) -> Result<Txn, Status> {
     let mut compares: Vec<Compare> = request.compare.into_iter().map(compare).collect();
-    if is_planted(PlantedBug::IgnoreFence) {
+    if is_enabled(Failpoint::IgnoreFence) {
         compares.retain(|compare| !matches!(compare.target, CompareTarget::Create(_)));
     }
     Ok(Txn {

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tonic::{Code, Request, Status, Streaming};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request::FilterType, watch_request::RequestUnion,
 };
@@ -340,7 +340,7 @@ impl WatchStream {
     async fn deliver(&mut self, watch_id: i64, delivery: Delivery, from: Option<Revision>) -> Result<(), End> {
         let mut response = self.response(watch_id, delivery.revision);
         let mut events = delivery.events;
-        if is_planted(PlantedBug::DropWatchEvent) {
+        if is_enabled(Failpoint::DropWatchEvent) {
             events.retain(|event| event.kv.mod_revision.0 % 50 != 7);
         }
         let Some(watcher) = self.watchers.get_mut(&watch_id) else {

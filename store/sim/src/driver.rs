@@ -11,8 +11,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
-#[cfg(feature = "planted-bugs")]
-use xebec_planted::PlantedBug;
+#[cfg(feature = "failpoints")]
+use xebec_failpoints::Failpoint;
 use xebec_store_sim::simulation::{self, Outcome, Plan};
 
 /// The poll interval for running processes.
@@ -55,10 +55,10 @@ pub struct Arguments {
     /// Run every seed twice and fail if the traces differ
     #[arg(long)]
     twice: bool,
-    /// Plant a bug (skip-fsync, acknowledge-before-quorum, stale-read, drop-watch-event, forget-lease,
-    /// reuse-revision, vote-for-stale-logs); needs the feature planted-bugs
-    #[arg(long)]
-    plant: Option<String>,
+    /// Inject a bug (skip-fsync, acknowledge-before-quorum, stale-read, drop-watch-event, forget-lease,
+    /// reuse-revision, vote-for-stale-logs); needs the feature failpoints
+    #[arg(long, alias = "plant")]
+    failpoint: Option<String>,
     /// Run one seed in this process and print its outcome as JSON
     #[arg(long, hide = true)]
     one: bool,
@@ -70,9 +70,9 @@ impl Arguments {
     }
 
     fn replay(&self, seed: u64) -> String {
-        let plant = self.plant.as_ref().map(|bug| format!(" --plant {bug}")).unwrap_or_default();
+        let failpoint = self.failpoint.as_ref().map(|bug| format!(" --failpoint {bug}")).unwrap_or_default();
         let members = self.members.map(|members| format!(" --members {members}")).unwrap_or_default();
-        format!("cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{plant} --verbose", self.steps)
+        format!("cargo xtask sim --seed {seed} --seeds 1 --steps {}{members}{failpoint} --verbose", self.steps)
     }
 }
 
@@ -129,8 +129,8 @@ fn spawn(arguments: &Arguments, seed: u64) -> Result<Child> {
     if let Some(members) = arguments.members {
         command.args(["--members", &members.to_string()]);
     }
-    if let Some(bug) = &arguments.plant {
-        command.args(["--plant", bug]);
+    if let Some(bug) = &arguments.failpoint {
+        command.args(["--failpoint", bug]);
     }
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("cannot start a process for a seed")
 }
@@ -150,11 +150,11 @@ fn one(arguments: &Arguments) -> Result<()> {
         messages: arguments.messages,
         directory: if memory.is_dir() { memory } else { std::env::temp_dir() },
     };
-    let bug = arguments.plant.clone();
+    let bug = arguments.failpoint.clone();
     // A new thread, which has not drawn any randomness yet.
     let run = move || {
         if let Some(bug) = &bug {
-            plant(bug)?;
+            enable_failpoint(bug)?;
         }
         simulation::run(&plan)
     };
@@ -167,15 +167,15 @@ fn one(arguments: &Arguments) -> Result<()> {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
-fn plant(name: &str) -> Result<()> {
-    xebec_planted::plant(PlantedBug::named(name).with_context(|| format!("no such bug: {name}"))?);
+#[cfg(feature = "failpoints")]
+fn enable_failpoint(name: &str) -> Result<()> {
+    xebec_failpoints::enable(Failpoint::named(name).with_context(|| format!("no such bug: {name}"))?);
     Ok(())
 }
 
-#[cfg(not(feature = "planted-bugs"))]
-fn plant(name: &str) -> Result<()> {
-    bail!("{name} cannot be planted: this was built without the feature planted-bugs")
+#[cfg(not(feature = "failpoints"))]
+fn enable_failpoint(name: &str) -> Result<()> {
+    bail!("{name} cannot be enabled: this was built without the feature failpoints")
 }
 
 struct Progress {

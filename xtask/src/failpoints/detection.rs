@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
-use xebec_planted::{PlantedBug, VARIABLE};
+use xebec_failpoints::{Failpoint, VARIABLE};
 
 use super::table::{Case, Run, System};
 use crate::build;
@@ -60,7 +60,7 @@ impl Detector {
     }
 
     /// One chaos run; `None` if everything holds.
-    pub fn run(&self, bug: Option<PlantedBug>, run: &Run, seed: u64) -> Result<Option<Found>> {
+    pub fn run(&self, bug: Option<Failpoint>, run: &Run, seed: u64) -> Result<Option<Found>> {
         let folder = &self.folder;
         if folder.exists() {
             fs::remove_dir_all(folder).with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -138,12 +138,12 @@ fn end(lines: &[(f64, String)]) -> f64 {
 }
 
 /// Simulates until the bug is found: how many seeds, and how many seconds.
-pub fn simulate(simulator: &Path, bug: PlantedBug) -> Result<String> {
+pub fn simulate(simulator: &Path, bug: Failpoint) -> Result<String> {
     let (first, count) = SIMULATED_SEEDS;
     let begun = Instant::now();
     let mut command = Command::new(simulator);
     command.args(["--seeds", &count.to_string(), "--seed", &first.to_string(), "--steps", SIMULATED_MILLIS]);
-    let output = command.args(["--plant", bug.name()]).output().context("cannot simulate")?;
+    let output = command.args(["--failpoint", bug.name()]).output().context("cannot simulate")?;
     let text = String::from_utf8_lossy(&output.stdout);
     let found = text.lines().find(|line| line.starts_with("seed "));
     let promise = text.lines().find_map(|line| line.strip_prefix("violated: ")?.split(':').next());

@@ -1,6 +1,6 @@
 //! The bugs, and which runs find them.
 
-use xebec_planted::PlantedBug;
+use xebec_failpoints::Failpoint;
 
 /// What a chaos run works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Run {
 #[derive(Debug)]
 pub struct Case {
     /// The bug.
-    pub bug: PlantedBug,
+    pub bug: Failpoint,
     /// In one line.
     pub about: &'static str,
     /// The run that finds it.
@@ -47,7 +47,7 @@ const fn plane(workloads: &'static str, seconds: u64) -> Run {
     Run { system: System::Plane, workloads, faults: "none", seconds }
 }
 
-/// Runs without a bug: nothing planted, nothing found. Otherwise what is found in the others would say nothing. Tests run all
+/// Runs without a bug: nothing injected, nothing found. Otherwise what is found in the others would say nothing. Tests run all
 /// faults there are elsewhere (`chaos/tests/chaos_run.rs`), so that these are short there.
 pub const CLEAN: [Run; 2] = [
     store("register,set,append,lock,election,watch,lease", "kill-leader,leader-alone,power-loss-all", 45),
@@ -63,98 +63,98 @@ pub const CLEAN_QUICK: [Run; 2] = [
 /// All of them.
 pub const CASES: [Case; 14] = [
     Case {
-        bug: PlantedBug::AcknowledgeBeforeQuorum,
+        bug: Failpoint::AcknowledgeBeforeQuorum,
         about: "acknowledges a write before a quorum has it on disk",
         run: store("register,set,append", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::SkipFsync,
+        bug: Failpoint::SkipFsync,
         about: "reports entries as flushed without an fsync",
         run: store("register,set,append", "power-loss-all", 20),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::IgnoreFence,
+        bug: Failpoint::IgnoreFence,
         about: "treats a transaction's fencing comparison as true",
         run: store("lock,election", "none", 25),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::DropWatchEvent,
+        bug: Failpoint::DropWatchEvent,
         about: "drops one watch event in fifty",
         run: store("register,watch", "none", 12),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::ReuseRevision,
+        bug: Failpoint::ReuseRevision,
         about: "reuses the last revision after a restart",
         run: store("register,set,watch", "kill-leader", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::VoteForStaleLogs,
+        bug: Failpoint::VoteForStaleLogs,
         about: "votes for any candidate, whatever its log",
         run: store("register,set,append", "left-behind", 40),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::StaleRead,
+        bug: Failpoint::StaleRead,
         about: "serves reads without confirming its leadership",
         run: store("register", "leader-alone", 30),
         is_quick: true,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::ForgetLease,
+        bug: Failpoint::ForgetLease,
         about: "a new leader overlooks a lease",
         run: store("lease", "kill-leader", 75),
         is_quick: false,
         is_simulated: true,
     },
     Case {
-        bug: PlantedBug::ForgetBindingPrecondition,
+        bug: Failpoint::ForgetBindingPrecondition,
         about: "the API server binds a pod without checking that it is still unbound",
         run: plane("bindings", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::IgnoreFencingToken,
+        bug: Failpoint::IgnoreFencingToken,
         about: "the API server leaves the fence out of a leader's write",
         run: plane("leadership", 25),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::DropCacheEvent,
+        bug: Failpoint::DropCacheEvent,
         about: "the watch cache drops one ConfigMap event in twenty",
         run: plane("objects", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::ShareQuota,
+        bug: Failpoint::ShareQuota,
         about: "the API server charges a quota without comparing its revision",
         run: plane("quotas", 60),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::ForgetDisruption,
+        bug: Failpoint::ForgetDisruption,
         about: "evictions are not charged to their disruption budget",
         run: plane("evictions", 20),
         is_quick: true,
         is_simulated: false,
     },
     Case {
-        bug: PlantedBug::StaleCacheRead,
+        bug: Failpoint::StaleCacheRead,
         about: "consistent reads come from a cache that may be behind",
         run: plane("api-register,objects", 20),
         is_quick: true,
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn every_bug_has_a_run_that_finds_it() {
-        for bug in PlantedBug::ALL {
+        for bug in Failpoint::ALL {
             assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{}", bug.name());
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Objects read at once while filling.
 const PAGE_KEYS: i64 = 500;
@@ -208,7 +208,7 @@ fn apply(cache: &Cache, events: Vec<StoreEvent>) {
 /// whose Ready update is lost stays unready.
 fn is_lost(cache: &Cache, event: &StoreEvent) -> bool {
     let is_change = !event.deleted && event.kv.create_revision < event.kv.mod_revision;
-    is_planted(PlantedBug::DropCacheEvent)
+    is_enabled(Failpoint::DropCacheEvent)
         && is_change
         && event.kv.mod_revision % 20 == 7
         && cache.source.prefix.ends_with("/configmaps/")

@@ -13,7 +13,7 @@ use xebec_apiserver_core::eviction::{self, Permit};
 use xebec_apiserver_core::registry::check_resource_version;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, Verb, WriteOptions};
 use xebec_apiserver_core::subresource;
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Tries of an eviction while others write the same pod.
 const EVICTION_ATTEMPTS_MAX: usize = 16;
@@ -95,7 +95,7 @@ async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result
             again = options.resource_version.is_none();
             options.resource_version = Some(meta::resource_version(&pod).to_owned());
         }
-        Permit::Spend(_) if is_planted(PlantedBug::ForgetDisruption) => {}
+        Permit::Spend(_) if is_enabled(Failpoint::ForgetDisruption) => {}
         Permit::Spend(budget) => spend(request, &pod, meta::name(&budget), options.dry_run).await?,
     }
     match remove(request, &pod, options).await {

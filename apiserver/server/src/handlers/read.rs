@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
 use xebec_apiserver_core::request::{ListOptions, ResourceVersionMatch};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Time a consistent read waits for the cache before it goes to the store itself.
 const CACHE_WAIT: Duration = Duration::from_millis(1000);
@@ -43,7 +43,7 @@ pub struct Listed {
 pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
     let (served, name) = (&request.served, request.info.name.as_str());
     let not_found = || Status::not_found(&served.descriptor.resource, name);
-    if request.query.get("resourceVersion") == Some("0") || is_planted(PlantedBug::StaleCacheRead) {
+    if request.query.get("resourceVersion") == Some("0") || is_enabled(Failpoint::StaleCacheRead) {
         let cache = request.app.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {
             let key = served.local_key(&request.info.namespace, name);
@@ -140,7 +140,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
         return from_store(request, page).await;
     }
-    let wanted = revision_of(&options.resource_version)?.or(is_planted(PlantedBug::StaleCacheRead).then_some(0));
+    let wanted = revision_of(&options.resource_version)?.or(is_enabled(Failpoint::StaleCacheRead).then_some(0));
     let exact = options.resource_version_match == Some(ResourceVersionMatch::Exact)
         || (options.resource_version_match.is_none() && limit > 0 && wanted.is_some_and(|revision| revision > 0));
     if let (true, Some(revision)) = (exact, wanted) {

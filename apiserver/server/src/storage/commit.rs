@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::leadership::Fence;
 use crate::store::{Outcome, Txn};
 use xebec_api::Status;
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// What the store said.
 pub enum Commit {
@@ -19,7 +19,7 @@ pub enum Commit {
 /// # Errors
 /// 409 `LeadershipLost`; otherwise what the store's failure means.
 pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Commit, Status> {
-    let fence = fence.filter(|_| !is_planted(PlantedBug::IgnoreFencingToken));
+    let fence = fence.filter(|_| !is_enabled(Failpoint::IgnoreFencingToken));
     txn.checks.extend(fence.map(Fence::check));
     let current = match app.objects.store.commit(&txn).await? {
         Outcome::Committed(revision) => return Ok(Commit::Done(revision)),

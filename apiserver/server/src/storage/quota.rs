@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Attributes, quota};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// A quota as the write leaves it.
 struct Charged {
@@ -61,7 +61,7 @@ impl Charges {
     /// Adds the charges to the transaction of the object, which has to come first.
     pub fn join(&self, txn: &mut Txn) {
         for quota in &self.quotas {
-            if !is_planted(PlantedBug::ShareQuota) {
+            if !is_enabled(Failpoint::ShareQuota) {
                 txn.checks.push(Compare::Unchanged { key: quota.key.clone(), mod_revision: quota.revision });
             }
             txn.puts.push((quota.key.clone(), quota.value.clone()));

@@ -14,7 +14,7 @@ use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_apiserver_core::{limits, subresource};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Attempts of a write that is bound to no resourceVersion, while others write the same object.
 const CONFLICT_ATTEMPTS_MAX: usize = 16;
@@ -106,7 +106,7 @@ async fn try_update(
     let key = stored.key.clone();
     let mut txn =
         Txn { checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.revision }], ..Txn::default() };
-    if is_planted(PlantedBug::ForgetBindingPrecondition) && request.info.subresource == "binding" {
+    if is_enabled(Failpoint::ForgetBindingPrecondition) && request.info.subresource == "binding" {
         txn.checks.clear();
     }
     if removes {

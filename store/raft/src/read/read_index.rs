@@ -20,7 +20,7 @@ use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
 use futures::{StreamExt, stream::FuturesUnordered};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, timeout, timeout_at};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::xebec::peer::v1::{ReadIndexRequest, TermRequest};
 
 use crate::{
@@ -165,9 +165,9 @@ pub(crate) async fn run_rounds(reads: ReadIndex) {
     }
 }
 
-/// The planted bug: whoever was elected last, as far as it knows, is taken to lead still.
+/// Failpoint: whoever was elected last, as far as it knows, is taken to lead still.
 fn stale_index(reads: &ReadIndex) -> Option<u64> {
-    (is_planted(PlantedBug::StaleRead) && reads.node.leads_in_term().is_some())
+    (is_enabled(Failpoint::StaleRead) && reads.node.leads_in_term().is_some())
         .then(|| *reads.node.feed().applied().borrow())
 }
 

@@ -9,7 +9,7 @@ use tokio::{
     task,
     time::Instant,
 };
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_store_core::{Applied, ClusterClock, ClusterTime, LeaseId, LeaseTable, ReadView, RequestError, Write};
 use xebec_store_disk::View;
 
@@ -99,7 +99,7 @@ impl Lessor {
             let now = view.cluster_time();
             let mut leases = view.leases().map_err(|error| error.to_string())?;
             drop(view);
-            if is_planted(PlantedBug::ForgetLease) {
+            if is_enabled(Failpoint::ForgetLease) {
                 leases.pop();
             }
             self.catch_up(term, now, LeaseTable::promoted(now, leases))

@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 use tonic::{Code, Status};
-use xebec_planted::{PlantedBug, is_planted};
+use xebec_failpoints::{Failpoint, is_enabled};
 use xebec_proto::{was_not_sent, xebec::peer::v1::ProposeRequest};
 use xebec_store_core::{Command, apply_all};
 
@@ -132,7 +132,7 @@ async fn submit_commands(
 
 async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Instant) -> Result<Vec<Outcome>, Failure> {
     let batch = Batch(stamp(node, commands));
-    if is_planted(PlantedBug::AcknowledgeBeforeQuorum) {
+    if is_enabled(Failpoint::AcknowledgeBeforeQuorum) {
         return answer_early(node, batch).await;
     }
     match timeout_at(deadline, node.raft().client_write(batch)).await {
@@ -152,7 +152,7 @@ async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Inst
     }
 }
 
-/// The planted bug: what a majority has not confirmed in good time is answered as if it had.
+/// Failpoint: what a majority has not confirmed in good time is answered as if it had.
 async fn answer_early(node: &RaftNode, batch: Batch) -> Result<Vec<Outcome>, Failure> {
     match timeout(RETRY_PAUSE, node.raft().client_write(batch.clone())).await {
         Ok(Ok(response)) => Ok(response.data.0),

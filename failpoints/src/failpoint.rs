@@ -1,11 +1,11 @@
-//! The bugs.
+//! The list of failpoints.
 
-/// A bug that can be planted.
+/// A bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlantedBug {
+pub enum Failpoint {
     /// The log reports entries as flushed without an fsync.
     SkipFsync,
-    /// The leader answers a proposal before a majority has it.
+    /// The leader acknowledges a proposal before a majority has it.
     AcknowledgeBeforeQuorum,
     /// A leader serves linearizable reads without asking whether it still leads, as if it had a lease on leading.
     StaleRead,
@@ -17,7 +17,7 @@ pub enum PlantedBug {
     IgnoreFence,
     /// A member that starts again gives its last revision away once more.
     ReuseRevision,
-    /// Votes go to whoever asks, however short its log, and whoever leads.
+    /// A member grants every vote, whatever the candidate's log and the current leader.
     VoteForStaleLogs,
     /// The API server binds a pod without the condition that nobody changed it since it was found unbound.
     ForgetBindingPrecondition,
@@ -33,7 +33,7 @@ pub enum PlantedBug {
     StaleCacheRead,
 }
 
-impl PlantedBug {
+impl Failpoint {
     /// All of them.
     pub const ALL: [Self; 14] = [
         Self::SkipFsync,
@@ -73,7 +73,7 @@ impl PlantedBug {
         }
     }
 
-    /// The bug of that name.
+    /// The failpoint of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|bug| bug.name() == name)
@@ -82,12 +82,12 @@ impl PlantedBug {
 
 #[cfg(test)]
 mod tests {
-    use super::PlantedBug;
+    use super::Failpoint;
 
     #[test]
     fn names_are_unique() {
-        for bug in PlantedBug::ALL {
-            assert_eq!(PlantedBug::named(bug.name()), Some(bug));
+        for bug in Failpoint::ALL {
+            assert_eq!(Failpoint::named(bug.name()), Some(bug));
         }
     }
 }

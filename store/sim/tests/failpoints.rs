@@ -1,5 +1,5 @@
-//! Every bug that can be planted is found, and nothing is found in the same seeds without one. `cargo xtask test` builds this
-//! apart, since nothing else may be built with the means to plant bugs.
+//! Every bug that can be injected is found, and nothing is found in the same seeds without one. `cargo xtask test` builds this
+//! apart, since nothing else may be built with failpoints.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{
@@ -35,7 +35,7 @@ const BUGS: [(&str, u64); 7] = [
 fn simulate(seed: u64, bug: Option<&str>) -> Outcome {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xebec-store-sim"));
     command.args(["--one", "--seed", &seed.to_string(), "--steps", &MILLIS.to_string()]);
-    command.args(bug.map(|bug| format!("--plant={bug}")));
+    command.args(bug.map(|bug| format!("--failpoint={bug}")));
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let last = text.lines().last().unwrap_or_else(|| panic!("{}", String::from_utf8_lossy(&output.stderr)));
@@ -58,7 +58,7 @@ fn each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
 }
 
 #[test]
-fn every_planted_bug_is_found_and_nothing_without_one() {
+fn every_injected_bug_is_found_and_nothing_without_one() {
     let (seeds, complaints) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
     each(&BUGS, |(bug, first)| {
         let begun = Instant::now();

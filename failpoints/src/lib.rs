@@ -1,0 +1,15 @@
+//! Failpoints: known bugs that simulations and chaos runs inject into the store and the API server, to test the checkers.
+//!
+//! A crate of its own, since the API server may not depend on the store while both run in one process, which has at most
+//! one failpoint enabled. Without the feature `failpoints`, which no shipped binary may have, [`is_enabled`] is a constant
+//! `false`.
+
+#![forbid(unsafe_code)]
+
+mod enabled;
+mod failpoint;
+
+#[cfg(feature = "failpoints")]
+pub use enabled::enable;
+pub use enabled::{ARE_COMPILED_IN, VARIABLE, is_enabled};
+pub use failpoint::Failpoint;
