@@ -1,4 +1,4 @@
-//! The API server as its clients see it, against a real etcd.
+//! The API server as its clients see it, on a real store.
 
 mod aggregation;
 mod definitions;

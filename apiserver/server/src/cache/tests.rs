@@ -1,6 +1,6 @@
 use super::*;
 use crate::store::{Compare, Outcome, Txn};
-use crate::testing::Etcd;
+use crate::testing::RunningStore;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ async fn put(store: &Store, key: &str, value: &'static str) -> i64 {
 
 #[tokio::test]
 async fn a_cache_shows_what_was_written_before_and_after_it_began() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
     put(&store, "/r/pods/a/x", "1").await;
     put(&store, "/r/pods/a/y", "1").await;
@@ -51,7 +51,7 @@ async fn a_cache_shows_what_was_written_before_and_after_it_began() {
 
 #[tokio::test]
 async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let last = put(&store, "/r/pods/a/x", "1").await;
     let cache = Cache::new(Source { prefix: "/r/pods/".into(), decode: decode() });
     feed::fill(&cache, &store, feed::HISTORY_REVISIONS).await.expect("filled");
@@ -65,7 +65,7 @@ async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written(
 
 #[tokio::test]
 async fn a_cache_begins_anew_when_the_store_was_restored() {
-    let (mut etcd, store) = Etcd::start().await;
+    let (mut running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
     let mut last = 0;
     for value in ["1", "2", "3"] {
@@ -75,7 +75,7 @@ async fn a_cache_begins_anew_when_the_store_was_restored() {
     let limit = Duration::from_secs(20);
     assert!(cache.wait(last, limit).await);
     let (_, _, mut cursor) = cache.snapshot_and_cursor();
-    etcd.lose_everything().await;
+    running.lose_everything().await;
     // Under a revision that the cache has seen: it must not pass for known.
     let revision = put(&store, "/r/pods/a/y", "1").await;
     assert!(revision < last);

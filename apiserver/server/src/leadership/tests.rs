@@ -1,6 +1,6 @@
 use super::*;
 use crate::store::{Outcome, Store};
-use crate::testing::Etcd;
+use crate::testing::RunningStore;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -29,7 +29,7 @@ const SERVER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Ad
 
 #[tokio::test]
 async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
     let mut first = enter(&store, "a", SERVER, &stop);
     let fence = until_leading(&mut first).await;
@@ -53,7 +53,7 @@ async fn the_next_candidate_leads_as_soon_as_the_leader_hangs_up() {
 /// The leader keeps renewing its lease, so only the failure detector can have ended its leadership.
 #[tokio::test]
 async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_leader_is_told() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();
     let listener = TcpListener::bind(("127.0.0.1", xebec_machine::free_ports(1)[0])).await.expect("a port");
     let server = listener.local_addr().expect("bound");

@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{Etcd, Held, client};
+use crate::testing::{Held, RunningStore, client};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -14,7 +14,7 @@ fn put(key: &str, value: &'static str, mod_revision: i64) -> Txn {
 
 #[tokio::test]
 async fn a_write_commits_only_at_the_revision_it_was_made_for() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let Outcome::Committed(first) = store.commit(&put("/r/a", "1", 0)).await.expect("answer") else {
         panic!("refused")
     };
@@ -29,7 +29,7 @@ async fn a_write_commits_only_at_the_revision_it_was_made_for() {
 
 #[tokio::test]
 async fn a_write_behind_a_fallen_fence_is_refused() {
-    let (_etcd, store) = Etcd::start().await;
+    let (_running, store) = RunningStore::start().await;
     let lease = store.lease_grant(5).await.expect("lease");
     let key = "/xebec.io/leadership/x/1".to_owned();
     let enter = Txn { lease: lease.id, ..put(&key, "me", 0) };
@@ -58,10 +58,10 @@ async fn a_write_without_checks_is_not_repeated_when_its_fate_is_unknown() {
 /// arrives at last, the object must not come back.
 #[tokio::test]
 async fn a_creation_that_arrives_after_its_repetition_was_deleted_does_not_resurrect_the_object() {
-    let (etcd, _) = Etcd::start().await;
-    let (mut held, proxy) = Held::before(etcd.url.strip_prefix("http://").expect("a scheme")).await;
+    let (running, _) = RunningStore::start().await;
+    let (mut held, proxy) = Held::before(running.url.strip_prefix("http://").expect("a scheme")).await;
     let key = held.marker();
-    let store = client(vec![proxy, etcd.url.clone()]);
+    let store = client(vec![proxy, running.url.clone()]);
     let Ok(Outcome::Committed(revision)) = store.commit(&put(&key, "1", 0)).await else { panic!("not created") };
     assert_eq!(delete_on_sight(&store, &key).await, revision);
     held.let_go().await;
@@ -71,10 +71,12 @@ async fn a_creation_that_arrives_after_its_repetition_was_deleted_does_not_resur
 }
 
 /// A creation under way of [`Held::marker`] through a proxy that keeps the answer, applied already.
-async fn applied_without_an_answer(etcd: &Etcd) -> (Held, JoinHandle<Result<Outcome, StoreError>>, Arc<Store>) {
-    let (mut held, proxy) = Held::before(etcd.url.strip_prefix("http://").expect("a scheme")).await;
+async fn applied_without_an_answer(
+    running: &RunningStore,
+) -> (Held, JoinHandle<Result<Outcome, StoreError>>, Arc<Store>) {
+    let (mut held, proxy) = Held::before(running.url.strip_prefix("http://").expect("a scheme")).await;
     held.keep_answers();
-    let store = Arc::new(client(vec![proxy, etcd.url.clone()]));
+    let store = Arc::new(client(vec![proxy, running.url.clone()]));
     let (creation, by) = (put(&held.marker(), "1", 0), Arc::clone(&store));
     let creation = tokio::spawn(async move { by.commit(&creation).await });
     held.has_answered().await;
@@ -95,8 +97,8 @@ async fn delete_on_sight(store: &Store, key: &str) -> i64 {
 
 #[tokio::test]
 async fn a_creation_whose_answer_was_lost_is_acknowledged_once() {
-    let (etcd, direct) = Etcd::start().await;
-    let (mut held, creation, _store) = applied_without_an_answer(&etcd).await;
+    let (running, direct) = RunningStore::start().await;
+    let (mut held, creation, _store) = applied_without_an_answer(&running).await;
     held.hang_up();
     let Ok(Outcome::Committed(revision)) = creation.await.expect("no panic") else { panic!("not created") };
     let kv = direct.get(&held.marker()).await.expect("answer").0.expect("there");
@@ -107,8 +109,8 @@ async fn a_creation_whose_answer_was_lost_is_acknowledged_once() {
 /// creation must be acknowledged as what it was, and the object stay away.
 #[tokio::test]
 async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_come_back() {
-    let (etcd, direct) = Etcd::start().await;
-    let (mut held, creation, store) = applied_without_an_answer(&etcd).await;
+    let (running, direct) = RunningStore::start().await;
+    let (mut held, creation, store) = applied_without_an_answer(&running).await;
     let created = delete_on_sight(&direct, &held.marker()).await;
     // More history than one request reads.
     let mut revision = 0;
@@ -128,8 +130,8 @@ async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_
 
 #[tokio::test]
 async fn a_creation_whose_history_was_compacted_is_not_repeated() {
-    let (etcd, direct) = Etcd::start().await;
-    let (mut held, creation, _store) = applied_without_an_answer(&etcd).await;
+    let (running, direct) = RunningStore::start().await;
+    let (mut held, creation, _store) = applied_without_an_answer(&running).await;
     delete_on_sight(&direct, &held.marker()).await;
     direct.compact(direct.current_revision().await.expect("answer")).await.expect("compacted");
     held.hang_up();
@@ -142,7 +144,7 @@ async fn a_creation_whose_history_was_compacted_is_not_repeated() {
 /// that it had under way in the lost history stay away.
 #[tokio::test]
 async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
-    let (mut etcd, store) = Etcd::start().await;
+    let (mut running, store) = RunningStore::start().await;
     for value in ["1", "2", "3", "4"] {
         let revision = store.get("/r/a").await.expect("answer").0.map_or(0, |kv| kv.mod_revision);
         assert!(matches!(store.commit(&put("/r/a", value, revision)).await, Ok(Outcome::Committed(_))));
@@ -150,7 +152,7 @@ async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
     let before = store.epoch.current(&store).await.expect("an epoch");
     let deadline = || tokio::time::Instant::now() + super::client::REQUEST_TIMEOUT;
     let lost = store.epoch.move_on(&store, before, deadline()).await.expect("moved");
-    etcd.lose_everything().await;
+    running.lose_everything().await;
     assert!(store.current_revision().await.expect("answer") < lost);
     let created = store.commit(&put("/r/b", "1", 0)).await;
     assert!(matches!(created, Ok(Outcome::Committed(revision)) if revision < lost), "{created:?}");
@@ -174,10 +176,10 @@ async fn a_deletion_behind_a_fence_alone_is_not_repeated_when_its_fate_is_unknow
 
 #[tokio::test]
 async fn an_epoch_that_moved_on_refuses_nobody() {
-    let (etcd, store) = Etcd::start().await;
+    let (running, store) = RunningStore::start().await;
     assert!(matches!(store.commit(&put("/r/d", "1", 0)).await, Ok(Outcome::Committed(_))));
     // Another process with the same address had something to cut off.
-    let other = client(vec![etcd.url.clone()]);
+    let other = client(vec![running.url.clone()]);
     let deadline = tokio::time::Instant::now() + super::client::REQUEST_TIMEOUT;
     assert_eq!(other.epoch.current(&other).await.expect("an epoch"), 0);
     other.epoch.move_on(&other, 0, deadline).await.expect("moved");

@@ -44,13 +44,11 @@ pub fn webhook(name: &str, mock: &Mock, path: &str, resources: &[&str]) -> Value
         "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": resources}]})
 }
 
-/// Replaces the `mutating` or `validating` webhooks, and waits until the server's cache has them.
+/// Replaces the `mutating` or `validating` webhooks.
 pub async fn configure(api: &Api, phase: &str, webhooks: &[Value]) {
     let collection = format!("{REGISTRATION}/{phase}webhookconfigurations");
     api.delete(&format!("{collection}/c")).await;
-    let created = api.create(&collection, &json!({"metadata": {"name": "c"}, "webhooks": webhooks})).await;
-    let version = created["metadata"]["resourceVersion"].as_str().expect("a version");
-    assert_eq!(api.get(&format!("{collection}/c?resourceVersion={version}")).await.0, StatusCode::OK);
+    api.create(&collection, &json!({"metadata": {"name": "c"}, "webhooks": webhooks})).await;
 }
 
 async fn setup() -> (World, Api, Mock) {
@@ -188,4 +186,26 @@ async fn a_service_reference_is_reached_through_the_node_of_its_endpoint() {
         assert_eq!(api.create(MAPS, &map(name)).await["data"]["a"], "1z");
     }
     assert_eq!(mock.take()[0].uri, "10.244.0.5:8443");
+}
+
+#[tokio::test]
+async fn admission_sees_at_once_what_was_written_through_another_master() {
+    let (world, first, mock) = setup().await;
+    let second = world.client(&world.server().await, Some("admin"));
+    let configurations = format!("{REGISTRATION}/validatingwebhookconfigurations");
+    let denying = json!({"metadata": {"name": "c"}, "webhooks": [webhook("deny", &mock, "/deny", &["configmaps"])]});
+    for round in 0..5 {
+        let name = format!("n{round}");
+        first.create(&configurations, &denying).await;
+        assert_eq!(second.post(MAPS, &map(&name)).await.0, StatusCode::FORBIDDEN);
+        assert_eq!(first.delete(&format!("{configurations}/c")).await.0, StatusCode::OK);
+        second.create(MAPS, &map(&name)).await;
+
+        first
+            .create("/apis/node.k8s.io/v1/runtimeclasses", &json!({"metadata": {"name": name}, "handler": "runc"}))
+            .await;
+        let mut pod = pod(&name, "");
+        pod["spec"]["runtimeClassName"] = json!(name);
+        second.create(&format!("{HERE}/pods"), &pod).await;
+    }
 }

@@ -1,5 +1,7 @@
-//! A world for tests: etcd, certificates, API servers in this process, and a client.
+//! A world for tests: a store, certificates, API servers in this process, and a client.
 
+#[path = "../../src/testing/member.rs"]
+mod member;
 mod mock;
 
 pub use mock::{Mock, Received, json_response};
@@ -14,8 +16,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,6 @@ use xebec_pki::{ClientTls, ClusterAuthorities, MasterNames, TlsConnector};
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 
-const ETCD: [&str; 2] = ["/usr/bin/etcd", "/usr/local/bin/etcd"];
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two looks at a condition that nothing announces.
@@ -48,27 +48,16 @@ pub async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
 
 /// Everything a test needs; ends with it.
 pub struct World {
-    etcd: Child,
+    store: member::TestStore,
     directory: tempfile::TempDir,
-    etcd_url: String,
     stop: CancellationToken,
 }
 
 impl World {
     /// Starts the store, and issues certificates.
     pub fn new() -> Self {
-        let program = ETCD.into_iter().find(|path| Path::new(path).exists()).expect("etcd is installed");
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let [url, peer] = [0; 2].map(|_| format!("http://127.0.0.1:{}", xebec_machine::free_ports(1)[0]));
-        let etcd = Command::new(program)
-            .args(["--name", "test", "--listen-client-urls", &url, "--advertise-client-urls", &url])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("test={peer}"), "--unsafe-no-fsync", "--data-dir"])
-            .arg(directory.path().join("etcd"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("etcd starts");
+        let store = member::TestStore::start(xebec_machine::free_ports(1)[0]);
         let authorities = ClusterAuthorities::load_or_create(&directory.path().join("ca")).expect("authorities");
         let names = MasterNames {
             host: "localhost".into(),
@@ -80,7 +69,7 @@ impl World {
         authorities.write_master(&names, &pki).expect("certificates");
         let alice = authorities.issue_client("alice", None).expect("a certificate");
         alice.write(&pki, "alice").expect("written");
-        Self { etcd, directory, etcd_url: url, stop: CancellationToken::new() }
+        Self { store, directory, stop: CancellationToken::new() }
     }
 
     /// A file of the certificate directory, such as `ca.crt`.
@@ -130,7 +119,7 @@ impl World {
                 "apiserver",
                 "--bind-address=127.0.0.1",
                 "--advertise-address=10.77.0.11",
-                &format!("--etcd-servers={}", self.etcd_url),
+                &format!("--etcd-servers={}", self.store.url),
                 &format!("--tls-cert-file={}", path("apiserver.crt")),
                 &format!("--tls-private-key-file={}", path("apiserver.key")),
                 &format!("--client-ca-file={}", path("ca.crt")),
@@ -146,16 +135,14 @@ impl World {
         cli.map(|cli| cli.flags)
     }
 
-    /// Stops the store's process, or lets it go on. Its kernel keeps the connections, as that of a master without a majority does.
+    /// Makes the store stop responding, or resume. Its connections stay open, as those of a member without a quorum do.
     pub fn silence(&self, is_silent: bool) {
-        let signal = if is_silent { "-STOP" } else { "-CONT" };
-        let sent = Command::new("kill").args([signal, &self.etcd.id().to_string()]).status().expect("kill runs");
-        assert!(sent.success());
+        self.store.pause(is_silent);
     }
 
     /// What the store holds under `key`.
     pub async fn stored(&self, key: &str) -> Option<Vec<u8>> {
-        let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
+        let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
         let key = Bytes::copy_from_slice(key.as_bytes());
         let answer = KvClient::new(channel).range(RangeRequest { key, ..Default::default() }).await.expect("an answer");
         answer.into_inner().kvs.pop().map(|kv| kv.value.to_vec())
@@ -163,13 +150,13 @@ impl World {
 
     /// Compacts the store's history up to `revision`.
     pub async fn compact(&self, revision: i64) {
-        let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
+        let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
         KvClient::new(channel).compact(CompactionRequest { revision, physical: true }).await.expect("a response");
     }
 
     /// Puts a value into the store, as another release might have.
     pub async fn store(&self, key: &str, value: Bytes) {
-        let channel = tonic::transport::Endpoint::from_shared(self.etcd_url.clone()).expect("a URL").connect_lazy();
+        let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
         let key = Bytes::copy_from_slice(key.as_bytes());
         KvClient::new(channel).put(PutRequest { key, value, ..Default::default() }).await.expect("a response");
     }
@@ -219,9 +206,6 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         self.stop.cancel();
-        if let Err(error) = self.etcd.kill().and_then(|()| self.etcd.wait().map(drop)) {
-            eprintln!("etcd: {error}");
-        }
     }
 }
 

@@ -1,89 +1,58 @@
-//! Debian's etcd for tests, on loopback ports the system chose.
+//! A store for unit tests, and a connection to it that holds a request back.
+
+// `pause` is for the integration tests, which include this file too.
+#[allow(dead_code)]
+mod member;
 
 use crate::store::{Store, StoreConfig};
-use std::process::{Child, Command, Stdio};
+use member::TestStore;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::oneshot;
 
-const ETCD: [&str; 2] = ["/usr/bin/etcd", "/usr/local/bin/etcd"];
-const START_TIMEOUT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running etcd with an empty data directory.
-pub(crate) struct Etcd {
-    program: &'static str,
-    child: Child,
+/// A running store with an empty data directory.
+pub(crate) struct RunningStore {
+    member: TestStore,
+    port: u16,
     /// Where clients reach it.
     pub(crate) url: String,
-    peer: String,
-    directory: tempfile::TempDir,
 }
 
-impl Etcd {
-    /// Starts one.
+impl RunningStore {
+    /// Starts one, and a client of it.
     pub(crate) async fn start() -> (Self, Arc<Store>) {
-        let program = ETCD.into_iter().find(|path| std::path::Path::new(path).exists()).expect("etcd is installed");
-        let [url, peer] = [0; 2].map(|_| format!("http://127.0.0.1:{}", xebec_machine::free_ports(1)[0]));
-        let directory = empty_directory();
-        let child = spawn(program, &url, &peer, &directory);
-        let store = Arc::new(client(vec![url.clone()]));
-        let etcd = Self { program, child, url, peer, directory };
-        etcd.answers().await;
-        (etcd, store)
+        let port = xebec_machine::free_ports(1)[0];
+        let member = TestStore::start(port);
+        let running = Self { url: member.url.clone(), member, port };
+        running.until_ready().await;
+        let store = Arc::new(client(vec![running.url.clone()]));
+        (running, store)
     }
 
-    /// What a restore of its very first snapshot would make of it.
+    /// Replaces it with an empty one, as a restore of its very first snapshot would.
     pub(crate) async fn lose_everything(&mut self) {
-        self.stop();
-        self.directory = empty_directory();
-        self.child = spawn(self.program, &self.url, &self.peer, &self.directory);
-        self.answers().await;
+        self.member.stop();
+        self.member = TestStore::start(self.port);
+        self.until_ready().await;
     }
 
-    async fn answers(&self) {
+    async fn until_ready(&self) {
         let store = client(vec![self.url.clone()]);
         let deadline = tokio::time::Instant::now() + START_TIMEOUT;
         while store.current_revision().await.is_err() {
-            assert!(tokio::time::Instant::now() < deadline, "etcd did not start");
+            assert!(tokio::time::Instant::now() < deadline, "the store did not start");
         }
     }
-
-    fn stop(&mut self) {
-        if let Err(error) = self.child.kill().and_then(|()| self.child.wait().map(drop)) {
-            eprintln!("etcd: {error}");
-        }
-    }
-}
-
-fn empty_directory() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a temporary directory")
-}
-
-fn spawn(program: &str, url: &str, peer: &str, directory: &tempfile::TempDir) -> Child {
-    Command::new(program)
-        .args(["--name", "test", "--listen-client-urls", url, "--advertise-client-urls", url])
-        .args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer])
-        .args(["--initial-cluster", &format!("test={peer}"), "--unsafe-no-fsync"])
-        .arg("--data-dir")
-        .arg(directory.path())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("etcd starts")
 }
 
 /// A client of these endpoints, the first one preferred.
 pub(crate) fn client(servers: Vec<String>) -> Store {
     let config = StoreConfig { servers, ca: None, cert: None, key: None, identity: "127.0.0.1:6443".into() };
     Store::new(&config).expect("a store client")
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        self.stop();
-    }
 }
 
 /// A connection to the store on which the first request that names a certain key gets stuck. Unless told otherwise, the
