@@ -196,12 +196,15 @@ fn csr_status(old: &Value, sent: &Value, ctx: &RequestContext, approval: bool) -
         return Err(Status::invalid(&kind, meta::name(old), &errors));
     }
     let mut updated = old.clone();
-    // Each of the two subresources writes its own conditions only.
-    let kept = before.iter().filter(|c| verdict(c) != approval);
-    let taken = after.iter().filter(|c| verdict(c) == approval);
-    let conditions: Vec<Value> = kept.chain(taken).map(|c| stamped(c, before, ctx)).collect();
-    if !conditions.is_empty() {
-        meta::set(&mut updated, &["status", "conditions"], conditions.into());
+    // Only `approval` gives or changes a verdict. Through `status`, the stored one stays in its place.
+    let allowed = after.iter().filter_map(|condition| match approval || !verdict(&condition) {
+        true => Some(condition),
+        false => before.iter().find(|stored| stored["type"] == condition["type"]),
+    });
+    let conditions: Vec<Value> = allowed.map(|c| stamped(c, before, ctx)).collect();
+    match conditions.is_empty() {
+        true => drop(meta::remove(&mut updated, &["status", "conditions"])),
+        false => meta::set(&mut updated, &["status", "conditions"], conditions.into()),
     }
     if !approval && !certificate.is_null() {
         meta::set(&mut updated, &["status", "certificate"], certificate.clone());
@@ -274,6 +277,9 @@ mod tests {
         let signed = update_csr_status(&approved, &sent, &ctx).expect("valid");
         assert_eq!(signed["status"]["certificate"], json!("cert"));
         assert_eq!(signed["status"]["conditions"][0]["type"], json!("Approved"));
+        assert!(update_csr_status(&old, &sent, &ctx).expect("valid")["status"].get("conditions").is_none());
+        let custom = json!({"status": {"conditions": [{"type": "Reviewed", "status": "True"}]}});
+        assert_eq!(approve_csr(&old, &custom, &ctx).expect("valid")["status"]["conditions"][0]["type"], "Reviewed");
         let mut other = sent.clone();
         other["status"]["certificate"] = json!("other");
         assert!(update_csr_status(&signed, &other, &ctx).is_err());
