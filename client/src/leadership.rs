@@ -1,5 +1,5 @@
 //! Leadership: work that runs on one master at a time, is cancelled at once when leadership is lost, and whose writes
-//! are fenced (the contract is in ARCHITECTURE.md, "Leadership").
+//! are fenced (the contract is in docs/internals/leader-election.md).
 
 use futures::{AsyncBufReadExt, StreamExt};
 use http::{Method, Request};

@@ -4,7 +4,7 @@
 use crate::app::App;
 use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
-use crate::http::{Peer, Reply, status_reply, status_reply_to};
+use crate::http::{Peer, Reply, status_reply_to};
 use crate::{metrics_api, nonresource};
 use ::http::header::{ACCEPT, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
@@ -32,17 +32,13 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     let Exchange { app, peer, info, audit_id, recorder, .. } = &exchange;
     let span = tracing::debug_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
     // Boxed: the future holds every handler's state, too much for the stack of an unoptimised build.
-    let handled = AssertUnwindSafe(Box::pin(filters::run(&exchange, request))).catch_unwind();
+    let handled = catch_panic(Box::pin(filters::run(&exchange, request)));
     let mut reply = match handled.instrument(span.clone()).await {
-        Ok(Ok(reply)) => reply,
-        Ok(Err(status)) => {
+        Ok(reply) => reply,
+        Err(status) => {
             // Not the message: it may quote the object.
             span.in_scope(|| tracing::debug!(code = status.code, reason = status.reason, "request rejected"));
             status_reply_to(&status, &accept)
-        }
-        Err(_) => {
-            span.in_scope(|| tracing::error!("the handler panicked"));
-            status_reply(&Status::internal_error("the request could not be handled"))
         }
     };
     if let Ok(value) = HeaderValue::from_str(audit_id) {
@@ -58,6 +54,14 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     app.metrics.observe(info.verb.as_str(), &resource_label(app, info), code, started.elapsed());
     span.in_scope(|| tracing::debug!(code, took = ?started.elapsed(), "request finished"));
     reply
+}
+
+/// Makes a panic the 500 of its own request: the process also holds a member of the store.
+async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    AssertUnwindSafe(handling).catch_unwind().await.unwrap_or_else(|_| {
+        tracing::error!("the handler panicked");
+        Err(Status::internal_error("the request could not be handled"))
+    })
 }
 
 /// Passes an authorized request to its handler.
@@ -102,4 +106,15 @@ fn decoded(path: &str) -> String {
     }
     let escaped_plus = path.replace('+', "%2B").replace('&', "%26");
     Query::parse(&format!("p={escaped_plus}")).get("p").unwrap_or(path).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::catch_panic;
+
+    #[tokio::test]
+    async fn a_panic_in_a_handler_is_a_500() {
+        let outcome = catch_panic::<()>(async { panic!("a defect") }).await;
+        assert_eq!(outcome.map_err(|status| status.code), Err(500));
+    }
 }

@@ -148,7 +148,6 @@ async fn the_same_change_made_twice_is_not_stored_as_the_same() {
 async fn lists_page_at_one_revision_and_watches_resume_where_they_were() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
-    api.fill_cache(MAPS).await;
     for name in ["a", "b", "c", "d"] {
         assert_eq!(api.post(MAPS, &map(name)).await.0, StatusCode::CREATED);
     }
@@ -183,7 +182,9 @@ async fn lists_page_at_one_revision_and_watches_resume_where_they_were() {
     assert_eq!(resumed.next().await.expect("an event")["type"], "DELETED");
     assert_eq!(resumed.next().await.expect("an event")["object"]["metadata"]["name"], "b");
 
-    let mut gone = api.lines(Method::GET, &format!("{MAPS}?watch=1&resourceVersion=1")).await;
+    // A watch cache that starts now reaches back 1,000 revisions.
+    world.advance_revision(1000).await;
+    let mut gone = api.lines(Method::GET, "/api/v1/podtemplates?watch=1&resourceVersion=1").await;
     let event = gone.next().await.expect("an event");
     assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)));
     assert!(gone.next().await.is_none());

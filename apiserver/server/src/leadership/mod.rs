@@ -1,4 +1,4 @@
-//! Elections over the store, and the fence that every write of a leader carries ("Leadership" in ARCHITECTURE.md).
+//! Elections over the store, and the fence that every write of a leader carries (docs/internals/leader-election.md).
 
 mod campaign;
 mod failure_detector;

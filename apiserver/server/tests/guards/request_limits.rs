@@ -2,8 +2,15 @@
 
 use super::{HERE, admin};
 use crate::world::{Api, World, eventually};
-use http::{Method, StatusCode};
+use bytes::Bytes;
+use http::{Method, Request, StatusCode};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
+use std::convert::Infallible;
+use tower::Service as _;
 
 const THINGS: &str = "/apis/e.com/v1/namespaces/default/things";
 const JSON_PATCH: &str = "application/json-patch+json";
@@ -65,6 +72,18 @@ async fn an_object_that_was_stored_too_deep_can_be_read_and_deleted() {
         assert_eq!(api.call(method, &format!("{THINGS}/old"), "", "").await.0, StatusCode::OK);
     }
     assert_eq!(world.stored("/registry/e.com/things/default/old").await, None);
+}
+
+#[tokio::test]
+async fn a_body_that_stalls_is_rejected() {
+    let world = World::new();
+    let url = world.server().await;
+    let stream = world.connector(Some("admin")).call(url.parse().expect("a URL")).await.expect("a connection");
+    let (mut requests, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let stalled = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
+    let request = Request::post(format!("{url}{HERE}/configmaps")).body(stalled).expect("a request");
+    assert_eq!(requests.send_request(request).await.expect("a response").status(), StatusCode::REQUEST_TIMEOUT);
 }
 
 #[tokio::test]

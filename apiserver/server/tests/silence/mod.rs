@@ -18,7 +18,6 @@ async fn a_watch_ends_with_the_way_to_the_store_and_goes_on_where_it_was() {
     let world = World::new();
     let url = world.server().await;
     let api = world.client(&url, Some("admin"));
-    api.fill_cache(MAPS).await;
     let (code, created) = api.post(MAPS, &map("a")).await;
     assert_eq!(code, StatusCode::CREATED);
     let path =

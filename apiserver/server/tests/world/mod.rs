@@ -161,6 +161,16 @@ impl World {
         KvClient::new(channel).put(PutRequest { key, value, ..Default::default() }).await.expect("a response");
     }
 
+    /// Lets the store's revision grow by `count`, through writes that no API server sees.
+    pub async fn advance_revision(&self, count: usize) {
+        let channel = tonic::transport::Endpoint::from_shared(self.store.url.clone()).expect("a URL").connect_lazy();
+        let put = async |_| {
+            let request = PutRequest { key: Bytes::from_static(b"/other"), ..Default::default() };
+            KvClient::new(channel.clone()).put(request).await.expect("a response");
+        };
+        futures::StreamExt::for_each_concurrent(futures::stream::iter(0..count), 64, put).await;
+    }
+
     /// Node ports that the store holds claims on, read as upstream reads them: bit `i` of a big-endian number in
     /// `RangeAllocation.data` is port 30000 + `i`.
     pub async fn claimed_node_ports(&self) -> BTreeSet<String> {
@@ -232,12 +242,6 @@ impl Api {
             other.headers.append("impersonate-group", group.parse().expect("a header"));
         }
         other
-    }
-
-    /// Fills the watch cache of a collection. On an etcd without reliable progress notifications, a cache has no history from
-    /// before that, and the server's own writes would make an earlier resourceVersion too old.
-    pub async fn fill_cache(&self, collection: &str) {
-        assert_eq!(self.get(&format!("{collection}?resourceVersion=0")).await.0, StatusCode::OK);
     }
 
     /// Creates an object, which must succeed.
