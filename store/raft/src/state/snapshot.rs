@@ -347,9 +347,9 @@ mod tests {
             (&[chunk(0, 0, b"f1rst"), chunk(1, 0, b"second")], "a.sst: wrong checksum"),
             (&[flipped], "a.sst: offset 0: wrong checksum"),
             (&[chunk(0, 1, b"irst")], "a.sst: offset 1 is out of order"),
-            (&[chunk(0, 0, b"fir"), chunk(1, 0, b"second")], "a.sst is cut short"),
+            (&[chunk(0, 0, b"fir"), chunk(1, 0, b"second")], "a.sst is truncated"),
             (&[chunk(2, 0, b"x")], "there is no file 2"),
-            (&[chunk(0, 0, b"first"), chunk(1, 0, b"sec")], "b.sst is cut short"),
+            (&[chunk(0, 0, b"first"), chunk(1, 0, b"sec")], "b.sst is truncated"),
         ];
         for (chunks, reason) in damaged {
             let dir = tempfile::TempDir::new().unwrap();

@@ -204,7 +204,7 @@ async fn invalid_tls_flags_prevent_startup() {
     let table: [(&[&str], &str); 7] = [
         (&["--enable-v2"], "--enable-v2=true is not supported: "),
         (&["--client-cert-auth"], "needs --trusted-ca-file"),
-        (&["--auto-tls", "--trusted-ca-file=x"], "--auto-tls verifies nobody"),
+        (&["--auto-tls", "--trusted-ca-file=x"], "--auto-tls does not verify certificates"),
         (&["--discovery-token=x"], "both --discovery-token and --discovery-endpoints must be set"),
         (&["--cert-file=x"], "--cert-file and --key-file must be given together"),
         (&["--heartbeat-interval=100", "--election-timeout=400"], "at least as 5 times"),
