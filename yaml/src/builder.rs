@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::{Map, Value};
 use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, Tag};
 
-use crate::{ALIAS_BYTES_MAX, DEPTH_MAX, Document, Error, scalar};
+use crate::{ALIAS_BYTES_MAX, DEPTH_MAX, Document, Error, MAPS_MAX, VALUES_MAX, scalar};
 
 /// Estimated memory of a value besides its text, in bytes.
 const VALUE_BYTES: usize = 32;
@@ -40,6 +40,8 @@ struct Builder {
     open: Vec<Open>,
     anchors: HashMap<usize, Node>,
     copied_bytes: usize,
+    maps: usize,
+    values: usize,
     document: Document,
 }
 
@@ -105,6 +107,12 @@ impl Builder {
 
     /// Puts a finished node into its parent. The parser numbers anchors from 1.
     fn finish(&mut self, node: Node, anchor: usize) -> Result<(), Error> {
+        let is_key = self.open.last().is_some_and(|parent| parent.node.value.is_object() && parent.key.is_none());
+        self.values += usize::from(!is_key);
+        self.maps += usize::from(node.value.as_object().is_some_and(|map| !map.is_empty()));
+        if self.maps > MAPS_MAX || self.values > VALUES_MAX {
+            return Err(Error::TooLarge);
+        }
         if anchor != 0 {
             self.anchors.insert(anchor, copy(&node, &mut self.copied_bytes)?);
         }

@@ -17,6 +17,10 @@ use serde_json::Value;
 pub const DEPTH_MAX: usize = 128;
 /// Memory that the copies made for anchors and aliases may take in one document, in bytes.
 pub const ALIAS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maps with entries in one document, aliases not expanded. A map of a few bytes takes hundreds in memory.
+pub const MAPS_MAX: usize = 65_536;
+/// Values in one document, aliases not expanded.
+pub const VALUES_MAX: usize = 500_000;
 
 /// The first document of a YAML stream.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,6 +45,9 @@ pub enum Error {
         /// What is wrong.
         message: String,
     },
+    /// More than [`MAPS_MAX`] maps or [`VALUES_MAX`] values.
+    #[error("yaml: exceeded the limit of {MAPS_MAX} maps or {VALUES_MAX} values")]
+    TooLarge,
     /// Nested deeper than [`DEPTH_MAX`].
     #[error("yaml: exceeded the nesting depth limit of {DEPTH_MAX} levels")]
     TooDeep,

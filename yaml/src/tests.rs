@@ -63,3 +63,10 @@ fn depth_is_limited_with_aliases_expanded() {
     let doubled = format!("a: &a {}\nb: {}", nested(100, ""), nested(100, "*a"));
     assert_eq!(read(doubled.as_bytes()), Err(Error::TooDeep));
 }
+
+#[test]
+fn maps_and_values_are_limited() {
+    assert!(read("- a: 0\n".repeat(1000).as_bytes()).is_ok());
+    assert_eq!(read("- a: 0\n".repeat(crate::MAPS_MAX + 1).as_bytes()), Err(Error::TooLarge));
+    assert_eq!(read("- 0\n".repeat(crate::VALUES_MAX + 1).as_bytes()), Err(Error::TooLarge));
+}

@@ -23,18 +23,15 @@ const VALUE_BYTES: usize = 64;
 /// Copies of an object that a write holds at its peak: sent, stored, patched, admitted, encoded, tracked.
 const COPIES: usize = 6;
 
-/// Checks that a body may be decoded, and estimates the memory that its request will take, in bytes.
+/// Checks that a body may be decoded, and estimates the memory that its request will take, in bytes. The YAML
+/// reader has limits of its own.
 ///
 /// # Errors
 /// 413 if it has too many maps or values.
 pub fn check_body(body: &[u8]) -> Result<usize, Status> {
-    let mut census = if body.starts_with(MAGIC) { Census::of_envelope(body) } else { Census::of_json(body) };
+    let census = if body.starts_with(MAGIC) { Census::of_envelope(body) } else { Census::of_json(body) };
     check_counts(census, 1)?;
-    if !body.starts_with(MAGIC) && !matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')) {
-        // YAML, whose reader has limits of its own: any line may begin a map.
-        census.maps += body.iter().filter(|byte| **byte == b'\n').count();
-    }
-    Ok(COPIES * (body.len() + census.maps * MAP_BYTES + census.values * VALUE_BYTES))
+    Ok(Extent { depth: 0, bytes: body.len(), census }.write_memory_bytes())
 }
 
 fn check_counts(census: Census, factor: usize) -> Result<(), Status> {
@@ -59,6 +56,11 @@ pub struct Extent {
 }
 
 impl Extent {
+    /// The memory that a write of such an object takes at its peak, estimated.
+    pub fn write_memory_bytes(&self) -> usize {
+        COPIES * (self.bytes + self.census.maps * MAP_BYTES + self.census.values * VALUE_BYTES)
+    }
+
     /// Measures a value without recursion, so that its depth need not be known to be safe.
     pub fn of(value: &Value) -> Self {
         let mut extent = Self::default();

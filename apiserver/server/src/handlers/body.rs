@@ -21,7 +21,6 @@ pub struct Payload {
     pub bytes: Bytes,
     /// Content-Type as given.
     pub content_type: String,
-    _memory: http::Reservation,
 }
 
 impl Payload {
@@ -33,7 +32,8 @@ impl Payload {
         let bytes = http::read_body(body, &mut memory).await?;
         memory.grow_to(limits::check_body(&bytes)?)?;
         crate::audit::RequestBody::record(&head.extensions, &bytes);
-        Ok(Self { bytes, content_type, _memory: memory })
+        *request.memory.lock() = memory;
+        Ok(Self { bytes, content_type })
     }
 
     /// The object of the call's kind, with warnings about fields.

@@ -25,16 +25,19 @@ use crate::admission::{Freshness, Scope};
 use crate::app::App;
 use crate::cache::Entry;
 use crate::filters::Exchange;
-use crate::http::Reply;
+use crate::http::{Reply, Reservation};
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
 use crate::storage::commit;
 use http::{HeaderMap, Request};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
+use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
 use xebec_api::selector::{FieldSelector, LabelSelector};
 use xebec_apiserver_core::fields as core_fields;
+use xebec_apiserver_core::limits::{self, Extent};
 use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::request::{
     ListOptions, MediaType, NegotiationError, OptionsError, Query, RequestInfo, Transform, Verb, Wanted, WriteOptions,
@@ -75,6 +78,8 @@ pub struct ResourceRequest {
     pub admission: Scope,
     /// How far the caches must be for its admission.
     pub freshness: Arc<Freshness>,
+    /// Its part of the memory for large requests.
+    memory: Mutex<Reservation>,
 }
 
 impl ResourceRequest {
@@ -109,6 +114,7 @@ impl ResourceRequest {
         };
         let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
         let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());
+        let memory = Mutex::new(exchange.app.bodies.reserve(&user.name));
         let ctx = RequestContext {
             now: jiff::Timestamp::now(),
             uid: uuid::Uuid::new_v4().to_string(),
@@ -129,6 +135,7 @@ impl ResourceRequest {
             recorder: Arc::clone(&exchange.recorder),
             admission: Scope::Full,
             freshness: Arc::default(),
+            memory,
         })
     }
 
@@ -155,6 +162,7 @@ impl ResourceRequest {
             user: User::new("system:apiserver", &["system:masters", "system:authenticated"]),
             field_manager: "kube-apiserver".into(),
         };
+        let memory = Mutex::new(app.bodies.reserve(&ctx.user.name));
         Self {
             app: Arc::clone(app),
             info,
@@ -168,6 +176,7 @@ impl ResourceRequest {
             recorder: Arc::default(),
             admission: Scope::BuiltIn,
             freshness: Arc::default(),
+            memory,
         }
     }
 
@@ -194,6 +203,13 @@ impl ResourceRequest {
     pub async fn authorize_create(&self) -> Result<(), Status> {
         let asked = Attributes { verb: "create", ..Attributes::of_request(&self.ctx.user, &self.info) };
         self.app.authorizer.check_attributes(&asked).await
+    }
+
+    /// Checks the limits of the object to be written, and reserves the memory that its write takes: YAML aliases and
+    /// patches make a large object from a small body.
+    pub fn check_limits(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
+        limits::check_object(object, old)?;
+        self.memory.lock().grow_to(Extent::of(object).write_memory_bytes())
     }
 
     /// Options of a write; `kind` names them in errors.

@@ -23,7 +23,7 @@ const BUDGET_BYTES: usize = 512 * 1024 * 1024;
 /// What one user may take of it. A request that needs more is charged this much, and so runs alone.
 const USER_BUDGET_BYTES: usize = BUDGET_BYTES / 2;
 /// A request up to this size is not charged: seats bound their number, and heartbeats must never be rejected.
-const UNCHARGED_BYTES_MAX: usize = 256 * 1024;
+const UNCHARGED_BYTES_MAX: usize = 512 * 1024;
 
 /// The memory that large requests take, by user.
 #[derive(Clone, Default)]

@@ -10,7 +10,6 @@ use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::limits;
 use xebec_apiserver_core::request::WriteOptions;
 
 /// Attempts at a generated name.
@@ -28,7 +27,7 @@ pub async fn create_object(
     let crd_exists = crd_exists(request, meta::name(&object))?;
     descriptor.check_namespace(&mut object, namespace)?;
     descriptor.default(&mut object);
-    limits::check_object(&object, None)?;
+    request.check_limits(&object, None)?;
     let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
     admission.mutate(&mut object).await?;
     check_name(request, &object)?;

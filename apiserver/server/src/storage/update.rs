@@ -13,7 +13,7 @@ use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
-use xebec_apiserver_core::{limits, subresource};
+use xebec_apiserver_core::subresource;
 use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Attempts of a write that is bound to no resourceVersion, while others write the same object.
@@ -142,7 +142,7 @@ async fn admit(
     if name.is_empty() {
         descriptor.default(new);
     }
-    limits::check_object(new, Some(old))?;
+    request.check_limits(new, Some(old))?;
     match scale_of(request, new) {
         Some(mut scale) => {
             admission.mutate(&mut scale).await?;
