@@ -4,8 +4,6 @@
 mod cipher;
 mod key_layout;
 mod kms;
-#[cfg(test)]
-mod tests;
 
 use crate::Error;
 use crate::config_file::ConfigFile;
@@ -201,3 +199,6 @@ impl Encryption {
         Err(format!("failed to decrypt {}: {reason}", String::from_utf8_lossy(key)))
     }
 }
+
+#[cfg(test)]
+mod tests;
