@@ -82,6 +82,8 @@ pub(super) struct Worker {
     /// Whether it was decided that the pod may run here, or not.
     admission_done: bool,
     finished: bool,
+    /// The last step stopped a container in order to replace it.
+    replacing: bool,
     /// Back-offs already told in an event: container and restart count.
     told: BTreeSet<(String, i32)>,
 }
@@ -113,6 +115,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         failures: 0,
         admission_done: false,
         finished: false,
+        replacing: false,
         told: BTreeSet::new(),
     };
     let token = stop.clone();
@@ -224,7 +227,10 @@ impl Worker {
         }
         let actions = plan::plan(&Desired { pod: &pod, intent, now }, &actual, &knowledge);
         let whole_seconds = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        if !(self.finished || is_settled(&pod, &actual)) {
+        // Upstream stops and starts a replaced container in one sync, so the pod is never reported as not ready in between.
+        let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
+        let mid_replacement = std::mem::replace(&mut self.replacing, actions.iter().any(replaces)) && starts;
+        if !(self.finished || mid_replacement || is_settled(&pod, &actual)) {
             let inputs = Inputs {
                 pod: &pod,
                 intent,
@@ -354,4 +360,8 @@ impl Worker {
 /// Whether the API server has the last word on the pod already: what the runtime forgot since must not change it.
 fn is_settled(pod: &Pod, actual: &Actual) -> bool {
     matches!(pod::phase(pod), "Succeeded" | "Failed") && actual.is_stopped()
+}
+
+fn replaces(action: &Action) -> bool {
+    matches!(action, Action::KillContainer { reason: plan::KillReason::SpecChanged | plan::KillReason::Resized, .. })
 }
