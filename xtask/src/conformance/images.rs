@@ -33,6 +33,13 @@ const PAUSE_C: &str = "#include <signal.h>\n#include <unistd.h>\nvoid end(int s)
     int main() { signal(SIGTERM, end); signal(SIGINT, end); for (;;) pause(); }\n";
 const EUID_C: &str =
     "#include <stdio.h>\n#include <unistd.h>\nint main() { printf(\"Effective uid: %d\\n\", geteuid()); }\n";
+/// `/bin/sh` of the busybox image. Debian patches busybox's shell to drop variables such as `data-1`, which the released one passes
+/// on; bash passes them on too, but words its errors differently. So bash runs only where there is such a variable.
+const SH_C: &str = "#include <string.h>\n#include <unistd.h>\nextern char **environ;\n\
+    int main(int argc, char **argv) { const char *shell = \"/bin/busybox\";\n\
+    for (char **e = environ; *e; e++) if ((**e >= '0' && **e <= '9') || (*e)[strspn(*e,\n\
+    \"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_\")] != '=') shell = \"/bin/bash\";\n\
+    execv(shell, argv); return 127; }\n";
 const NGINX_CONF: &str =
     "user nobody nobody; pid /tmp/nginx.pid; events {}\nhttp { server { listen 80; root /usr/share/nginx/html; } }\n";
 const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n\
@@ -113,9 +120,8 @@ fn base(tree: &Tree) -> Result<()> {
     for applet in shell::run(BUSYBOX, &["--list"])?.lines().filter(|applet| !["busybox", "sh"].contains(applet)) {
         tree.link(&format!("/bin/{applet}"), "busybox")?;
     }
-    // Debian's busybox shell drops variables such as `data-1` and prefers its own applets to PATH; the specs expect neither.
     tree.program(&installed("bash")?, "/bin/bash")?;
-    tree.link("/bin/sh", "bash")?;
+    tree.compile(SH_C, "/bin/sh", 0o755)?;
     tree.file("/etc/passwd", PASSWD)?;
     tree.file("/etc/group", GROUP)?;
     ["/tmp", "/root", "/uploads", "/var/log/nginx", "/var/lib/nginx"]
@@ -124,6 +130,8 @@ fn base(tree: &Tree) -> Result<()> {
 }
 
 fn network_tools(tree: &Tree) -> Result<()> {
+    // Debian's busybox shell would run its own nc and nslookup, whatever PATH says.
+    tree.link("/bin/sh", "bash")?;
     for name in ["dig", "nslookup", "curl", "ip", "ss", "getent"] {
         tree.program(&installed(name)?, &format!("/usr/bin/{name}"))?;
     }
