@@ -20,6 +20,9 @@ const RUNTIME_START_LIMIT: std::time::Duration = std::time::Duration::from_secs(
 /// The hosts share the machine's disk, so upstream's threshold of 10% free would evict too early.
 const EVICTION_HARD: &str = "nodefs.available<1Gi";
 
+/// As short as the masters' grace period for nodes, so that a lost node is noticed in seconds.
+const NODE_LEASE_SECONDS: u32 = 8;
+
 /// The credentials with which a worker joins.
 #[derive(Clone, Debug)]
 pub struct Worker {
@@ -42,6 +45,11 @@ impl Cluster {
             format!("--cni-bin-dir={CNI_BIN_DIR}"),
             format!("--cgroup-root={}", self.cgroup_root(host)),
             format!("--memory-dir={}", self.memory_dir(host).display()),
+            format!("--pod-logs-dir={}", host.dir.join("log/pods").display()),
+            format!("--container-logs-dir={}", host.dir.join("log/containers").display()),
+            // The disk and the memory are the machine's: others fill them, and the nodes deserve no protection.
+            "--image-gc-high-threshold=100".into(),
+            "--oom-score-adj=0".into(),
             "--cluster-dns=10.96.0.10".into(),
             "--cluster-domain=cluster.local".into(),
         ]);
@@ -89,6 +97,7 @@ impl Cluster {
             format!("--server={}", servers.join(",")),
             format!("--ca-cert-hash={}", entry.ca_hash),
             format!("--eviction-hard={EVICTION_HARD}"),
+            format!("--node-lease-duration-seconds={NODE_LEASE_SECONDS}"),
         ]
     }
 

@@ -16,9 +16,7 @@ pub struct Refusal {
 
 /// Protocol, address and number of the host's ports that a pod takes.
 fn host_ports(pod: &Pod) -> Vec<(&str, &str, i32)> {
-    let spec = pod::spec(pod);
-    let sidecars = pod::init_containers(pod).iter().filter(|container| pod::is_sidecar(container));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
+    let ports = pod::long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
     let taken = ports.filter_map(|port| {
         let address = port.host_ip.as_deref().filter(|ip| !ip.is_empty()).unwrap_or("0.0.0.0");
         Some((port.protocol.as_deref().unwrap_or("TCP"), address, port.host_port.filter(|number| *number > 0)?))

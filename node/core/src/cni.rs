@@ -8,6 +8,9 @@ pub const NETWORK_NAME: &str = "xebec";
 /// File name of the configuration; early in the alphabet, since runtimes take the first file.
 pub const FILE_NAME: &str = "10-xebec.conflist";
 
+/// The plugins that the configuration uses; the runtime itself needs `loopback`.
+pub const PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
+
 /// The configuration list. Masquerading is left to the service proxy's rules: pods see each other's own addresses.
 /// `leases_dir` is the host's own, since several hosts of a reference cluster share a file system.
 pub fn conflist(pod_cidrs: &[IpNet], mtu: u32, leases_dir: &str) -> String {

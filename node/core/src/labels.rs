@@ -28,6 +28,18 @@ pub const RESOURCES: &str = "xebec.io/resources";
 /// Annotation on sandboxes and containers: the node agent that owns them, where one runtime serves several.
 pub const NODE: &str = "xebec.io/node";
 
+/// Annotation of a pod: `file` for a static pod.
+pub const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
+/// Annotation of a static pod and its mirror pod: the static pod's UID.
+pub const CONFIG_HASH: &str = "kubernetes.io/config.hash";
+/// Annotation that marks a mirror pod; its value is the static pod's UID.
+pub const CONFIG_MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// Whether a UID is a static pod's: 32 hexadecimal digits, where the API server's have dashes.
+pub fn is_static_uid(uid: &str) -> bool {
+    uid.len() == 32 && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Hash of the fields of a container whose change asks for a new container: name and image, as upstream's
 /// `HashContainer` since 1.31.
 pub fn container_hash(container: &Container) -> String {

@@ -9,7 +9,9 @@
 pub mod actual;
 pub mod admit;
 pub mod backoff;
+pub mod cgroup;
 pub mod cni;
+pub mod credentials;
 mod deprecated;
 pub mod dns;
 pub mod egress;
@@ -22,6 +24,7 @@ pub mod plan;
 pub mod pod;
 pub mod probe;
 pub mod proxy;
+pub mod pull_records;
 pub mod resize;
 pub mod resolv;
 pub mod resources;

@@ -7,6 +7,9 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
 #[allow(deprecated)]
 pub use crate::deprecated::debugged;
 
+/// The priority of `system-cluster-critical`.
+const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
 /// What happens when a container ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
@@ -120,28 +123,39 @@ pub fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
     spec.containers.iter().chain(init_containers(pod)).find(|container| container.name == name)
 }
 
-/// Quality of service (`pkg/apis/core/v1/helper/qos`): what the pod's containers ask for decides it.
+/// The pod's QoS class.
 pub fn qos_class(pod: &Pod) -> &'static str {
-    let mut any = false;
-    let mut guaranteed = true;
-    for container in spec(pod).containers.iter().chain(init_containers(pod)) {
-        let resources = container.resources.as_ref();
-        let requests = resources.and_then(|resources| resources.requests.as_ref());
-        let limits = resources.and_then(|resources| resources.limits.as_ref());
-        for name in ["cpu", "memory"] {
-            let of = |list: Option<&std::collections::BTreeMap<String, _>>| -> Option<f64> {
-                list?.get(name).and_then(crate::resources::value).filter(|value| *value > 0.0)
-            };
-            let (request, limit) = (of(requests), of(limits));
-            any |= request.is_some() || limit.is_some();
-            guaranteed &= limit.is_some() && (request.is_none() || request == limit);
-        }
-    }
-    match (any, guaranteed) {
-        (false, _) => "BestEffort",
-        (true, true) => "Guaranteed",
-        (true, false) => "Burstable",
-    }
+    xebec_api::pod_resources::qos_class(&crate::resources::resource_fields(pod))
+}
+
+/// Whether the pod comes from a manifest file, not from the API server.
+pub fn is_static(pod: &Pod) -> bool {
+    annotation(pod, crate::labels::CONFIG_SOURCE) == Some("file") && crate::labels::is_static_uid(uid(pod))
+}
+
+/// An annotation of the pod.
+pub fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+}
+
+/// Whether the pod is static or has a system priority. Such a pod is never evicted, and is the last to stop at shutdown.
+pub fn is_critical(pod: &Pod) -> bool {
+    is_static(pod) || spec(pod).priority.is_some_and(|priority| priority >= SYSTEM_CRITICAL_PRIORITY)
+}
+
+/// Whether the pod is of the class `system-node-critical`, which the OOM killer spares.
+pub fn is_node_critical(pod: &Pod) -> bool {
+    spec(pod).priority_class_name.as_deref() == Some("system-node-critical")
+}
+
+/// Whether the pod's phase is `Succeeded` or `Failed`.
+pub fn has_ended(pod: &Pod) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+/// The regular containers and sidecars: those that run for as long as the pod does.
+pub fn long_running_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    spec(pod).containers.iter().chain(init_containers(pod).iter().filter(|container| is_sidecar(container)))
 }
 
 /// The name of the claim behind a volume.

@@ -1,12 +1,7 @@
 //! Changing the resources of running containers (KEP-1287, upstream `pkg/kubelet/allocation`): in place where the
 //! container allows it, by a restart where it does not, and not at all while the node has no room.
 
-use std::collections::BTreeMap;
-
-use k8s_openapi::{
-    api::core::v1::{Container as Spec, Pod, ResourceRequirements},
-    apimachinery::pkg::api::resource::Quantity,
-};
+use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 
 use crate::{
     actual::{Actual, Container, State},
@@ -65,6 +60,18 @@ pub fn is_due(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> bool {
     running.any(|(spec, found)| found.state == State::Running && step(spec, found, knowledge) != Step::Keep)
 }
 
+/// The pod with the resources that its running containers have now, where its spec may ask for others.
+pub fn as_running(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> Pod {
+    let mut spec = pod::spec(pod).clone();
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        let running = actual.newest(&container.name).filter(|found| found.state == State::Running);
+        if let Some(resources) = running.and_then(|found| current(found, knowledge)) {
+            container.resources = Some(resources);
+        }
+    }
+    Pod { spec: Some(spec), ..Pod::default() }
+}
+
 /// Why resources are not changed for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
@@ -76,14 +83,8 @@ pub struct Refusal {
 
 /// Processor in thousandths, memory in bytes.
 fn requested(pod: &Pod) -> [i64; 2] {
-    let of = |list: Option<&BTreeMap<String, Quantity>>, name: &str, value: fn(&Quantity) -> i64| {
-        list.and_then(|list| list.get(name)).map_or(0, value)
-    };
-    let sidecars = pod::init_containers(pod).iter().filter(|container| pod::is_sidecar(container));
-    pod::spec(pod).containers.iter().chain(sidecars).fold([0, 0], |[cpu, memory], container| {
-        let requests = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-        [cpu + of(requests, "cpu", resources::milli_value), memory + of(requests, "memory", resources::whole_value)]
-    })
+    let requests = resources::pod_requests(pod);
+    ["cpu", "memory"].map(|name| requests.get(name).copied().unwrap_or(0))
 }
 
 /// Refuses what does not fit beside the other pods of a node with this much processor and memory.

@@ -31,12 +31,22 @@ pub fn parse(text: &str) -> Resolv {
         let rest = words.map(str::to_owned);
         match keyword {
             Some("nameserver") => found.servers.extend(rest),
-            Some("search") => found.searches = rest.collect(),
-            Some("options") => found.options = rest.collect(),
+            // systemd-resolved writes `search .` for an empty list.
+            Some("search") => found.searches = rest.filter(|domain| domain != ".").collect(),
+            Some("options") => found.options.extend(rest),
             _ => {}
         }
     }
     found
+}
+
+/// The host's resolver as pods can use it. A loopback address would be the pod itself: if the host has no other server,
+/// `behind_stub`, the list of servers that systemd-resolved forwards to, is taken instead.
+pub fn reachable_from_pods(host: Resolv, behind_stub: Option<Resolv>) -> Resolv {
+    let is_remote = |server: &String| !server.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let mut chosen = behind_stub.filter(|_| !host.servers.iter().any(is_remote)).unwrap_or(host);
+    chosen.servers.retain(is_remote);
+    chosen
 }
 
 /// The pod's resolver configuration by its `dnsPolicy` and `dnsConfig`.
@@ -88,6 +98,9 @@ fn append_new<'a>(list: &mut Vec<String>, more: impl Iterator<Item = &'a String>
 /// The pod's host name, and its full name if it has a subdomain.
 pub fn host_name(pod: &Pod, domain: &str) -> (String, Option<String>) {
     let spec = pod::spec(pod);
+    if let Some(name) = spec.hostname_override.clone().filter(|name| !name.is_empty()) {
+        return (name, None);
+    }
     let mut name = spec.hostname.clone().unwrap_or_else(|| pod::name(pod).to_owned());
     name.truncate(name.floor_char_boundary(HOST_NAME_BYTES_MAX));
     let name = name.trim_end_matches(['-', '.']).to_owned();
@@ -161,5 +174,22 @@ mod tests {
         assert!(
             hosts(&["10.0.0.1".into()], &name, full.as_deref(), &[]).contains("10.0.0.1\tp.s.d.svc.cluster.local\tp\n")
         );
+    }
+
+    #[test]
+    fn pods_get_the_servers_behind_the_stub_of_systemd_resolved() {
+        let stub = parse("nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n");
+        let behind = parse("nameserver 192.0.2.53\nnameserver ::1\nsearch .\n");
+        let expected = Resolv { servers: vec!["192.0.2.53".into()], ..Resolv::default() };
+        assert_eq!(reachable_from_pods(stub.clone(), Some(behind.clone())), expected);
+        assert!(reachable_from_pods(stub, None).servers.is_empty());
+        assert_eq!(reachable_from_pods(parse("nameserver 192.0.2.1"), Some(behind)).servers, ["192.0.2.1"]);
+    }
+
+    #[test]
+    fn the_override_replaces_hostname_and_subdomain() {
+        let spec = json!({"containers": [], "hostname": "h", "subdomain": "s", "hostnameOverride": "a.example"});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        assert_eq!(host_name(&pod, "cluster.local"), ("a.example".to_owned(), None));
     }
 }

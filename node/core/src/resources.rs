@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::{
-    api::core::v1::{Container, Pod},
+    api::core::v1::{Container, Pod, ResourceRequirements},
     apimachinery::pkg::api::resource::Quantity,
 };
+
+use serde_json::{Value, json};
+use xebec_api::pod_resources;
 
 use crate::pod;
 
@@ -57,27 +60,89 @@ pub fn cgroup(pod: &Pod, container: &Container, machine_memory_bytes: i64) -> Cg
     let resources = container.resources.as_ref();
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     let limits = resources.and_then(|resources| resources.limits.as_ref());
-    let cpu_limit = pick(limits, "cpu").map_or(0, milli_value);
+    let cpu_limit = container_limit(pod, container, "cpu").map_or(0, milli_value);
     let cpu_request = pick(requests, "cpu").map_or(cpu_limit, milli_value);
     let memory_request = pick(requests, "memory").or(pick(limits, "memory")).map_or(0, whole_value);
-    let cpu_quota_micros = match cpu_limit {
-        0 => 0,
-        milli => (milli.saturating_mul(CPU_PERIOD_MICROS) / 1000).max(CPU_QUOTA_MICROS_MIN),
-    };
     Cgroup {
         cpu_shares: cpu_shares(cpu_request),
-        cpu_quota_micros,
-        memory_limit_bytes: pick(limits, "memory").map_or(0, whole_value),
+        cpu_quota_micros: if cpu_limit == 0 { 0 } else { cpu_quota_micros(cpu_limit) },
+        memory_limit_bytes: container_limit(pod, container, "memory").map_or(0, whole_value),
         oom_score_adj: oom_score_adj(pod, memory_request, machine_memory_bytes),
     }
 }
 
-fn cpu_shares(milli: i64) -> i64 {
+/// A container's limit of a resource, or else the pod-level one (KEP-2837).
+pub fn container_limit<'a>(pod: &'a Pod, container: &'a Container, name: &str) -> Option<&'a Quantity> {
+    own_limit(&container.resources, name).or_else(|| own_limit(&pod::spec(pod).resources, name))
+}
+
+/// The limit of a resource in one `resources` field, unless it is absent or zero.
+pub fn own_limit<'a>(resources: &'a Option<ResourceRequirements>, name: &str) -> Option<&'a Quantity> {
+    pick(resources.as_ref()?.limits.as_ref(), name).filter(|limit| milli_value(limit) > 0)
+}
+
+/// Amounts by resource name: CPU in thousandths, everything else in whole units.
+pub type Amounts = BTreeMap<String, i64>;
+
+/// The amounts of a resource list.
+pub fn amounts(list: &BTreeMap<String, Quantity>) -> Amounts {
+    integers(list.iter().filter_map(|(name, amount)| Some((name.clone(), parse(amount)?))))
+}
+
+fn integers(amounts: impl IntoIterator<Item = (String, xebec_api::Quantity)>) -> Amounts {
+    let integer = |(name, amount): (String, xebec_api::Quantity)| {
+        let amount = if name == "cpu" { amount.milli_value() } else { amount.value() };
+        (name, amount)
+    };
+    amounts.into_iter().map(integer).collect()
+}
+
+/// Only the fields of a pod that [`pod_resources`] reads, as JSON.
+pub(crate) fn resource_fields(pod: &Pod) -> Value {
+    let spec = pod::spec(pod);
+    let fields = |containers: &[Container]| -> Vec<Value> {
+        containers
+            .iter()
+            .map(|each| json!({"resources": each.resources, "restartPolicy": each.restart_policy}))
+            .collect()
+    };
+    json!({"spec": {
+        "containers": fields(&spec.containers),
+        "initContainers": fields(pod::init_containers(pod)),
+        "resources": spec.resources,
+        "overhead": spec.overhead,
+    }})
+}
+
+/// What a pod requests as a whole, as the scheduler counts it.
+pub fn pod_requests(pod: &Pod) -> Amounts {
+    integers(pod_resources::of_pod(&resource_fields(pod), "requests"))
+}
+
+/// The sum of the limits that are set in a pod.
+pub fn pod_limits(pod: &Pod) -> Amounts {
+    integers(pod_resources::of_pod(&resource_fields(pod), "limits"))
+}
+
+/// A pod's limit of a resource; `None` if any of its containers may use an unlimited amount.
+pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
+    let mut containers = pod::spec(pod).containers.iter().chain(pod::init_containers(pod));
+    let is_limited = containers.all(|container| container_limit(pod, container, name).is_some());
+    pod_limits(pod).get(name).copied().filter(|_| is_limited)
+}
+
+/// The CFS quota for a limit in thousandths of a CPU.
+pub fn cpu_quota_micros(milli: i64) -> i64 {
+    (milli.saturating_mul(CPU_PERIOD_MICROS) / 1000).max(CPU_QUOTA_MICROS_MIN)
+}
+
+pub(crate) fn cpu_shares(milli: i64) -> i64 {
     if milli == 0 { CPU_SHARES_MIN } else { (milli.saturating_mul(1024) / 1000).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX) }
 }
 
 fn oom_score_adj(pod: &Pod, memory_request: i64, machine_memory_bytes: i64) -> i64 {
     match pod::qos_class(pod) {
+        _ if pod::is_node_critical(pod) => -997,
         "Guaranteed" => -997,
         "BestEffort" => 1000,
         _ => (1000 - memory_request.saturating_mul(1000) / machine_memory_bytes.max(1)).clamp(3, 999),
@@ -99,7 +164,7 @@ pub fn parse_list(pairs: &[String]) -> Result<BTreeMap<String, Quantity>, String
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PodSpec, ResourceRequirements};
+    use k8s_openapi::api::core::v1::PodSpec;
 
     use super::*;
 
@@ -145,5 +210,18 @@ mod tests {
         }
         assert_eq!(value(&Quantity("x".into())), None);
         assert!(parse_list(&["cpu".into()]).is_err());
+    }
+
+    #[test]
+    fn a_container_inherits_pod_level_limits_and_a_node_critical_pod_is_protected() {
+        let pod: Pod = serde_json::from_value(json!({"spec": {
+            "priorityClassName": "system-node-critical",
+            "resources": {"limits": {"cpu": "1", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Mi"}},
+            "containers": [{"name": "c", "resources": {"limits": {"cpu": "500m"}}}],
+        }}))
+        .unwrap();
+        let expected =
+            Cgroup { cpu_shares: 512, cpu_quota_micros: 50_000, memory_limit_bytes: 1 << 30, oom_score_adj: -997 };
+        assert_eq!(cgroup(&pod, &pod::spec(&pod).containers[0], 10 << 30), expected);
     }
 }

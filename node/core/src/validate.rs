@@ -67,6 +67,7 @@ pub fn pod_fields(pod: &Pod) -> Result<(), String> {
     word("metadata.name", pod::name(pod))?;
     word("metadata.namespace", pod::namespace(pod))?;
     word("spec.hostname", spec.hostname.as_deref().unwrap_or_default())?;
+    word("spec.hostnameOverride", spec.hostname_override.as_deref().unwrap_or_default())?;
     word("spec.subdomain", spec.subdomain.as_deref().unwrap_or_default())?;
     for alias in spec.host_aliases.iter().flatten() {
         address("spec.hostAliases.ip", &alias.ip)?;

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,11 +24,16 @@ use xebec_node_core::{cni, image_gc::Policy, pod, resources, security::HostSecur
 use crate::{
     Error, Flags,
     bootstrap::{self, CsrSpec, Identities},
+    cgroups::CgroupOptions,
+    credentials::NodeCredentials,
     cri::CriRuntime,
     egress,
     hollow::HollowRuntime,
-    kubelet::{CtrImporter, ImageImporter, Kubelet, Parts, Settings, SystemClock, collect_images, rotate_logs},
+    kubelet::{
+        CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images, rotate_logs,
+    },
     machine::{self, Machine},
+    masters::Discovered,
     node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     runtime::Runtime,
@@ -38,6 +43,9 @@ use crate::{
 
 /// How often the directory of image archives is looked at.
 const IMAGE_SCAN_PERIOD: Duration = Duration::from_secs(10);
+
+/// Pause before a runtime that does not respond is asked again.
+const RUNTIME_RETRY: Duration = Duration::from_secs(5);
 
 /// Port of cluster DNS and its upstreams.
 const DNS_PORT: u16 = 53;
@@ -69,13 +77,20 @@ pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result
 }
 
 /// Runs one node until `stop`.
-pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: CancellationToken) -> Result<(), Error> {
+pub(crate) async fn run(
+    flags: Flags,
+    name: String,
+    identity: Identity,
+    masters: Option<Discovered>,
+    stop: CancellationToken,
+) -> Result<(), Error> {
     let hollow = flags.hollow.is_some();
     let client = identity.connection.client()?;
     // Heartbeats wait for nobody else's traffic.
     let heartbeat_client = identity.connection.separate().client()?;
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
     let settings = settings(&flags, &name, &machine)?;
+    let options = options(&flags, &machine)?;
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
     let facts = node_config(&flags, &name, &settings, machine, port)?;
@@ -98,7 +113,7 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     let objects: Arc<dyn ObjectSource> =
         if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(client.clone())) };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
-    let kubelet = Kubelet::with_security(
+    let kubelet = Kubelet::with_options(
         Parts {
             settings,
             runtime: runtime.clone(),
@@ -110,7 +125,7 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
             recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
             clock: Arc::new(SystemClock),
         },
-        security(&flags),
+        options,
         stop.clone(),
     );
     let mut tasks = JoinSet::new();
@@ -127,11 +142,12 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
     if let Some(importer) = importer {
         tasks.spawn(import_images(importer, stop.clone()));
     }
-    if !hollow && flags.image_dir.is_none() {
+    if !hollow && flags.image_gc_high_threshold < 100 {
         let policy = Policy { high_percent: flags.image_gc_high_threshold, low_percent: flags.image_gc_low_threshold };
         tasks.spawn(collect_images(kubelet.clone(), policy, flags.pod_infra_container_image.clone()));
     }
     if !hollow {
+        tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
         tasks.spawn(rotate_logs(
             kubelet.clone(),
             flags.container_log_max_bytes,
@@ -139,7 +155,9 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
         ));
     }
     if let Some(services) = services.clone() {
-        network_services(&flags, &name, client.clone(), nodes.clone(), services, &mut tasks, &stop);
+        let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
+        masters.into_iter().for_each(|masters| masters.follow(&slices));
+        network_services(&flags, &name, slices, nodes.clone(), services, &mut tasks, &stop);
     }
     tasks.spawn(follow_pods(kubelet, client, name, (nodes, services), stop.clone()));
     while let Some(ended) = tasks.join_next().await {
@@ -152,13 +170,12 @@ pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: Ca
 fn network_services(
     flags: &Flags,
     name: &str,
-    client: kube::Client,
+    slices: Cache<EndpointSlice>,
     nodes: Cache<Node>,
     services: Cache<Service>,
     tasks: &mut JoinSet<()>,
     stop: &CancellationToken,
 ) {
-    let slices = Cache::<EndpointSlice>::start(client, stop.clone());
     let v4 = |ip: &IpAddr| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None };
     let dns_address = flags.cluster_dns.iter().find_map(v4).filter(|_| !flags.disable_dns);
     if !flags.disable_proxy {
@@ -176,7 +193,7 @@ fn network_services(
             port: DNS_PORT,
             interface: Some(DNS_INTERFACE.to_owned()),
             domain: flags.cluster_domain.clone(),
-            upstreams: upstreams(),
+            upstreams: upstreams(&flags.resolv_conf, address.into()),
         };
         let stop = stop.clone();
         tasks.spawn(async move {
@@ -193,9 +210,29 @@ fn network_services(
     });
 }
 
-fn upstreams() -> Vec<SocketAddr> {
-    let servers = machine::host_resolv().servers;
-    servers.iter().filter_map(|server| Some(SocketAddr::new(server.parse().ok()?, DNS_PORT))).collect()
+/// The servers that cluster DNS forwards to. It runs on the host's network, so it can use a loopback resolver.
+fn upstreams(resolv_conf: &Path, own: IpAddr) -> Vec<SocketAddr> {
+    let servers = machine::read_resolv(resolv_conf).unwrap_or_default().servers;
+    let addresses = servers.iter().filter_map(|server| server.parse().ok()).filter(|address| *address != own);
+    addresses.map(|address| SocketAddr::new(address, DNS_PORT)).collect()
+}
+
+/// Logs the CNI plugins that the runtime will not find, once it responds.
+async fn check_cni_plugins(kubelet: Arc<Kubelet>, bin_dir: PathBuf) {
+    let mut dirs = loop {
+        if let Ok(detected) = kubelet.detected().await {
+            break detected.info.cni_bin_dirs.clone();
+        }
+        if kubelet.stop.run_until_cancelled(tokio::time::sleep(RUNTIME_RETRY)).await.is_none() {
+            return;
+        }
+    };
+    if dirs.is_empty() {
+        dirs.push(bin_dir);
+    }
+    for plugin in cni::PLUGINS.iter().filter(|plugin| !dirs.iter().any(|dir| dir.join(plugin).exists())) {
+        tracing::error!(plugin, ?dirs, "CNI plugin not found; install it, or change the runtime's CNI directory");
+    }
 }
 
 fn server_identity(flags: &Flags, name: &str, csr: &CsrSpec) -> Result<server::ServerIdentity, Error> {
@@ -257,8 +294,38 @@ async fn import_images(importer: Arc<dyn ImageImporter>, stop: CancellationToken
     }
 }
 
-fn security(flags: &Flags) -> HostSecurity {
-    HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() }
+fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
+    let security = HostSecurity { allowed_unsafe_sysctls: flags.allowed_unsafe_sysctls.clone(), ..machine::security() };
+    if flags.hollow.is_some() {
+        return Ok(Options { security, ..Options::default() });
+    }
+    if flags.resolv_conf != Path::new(machine::RESOLV_CONF) {
+        std::fs::read(&flags.resolv_conf).map_err(|error| Error::flag("resolv-conf", error))?;
+    }
+    let mut credentials = NodeCredentials::from_file(flags.data_dir.join("config.json"));
+    if let (Some(config), Some(dir)) =
+        (&flags.image_credential_provider_config, &flags.image_credential_provider_bin_dir)
+    {
+        let loaded = credentials.with_providers(config, dir);
+        credentials = loaded.map_err(|reason| Error::flag("image-credential-provider-config", reason))?;
+    }
+    let cgroups = CgroupOptions {
+        mount: "/sys/fs/cgroup".into(),
+        systemd_root: flags.cgroup_root.is_none().then(|| "/kubepods".to_owned()),
+        driver: flags.cgroup_driver,
+        all_pods: machine.all_pods,
+        pod_pids: Some(flags.pod_max_pids).filter(|pids| *pids > 0),
+        systemctl: "systemctl".into(),
+    };
+    Ok(Options {
+        security,
+        cgroups: Some(cgroups),
+        credentials,
+        parallel_pulls_max: Some(flags.max_parallel_image_pulls),
+        resolv_conf: Some(flags.resolv_conf.clone()),
+        pod_logs_dir: Some(flags.pod_logs_dir.clone()),
+        container_logs_dir: Some(flags.container_logs_dir.clone()),
+    })
 }
 
 fn node_ip(flags: &Flags) -> Result<std::net::IpAddr, Error> {
@@ -279,7 +346,7 @@ fn settings(flags: &Flags, name: &str, machine: &Machine) -> Result<Settings, Er
         cgroup_root: flags.cgroup_root.clone().unwrap_or_else(|| format!("/xebec/{name}")),
         cluster_dns: flags.cluster_dns.clone(),
         cluster_domain: flags.cluster_domain.clone(),
-        host_resolv: machine::host_resolv(),
+        host_resolv: machine::pod_resolv(&flags.resolv_conf),
         cpu_milli: machine.allocatable.get("cpu").map_or(0, resources::milli_value),
         memory_bytes: machine::memory_bytes(),
     })
@@ -320,7 +387,7 @@ fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealPart
         tracing::warn!("neither /run nor /dev/shm is a tmpfs; Secrets are stored on disk");
         settings.data_dir.join("memory")
     });
-    for dir in [&pods_dir, &memory_dir, &settings.logs_dir()] {
+    for dir in [&pods_dir, &memory_dir, &flags.pod_logs_dir, &flags.container_logs_dir] {
         std::fs::create_dir_all(dir).map_err(|error| Error::io(dir.display().to_string(), error))?;
     }
     let owner_only = std::os::unix::fs::PermissionsExt::from_mode(0o700);
@@ -341,6 +408,9 @@ fn prepare_host(flags: &Flags, settings: &Settings, nodes: &Cache<Node>) -> Resu
         if let Err(error) = std::fs::write(key, "1") {
             tracing::warn!(key, %error, "failed to enable IP forwarding");
         }
+    }
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", flags.oom_score_adj.to_string()) {
+        tracing::warn!(%error, "failed to set the agent's oom_score_adj");
     }
     let leases = settings.data_dir.join("cni-leases").display().to_string();
     let (mtu, name, cluster) = (flags.network_plugin_mtu, settings.node_name.clone(), flags.cluster_cidr);

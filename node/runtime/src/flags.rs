@@ -2,14 +2,17 @@
 
 use std::{net::IpAddr, path::PathBuf};
 
-use xebec_node_core::eviction::Thresholds;
+use xebec_node_core::{cgroup::Driver, eviction::Thresholds};
 
 /// Flags of the node agent.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Flags {
-    /// URL of a master, repeated or comma-separated; the agent balances over all of them.
+    /// URL of a master, with a host name or an IP, repeated or comma-separated; the agent balances over all of them.
     #[arg(long = "server", value_name = "URL", value_delimiter = ',')]
     pub servers: Vec<String>,
+    /// Use only the masters of `--server`, not those that the `kubernetes` EndpointSlice lists.
+    #[arg(long)]
+    pub disable_master_discovery: bool,
     /// Bootstrap token (`id.secret`) with which a new node requests its client certificate.
     #[arg(long, value_name = "TOKEN", env = "XEBEC_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
@@ -25,7 +28,7 @@ pub struct Flags {
     /// IP at which masters and other nodes reach this node.
     #[arg(long, value_name = "IP")]
     pub node_ip: Option<IpAddr>,
-    /// Directory for certificates, volumes and pod logs.
+    /// Directory for certificates, volumes and the agent's other state.
     #[arg(long, visible_alias = "root-dir", value_name = "DIR", default_value = "/var/lib/xebec/node")]
     pub data_dir: PathBuf,
     /// Directory in memory for secrets and memory-backed volumes; `/run/xebec/<node-name>`, or `/dev/shm/...` where
@@ -44,7 +47,7 @@ pub struct Flags {
     /// Directory to which the CNI configuration is written.
     #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
     pub cni_conf_dir: PathBuf,
-    /// Directory of the CNI plugins.
+    /// Directory of the CNI plugins, checked at start if the runtime does not report its own.
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/cni")]
     pub cni_bin_dir: PathBuf,
     /// Path MTU of the pod network, in bytes; 0 uses the kernel's default.
@@ -56,6 +59,10 @@ pub struct Flags {
     /// The cluster's DNS domain.
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: String,
+    /// Resolver configuration that pods inherit and cluster DNS forwards to. If it names only loopback servers, pods get
+    /// those of systemd-resolved.
+    #[arg(long, value_name = "FILE", default_value = crate::machine::RESOLV_CONF)]
+    pub resolv_conf: PathBuf,
     /// CIDR of all pod IPs in the cluster.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: ipnet::IpNet,
@@ -74,16 +81,38 @@ pub struct Flags {
     /// Resources reserved for the system and not allocatable to pods, such as `cpu=200m,memory=256Mi`.
     #[arg(long, value_name = "RESOURCES", value_delimiter = ',')]
     pub system_reserved: Vec<String>,
+    /// Resources reserved for the agent and the container runtime, in addition to `--system-reserved`.
+    #[arg(long, value_name = "RESOURCES", value_delimiter = ',')]
+    pub kube_reserved: Vec<String>,
+    /// Maximum number of processes and threads in one pod; -1 is no limit.
+    #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
+    pub pod_max_pids: i64,
+    /// The agent's own `oom_score_adj`, from -1000 to 1000.
+    #[arg(long, value_name = "N", default_value_t = -999, allow_negative_numbers = true,
+        value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    pub oom_score_adj: i32,
     /// Duration of the node's Lease, in seconds; it is renewed every quarter of that.
-    #[arg(long, value_name = "SECONDS", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..))]
     pub node_lease_duration_seconds: u32,
     /// Run this many hollow nodes named `<node-name>-<i>`, whose pods are simulated.
     #[arg(long, value_name = "N")]
     pub hollow: Option<u32>,
-    /// Image of the sandbox container; it must be the one of the runtime's own configuration, and is never collected.
-    #[arg(long, value_name = "IMAGE", default_value = "xebec.local/pause:1")]
+    /// Image of the sandbox container; it is never garbage-collected, nor is the one that the runtime reports.
+    #[arg(long, value_name = "IMAGE", default_value = "registry.k8s.io/pause:3.10.1")]
     pub pod_infra_container_image: String,
-    /// Cgroup under which this node's pods run; `/xebec/<node-name>` by default.
+    /// Maximum number of images that are pulled at the same time.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_parallel_image_pulls: u16,
+    /// `CredentialProviderConfig` file that lists the plugins which provide registry credentials.
+    #[arg(long, value_name = "FILE", requires = "image_credential_provider_bin_dir")]
+    pub image_credential_provider_config: Option<PathBuf>,
+    /// Directory of the credential provider plugins.
+    #[arg(long, value_name = "DIR", requires = "image_credential_provider_config")]
+    pub image_credential_provider_bin_dir: Option<PathBuf>,
+    /// Cgroup driver, `cgroupfs` or `systemd`, for a runtime without the `RuntimeConfig` RPC; detected by default.
+    #[arg(long, value_name = "DRIVER")]
+    pub cgroup_driver: Option<Driver>,
+    /// Cgroup under which this node's pods run; by default `/xebec/<node-name>`, or `/kubepods` with the systemd driver.
     #[arg(long, value_name = "PATH")]
     pub cgroup_root: Option<String>,
     /// Address the kubelet listens on.
@@ -95,6 +124,12 @@ pub struct Flags {
     /// Listen address of the node-local load balancer for the API servers.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6443")]
     pub balancer_listen: std::net::SocketAddr,
+    /// Directory of the containers' log files.
+    #[arg(long, value_name = "DIR", default_value = "/var/log/pods")]
+    pub pod_logs_dir: PathBuf,
+    /// Directory of symlinks to the containers' log files, for log collectors.
+    #[arg(long, value_name = "DIR", default_value = "/var/log/containers")]
+    pub container_logs_dir: PathBuf,
     /// Size at which a container's log is rotated, in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 10 << 20)]
     pub container_log_max_bytes: u64,
@@ -102,7 +137,7 @@ pub struct Flags {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..))]
     pub container_log_max_files: u32,
     /// Usage of the image file system, in percent, above which unused images are removed, least recently used first.
-    /// Ignored with `--image-dir`, because imported images cannot be pulled again.
+    /// Images from `--image-dir` are kept; 100 turns garbage collection off.
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_high_threshold: u8,
     /// Usage of the image file system, in percent, at which image garbage collection stops.

@@ -8,6 +8,8 @@
 
 mod agent;
 mod bootstrap;
+pub mod cgroups;
+pub mod credentials;
 pub mod cri;
 pub mod dns;
 mod egress;
@@ -15,8 +17,10 @@ mod flags;
 pub mod hollow;
 pub mod kubelet;
 mod machine;
+mod masters;
 mod node_object;
 pub mod objects;
+mod process;
 pub mod proxy;
 pub mod routes;
 mod run;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use k8s_openapi::{api::core::v1::NodeSystemInfo, apimachinery::pkg::api::resource::Quantity};
-use xebec_node_core::{eviction::Thresholds, resolv, resources, security::HostSecurity};
+use xebec_node_core::{cgroup::Limits, eviction::Thresholds, resolv, resources, security::HostSecurity};
 
 use crate::Flags;
 
@@ -17,12 +17,14 @@ const TICK_NANOSECONDS: u64 = 10_000_000;
 pub type Resources = BTreeMap<String, Quantity>;
 
 /// What a node has, and what of it pods may use.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Machine {
     /// All there is.
     pub capacity: Resources,
     /// What pods may use.
     pub allocatable: Resources,
+    /// The cgroup limits of all pods together.
+    pub all_pods: Limits,
 }
 
 fn meminfo(field: &str) -> u64 {
@@ -59,6 +61,12 @@ pub fn disk(path: &Path) -> (u64, u64) {
     })
 }
 
+/// The number of processes and threads that the kernel allows.
+pub fn pids_max() -> u64 {
+    let read = |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse().ok();
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min().unwrap_or(0)
+}
+
 impl Machine {
     /// Takes the machine's resources, what flags say instead, and what they keep from pods.
     ///
@@ -75,7 +83,14 @@ impl Machine {
         .into();
         capacity.extend(resources::parse_list(&flags.capacity)?);
         let mut allocatable = capacity.clone();
-        for (name, kept) in resources::parse_list(&flags.system_reserved)? {
+        let reserved = [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
+        let mut pids = None;
+        for (name, kept) in reserved.into_iter().flatten() {
+            if name == "pid" {
+                *pids.get_or_insert(i64::try_from(pids_max()).unwrap_or(i64::MAX)) -= resources::whole_value(&kept);
+            } else if !capacity.contains_key(&name) {
+                return Err(format!("cannot reserve {name:?}: the node has no such resource"));
+            }
             if let Some(amount) = allocatable.get_mut(&name) {
                 *amount = if name == "cpu" {
                     Quantity(format!("{}m", (resources::milli_value(amount) - resources::milli_value(&kept)).max(0)))
@@ -84,7 +99,13 @@ impl Machine {
                 };
             }
         }
-        Ok(Self { capacity, allocatable })
+        let amounts = resources::amounts(&allocatable);
+        let all_pods = Limits {
+            memory_bytes: amounts.get("memory").copied(),
+            pids,
+            ..Limits::weighted(amounts.get("cpu").copied().unwrap_or(0))
+        };
+        Ok(Self { capacity, allocatable, all_pods })
     }
 }
 
@@ -138,11 +159,19 @@ pub fn security() -> HostSecurity {
     }
 }
 
-/// The machine's own resolver. A resolver on the loopback address would be the pod itself, so it is left out.
-pub fn host_resolv() -> resolv::Resolv {
-    let mut found = resolv::parse(&fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
-    found.servers.retain(|server| !server.starts_with("127."));
-    found
+/// The host's resolver configuration.
+pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The servers that systemd-resolved forwards to.
+const RESOLVED_UPLINK_CONF: &str = "/run/systemd/resolve/resolv.conf";
+
+/// A `resolv.conf`, if it can be read.
+pub(crate) fn read_resolv(path: &Path) -> Option<resolv::Resolv> {
+    fs::read_to_string(path).ok().map(|text| resolv::parse(&text))
+}
+
+/// The resolver that pods inherit from the host's `resolv.conf` at `path`.
+pub(crate) fn pod_resolv(path: &Path) -> resolv::Resolv {
+    resolv::reachable_from_pods(read_resolv(path).unwrap_or_default(), read_resolv(RESOLVED_UPLINK_CONF.as_ref()))
 }
 
 /// A directory that is in memory, for secrets: `/run` where it is, else `/dev/shm`, else none.

@@ -50,6 +50,10 @@ pub trait ObjectSource: Send + Sync + 'static {
     async fn objects(&self, pod: &Pod) -> Result<Objects, ObjectError>;
     /// Every token the pod's volumes ask for.
     async fn tokens(&self, pod: &Pod) -> Result<Tokens, ObjectError>;
+    /// The data of one of the pod's `imagePullSecrets`, if it exists.
+    async fn pull_secret(&self, pod: &Pod, name: &str) -> Result<Option<BTreeMap<String, Vec<u8>>>, ObjectError> {
+        Ok(self.objects(pod).await?.secrets.remove(name))
+    }
     /// The CRI runtime handler of a RuntimeClass.
     async fn runtime_handler(&self, class: &str) -> Result<String, ObjectError> {
         Err(ObjectError::Api { what: format!("runtimeclass {class}"), reason: "the kubelet has no API server".into() })
@@ -204,6 +208,10 @@ impl ApiObjects {
 
 #[async_trait]
 impl ObjectSource for ApiObjects {
+    async fn pull_secret(&self, pod: &Pod, name: &str) -> Result<Option<Data>, ObjectError> {
+        self.data(pod::namespace(pod), true, name).await
+    }
+
     async fn runtime_handler(&self, class: &str) -> Result<String, ObjectError> {
         let found = Api::<RuntimeClass>::all(self.client.clone()).get(class).await;
         let failed =

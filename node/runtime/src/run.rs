@@ -1,6 +1,6 @@
 //! The component's entry: identity, balancer, kubelets, the node's network services.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::task::JoinSet;
@@ -11,6 +11,7 @@ use crate::{
     Flags,
     agent::{self, Identity},
     bootstrap::{self, BootstrapError, CsrSpec, Identities},
+    masters::{self, Discovered},
 };
 
 /// Hollow nodes that ask for their certificates at the same time.
@@ -78,11 +79,12 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         None => host_name()?,
     };
     let mut tasks: JoinSet<Result<(), Error>> = JoinSet::new();
-    let servers = servers(&flags, &mut tasks, &stop)?;
+    let discovered = (!flags.disable_master_discovery).then(|| Discovered::load(flags.data_dir.join("masters")));
+    let servers = servers(&flags, discovered.clone(), &mut tasks, &stop)?;
     match flags.hollow {
         None => {
             if let Some(identity) = identity(&flags, &name, &servers, flags.data_dir.clone(), &stop).await? {
-                tasks.spawn(agent::run(flags, name, identity, stop.clone()));
+                tasks.spawn(agent::run(flags, name, identity, discovered, stop.clone()));
             }
         }
         Some(count) => {
@@ -97,7 +99,9 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
                         identity(&flags, &name, &servers, dir.clone(), &stop).await?
                     };
                     match identity {
-                        Some(identity) => agent::run(Flags { data_dir: dir, ..flags }, name, identity, stop).await,
+                        Some(identity) => {
+                            agent::run(Flags { data_dir: dir, ..flags }, name, identity, None, stop).await
+                        }
                         None => Ok(()),
                     }
                 });
@@ -123,28 +127,19 @@ fn host_name() -> Result<String, Error> {
 /// The servers to speak to: the balancer on this host, which it starts; hollow nodes go to the masters themselves.
 fn servers(
     flags: &Flags,
+    discovered: Option<Discovered>,
     tasks: &mut JoinSet<Result<(), Error>>,
     stop: &CancellationToken,
 ) -> Result<Vec<String>, Error> {
     if flags.hollow.is_some() || flags.servers.is_empty() {
         return Ok(flags.servers.clone());
     }
-    let backends = flags.servers.iter().map(|url| backend(url)).collect::<Result<Vec<_>, _>>()?;
+    let backends = flags.servers.iter().map(|url| masters::host_and_port(url)).collect::<Result<Vec<_>, _>>()?;
     let listener = std::net::TcpListener::bind(flags.balancer_listen)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
-        .and_then(tokio::net::TcpListener::from_std)
         .map_err(|source| BalancerError::Listen { listen: flags.balancer_listen, source })?;
-    let stop = stop.clone();
-    tasks.spawn(async move { Ok(xebec_client::balancer::serve(listener, backends, stop).await?) });
+    tasks.spawn(masters::balance(listener, backends, discovered, stop.clone()));
     Ok(vec![format!("https://{}", flags.balancer_listen)])
-}
-
-fn backend(url: &str) -> Result<SocketAddr, Error> {
-    let wrong = || Error::flag("server", format!("{url:?} is not https://ADDRESS:PORT"));
-    let uri: http::Uri = url.parse().map_err(|_| wrong())?;
-    let host = uri.host().ok_or_else(wrong)?.trim_matches(['[', ']']);
-    let ip = host.parse().map_err(|_| wrong())?;
-    Ok(SocketAddr::new(ip, uri.port_u16().unwrap_or(6443)))
 }
 
 /// Who the node is to the API server; on its first start it finds out here. `None` if it is stopped before.

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use async_trait::async_trait;
-use xebec_node_core::actual::Actual;
+use xebec_node_core::{actual::Actual, cgroup::Driver};
 use xebec_proto::runtime::v1 as cri;
 
 /// Why a runtime call failed.
@@ -83,6 +83,21 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
+/// How a runtime is configured, as far as it tells.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RuntimeInfo {
+    /// What stands before `://` in container IDs.
+    pub name: String,
+    /// The cgroup driver that its `RuntimeConfig` RPC reports.
+    pub cgroup_driver: Option<Driver>,
+    /// The cgroup driver that its verbose status suggests, for a runtime without that RPC.
+    pub likely_cgroup_driver: Option<Driver>,
+    /// The image of its sandbox containers.
+    pub sandbox_image: Option<String>,
+    /// Where it looks for CNI plugins.
+    pub cni_bin_dirs: Vec<PathBuf>,
+}
+
 /// A stream into a container, to be opened at the runtime.
 #[derive(Debug, Clone)]
 pub enum StreamRequest {
@@ -97,8 +112,12 @@ pub enum StreamRequest {
 /// A container runtime.
 #[async_trait]
 pub trait Runtime: Send + Sync + 'static {
-    /// What stands before `://` in container ids.
+    /// The runtime's name, where [`Self::info`] gives no other.
     fn name(&self) -> &'static str;
+    /// How the runtime is configured.
+    async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
+        Ok(RuntimeInfo { name: self.name().to_owned(), ..RuntimeInfo::default() })
+    }
     /// The runtime's version.
     async fn version(&self) -> Result<String, RuntimeError>;
     /// Why the runtime or its network is not ready; `None` if both are.

@@ -4,19 +4,25 @@
 
 mod support;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::{Value, json};
 use support::{Containerd, IMAGE};
 use tokio_util::sync::CancellationToken;
 use xebec_node::{
+    cgroups::CgroupOptions,
     cri::CriRuntime,
-    kubelet::{CtrImporter, Kubelet, Parts, PodUpdate, Settings, SystemClock},
+    kubelet::{CtrImporter, ImageImporter, Kubelet, Options, Parts, PodUpdate, Settings, SystemClock},
     objects::NoObjects,
     runtime::Runtime,
     volumes::HostVolumes,
 };
+use xebec_node_core::cgroup::{Driver, Limits};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -51,7 +57,15 @@ fn kubelet(containerd: &Containerd, stop: &CancellationToken) -> (Arc<Kubelet>, 
         recorder: None,
         clock: Arc::new(SystemClock),
     };
-    let kubelet = Kubelet::new(parts, stop.clone());
+    let cgroups = CgroupOptions {
+        mount: "/sys/fs/cgroup".into(),
+        systemd_root: None,
+        driver: None,
+        all_pods: Limits::weighted(1000),
+        pod_pids: Some(500),
+        systemctl: "systemctl".into(),
+    };
+    let kubelet = Kubelet::with_options(parts, Options { cgroups: Some(cgroups), ..Options::default() }, stop.clone());
     tokio::spawn(kubelet.clone().watch_runtime(|_| None));
     (kubelet, runtime)
 }
@@ -164,7 +178,41 @@ async fn pods_run_restart_and_end_in_a_real_containerd() {
     gone(&kubelet, &runtime, "uid-web").await;
     assert!(!logs.exists() && !containerd.dir.path().join("data/pods/uid-web").exists());
     security_fields_and_termination_messages(&containerd, &kubelet, &runtime).await;
+    pod_cgroups_follow_a_resize(&kubelet, &runtime).await;
+    let info = runtime.info().await.unwrap();
+    assert_eq!((info.name.as_str(), info.sandbox_image.as_deref()), ("containerd", Some("xebec.local/pause:1")));
+    assert_eq!(info.cgroup_driver.or(info.likely_cgroup_driver), Some(Driver::Cgroupfs));
+    let importer = CtrImporter::new(&containerd.dir.path().join("images"), &containerd.socket());
+    assert!(importer.names().await.unwrap().contains(&IMAGE.to_owned()));
     stop.cancel();
+}
+
+/// On cgroup v1 the kernel rejects a container's CPU quota above its pod's, so the order of the writes matters.
+async fn pod_cgroups_follow_a_resize(kubelet: &Arc<Kubelet>, runtime: &Arc<dyn Runtime>) {
+    let file = |controller: &str, v1: &str, v2: &str| {
+        let cgroup = format!("xt-node-{}/poduid-sized", std::process::id());
+        let paths = [format!("/sys/fs/cgroup/{controller}/{cgroup}/{v1}"), format!("/sys/fs/cgroup/{cgroup}/{v2}")];
+        paths.map(PathBuf::from).into_iter().find(|path| path.exists())
+    };
+    let sized = |cpu: &str| {
+        let amounts = json!({"cpu": cpu, "memory": "64Mi"});
+        let container = json!({"name": "c", "image": IMAGE, "command": ["sleep", "1000"],
+            "resources": {"requests": amounts, "limits": amounts}});
+        Arc::new(pod("sized", json!({"terminationGracePeriodSeconds": 0, "containers": [container]})))
+    };
+    for (cpu, quota) in [("300m", "30000"), ("600m", "60000"), ("200m", "20000")] {
+        kubelet.update(PodUpdate { pod: sized(cpu), gone: false });
+        wait(kubelet, "sized", cpu, |status| {
+            json!(status)["containerStatuses"][0]["resources"]["limits"]["cpu"] == cpu
+        })
+        .await;
+        follow(&file("cpu", "cpu.cfs_quota_us", "cpu.max").unwrap(), quota).await;
+    }
+    follow(&file("memory", "memory.limit_in_bytes", "memory.max").unwrap(), "67108864").await;
+    follow(&file("pids", "pids.max", "pids.max").unwrap(), "500").await;
+    kubelet.update(PodUpdate { pod: sized("200m"), gone: true });
+    gone(kubelet, runtime, "uid-sized").await;
+    assert_eq!(file("pids", "pids.max", "pids.max"), None);
 }
 
 /// Part of the test above, since a process can run only one [`Containerd`].

@@ -6,11 +6,12 @@ use jiff::Timestamp;
 use tonic::Code;
 use xebec_node_core::{
     actual::{Container, Sandbox, State},
+    cgroup::Driver,
     labels,
 };
 use xebec_proto::runtime::v1 as cri;
 
-use crate::runtime::{ImageInfo, PodRef, RuntimeError, Usage};
+use crate::runtime::{ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
 
 pub(super) fn error(status: &tonic::Status) -> RuntimeError {
     let message = status.message().to_owned();
@@ -18,6 +19,36 @@ pub(super) fn error(status: &tonic::Status) -> RuntimeError {
         Code::NotFound => RuntimeError::NotFound(message),
         Code::Unavailable => RuntimeError::Unavailable(message),
         _ => RuntimeError::Failed(message),
+    }
+}
+
+/// Only two conditions decide readiness. Runtimes add others, such as containerd's deprecation warning.
+pub(super) fn not_ready(conditions: &[cri::RuntimeCondition]) -> Option<String> {
+    ["RuntimeReady", "NetworkReady"].into_iter().find_map(|required| {
+        let detail = match conditions.iter().find(|condition| condition.r#type == required) {
+            Some(condition) if condition.status => return None,
+            Some(condition) => format!("=false reason:{} message:{}", condition.reason, condition.message),
+            None => " is not reported".to_owned(),
+        };
+        Some(format!("container runtime not ready: {required}{detail}"))
+    })
+}
+
+/// containerd's verbose status holds its configuration as JSON.
+pub(super) fn info(name: String, status: &cri::StatusResponse, reported: cri::RuntimeConfigResponse) -> RuntimeInfo {
+    let driver = |is_systemd: bool| if is_systemd { Driver::Systemd } else { Driver::Cgroupfs };
+    let config: serde_json::Value =
+        status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let default_runtime = config["containerd"]["defaultRuntimeName"].as_str().unwrap_or("runc");
+    let is_systemd = config["containerd"]["runtimes"][default_runtime]["options"]["SystemdCgroup"].as_bool();
+    let bin_dirs = config["cni"]["binDirs"].as_array().into_iter().flatten().chain([&config["cni"]["binDir"]]);
+    RuntimeInfo {
+        cgroup_driver: reported.linux.map(|linux| driver(linux.cgroup_driver == cri::CgroupDriver::Systemd as i32)),
+        // CRI-O does not tell; systemd is its default.
+        likely_cgroup_driver: is_systemd.or((name == "cri-o").then_some(true)).map(driver),
+        sandbox_image: config["sandboxImage"].as_str().map(str::to_owned),
+        cni_bin_dirs: bin_dirs.filter_map(|dir| dir.as_str()).filter(|dir| !dir.is_empty()).map(Into::into).collect(),
+        name,
     }
 }
 
@@ -40,10 +71,13 @@ fn exact_time(nanoseconds: i64) -> Timestamp {
 
 pub(super) fn sandbox(status: cri::PodSandboxStatus) -> Sandbox {
     let network = status.network.unwrap_or_default();
-    let ips = std::iter::once(network.ip)
-        .chain(network.additional_ips.into_iter().map(|more| more.ip))
-        .filter(|ip| !ip.is_empty())
-        .collect();
+    // `status.podIPs` takes one address per family, however many the network plugin assigned.
+    let mut ips: Vec<String> = Vec::new();
+    for ip in std::iter::once(network.ip).chain(network.additional_ips.into_iter().map(|more| more.ip)) {
+        if !ip.is_empty() && !ips.iter().any(|taken| taken.contains(':') == ip.contains(':')) {
+            ips.push(ip);
+        }
+    }
     Sandbox {
         id: status.id,
         attempt: status.metadata.unwrap_or_default().attempt,

@@ -7,20 +7,23 @@ use std::{collections::BTreeMap, future::Future, path::PathBuf, time::Duration};
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    Code,
+    transport::{Channel, Endpoint},
+};
 use xebec_node_core::{actual::Actual, labels};
 use xebec_proto::runtime::v1::{
     self as cri, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
 };
 
-use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, StreamRequest, Usage};
+use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo, StreamRequest, Usage};
 
 /// Bound on ordinary calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bound on making a sandbox or a container: the network plugin and the snapshotter work here.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Bound on pulling an image.
-const PULL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Bound on pulling an image. It only frees the slot of a stalled pull: a large image on a slow link takes hours.
+const PULL_TIMEOUT: Duration = Duration::from_hours(6);
 /// What a stop may take beyond the container's grace.
 const STOP_EXTRA: Duration = Duration::from_secs(15);
 /// Largest answer taken, as upstream's kubelet.
@@ -39,16 +42,11 @@ impl CriRuntime {
     /// # Errors
     /// The endpoint is not a unix socket.
     pub fn connect(endpoint: &str) -> Result<Self, String> {
-        let path = endpoint.strip_prefix("unix://").unwrap_or(endpoint).to_owned();
+        let path = endpoint.strip_prefix("unix://").unwrap_or(endpoint);
         if !path.starts_with('/') {
             return Err(format!("{endpoint:?} is not a unix socket"));
         }
-        let dial = tower::service_fn(move |_: http::Uri| {
-            let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
-        });
-        // The address only fills the HTTP/2 authority, which a unix socket does not use.
-        let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
+        let channel = unix_channel(path.into());
         Ok(Self {
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             images: ImageServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),
@@ -68,11 +66,21 @@ impl CriRuntime {
     }
 }
 
+/// A gRPC channel to a unix socket. It is dialed on the first RPC, and again after the server restarted.
+pub(crate) fn unix_channel(path: PathBuf) -> Channel {
+    let dial = tower::service_fn(move |_: http::Uri| {
+        let path = path.clone();
+        async move { UnixStream::connect(path).await.map(TokioIo::new) }
+    });
+    // The address only fills the HTTP/2 authority, which a unix socket does not use.
+    Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial)
+}
+
 fn by_pod(pod_uid: Option<&str>) -> std::collections::HashMap<String, String> {
     pod_uid.map(|uid| (labels::POD_UID.to_owned(), uid.to_owned())).into_iter().collect()
 }
 
-async fn bounded<T>(
+pub(crate) async fn bounded<T>(
     limit: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, RuntimeError> {
@@ -97,6 +105,18 @@ impl Runtime for CriRuntime {
         "containerd"
     }
 
+    async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
+        let version = bounded(CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
+        let status = bounded(CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest { verbose: true })).await?;
+        let config = async {
+            match self.runtime.clone().runtime_config(cri::RuntimeConfigRequest {}).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(Default::default())),
+                response => response,
+            }
+        };
+        Ok(convert::info(version.runtime_name, &status, bounded(CALL_TIMEOUT, config).await?))
+    }
+
     async fn version(&self) -> Result<String, RuntimeError> {
         let answer = bounded(CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
         Ok(format!("{}://{}", answer.runtime_name, answer.runtime_version.trim_start_matches('v')))
@@ -104,14 +124,7 @@ impl Runtime for CriRuntime {
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {
         let answer = bounded(CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest::default())).await?;
-        let conditions = answer.status.unwrap_or_default().conditions;
-        let failing = conditions.into_iter().find(|condition| !condition.status);
-        Ok(failing.map(|failing| {
-            format!(
-                "container runtime not ready: {}=false reason:{} message:{}",
-                failing.r#type, failing.reason, failing.message
-            )
-        }))
+        Ok(convert::not_ready(&answer.status.unwrap_or_default().conditions))
     }
 
     async fn relist(&self) -> Result<Vec<Fingerprint>, RuntimeError> {
@@ -224,7 +237,13 @@ impl Runtime for CriRuntime {
     async fn exec(&self, id: &str, command: Vec<String>, timeout: Duration) -> Result<ExecOutput, RuntimeError> {
         let seconds = i64::try_from(timeout.as_secs().max(1)).unwrap_or(i64::MAX);
         let request = cri::ExecSyncRequest { container_id: id.to_owned(), cmd: command, timeout: seconds };
-        let answer = bounded(timeout + STOP_EXTRA, self.runtime.clone().exec_sync(request)).await?;
+        let call = async {
+            match self.runtime.clone().exec_sync(request).await {
+                Err(status) if status.code() == Code::DeadlineExceeded => Ok(tonic::Response::new(None)),
+                response => response.map(|response| response.map(Some)),
+            }
+        };
+        let answer = bounded(timeout + STOP_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
         let output = [answer.stdout, answer.stderr].concat();
         Ok(ExecOutput { output, exit_code: answer.exit_code })
     }

@@ -93,16 +93,15 @@ impl Worker {
             Action::CreateSandbox { attempt } => {
                 self.mount(pod, actual).await?;
                 self.kubelet.import_images().await;
-                let settings = &self.kubelet.parts.settings;
                 if runtime.is_real() {
-                    let logs = settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+                    let logs = self.kubelet.pod_logs_dir(pod);
                     if let Err(error) = std::fs::create_dir_all(&logs) {
                         let failed = format!("{}: {error}", logs.display());
                         return Err(RuntimeError::Failed(failed).into());
                     }
                 }
                 let handler = self.runtime_handler(pod).await?;
-                let config = config::sandbox(settings, &self.kubelet.security, pod, attempt);
+                let config = config::sandbox(&self.kubelet, pod, attempt);
                 runtime.run_sandbox_with_handler(config, &handler).await?;
             }
             Action::StopSandbox { id } => runtime.stop_sandbox(&id).await?,
@@ -143,7 +142,8 @@ impl Worker {
     fn remove_container_files(&self, pod: &Pod, actual: &Actual, id: &str) {
         let Some(found) = actual.containers.iter().find(|container| container.id == id) else { return };
         let kubelet = &self.kubelet;
-        let paths = super::logs::LogPaths::new(&kubelet.parts.settings, pod, &found.name, found.restart_count);
+        let paths = super::logs::LogPaths::of(kubelet, pod, &found.name, found.restart_count);
+        kubelet.unlink_logs(&paths.current());
         let termination = kubelet.termination_file(pod::uid(pod), &found.name, found.restart_count);
         for path in paths.all().into_iter().chain([termination]) {
             if let Err(error) = std::fs::remove_file(&path)

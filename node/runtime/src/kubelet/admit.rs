@@ -15,7 +15,7 @@ impl Kubelet {
         // One at a time: two pods that want the same port must not both refuse, nor both take it.
         let mut admitted = self.admitted.lock();
         if is_new {
-            if let Err(Rejection { reason, message }) = self.security.admit(pod) {
+            if let Err(Rejection { reason, message }) = self.options.security.admit(pod) {
                 return Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
             }
             let others = self.pods();

@@ -6,9 +6,11 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::{
-    AppArmorProfile, Capabilities, Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext, Volume, VolumeMount,
+    AppArmorProfile, Capabilities, Container, Pod, PodSpec, ResourceRequirements, SELinuxOptions, SeccompProfile,
+    SecurityContext, Volume, VolumeMount,
 };
 use xebec_node_core::{
+    cgroup,
     env::expand,
     labels, pod, resize, resolv, resources,
     security::{self, HostSecurity},
@@ -16,7 +18,7 @@ use xebec_node_core::{
 };
 use xebec_proto::runtime::v1 as cri;
 
-use super::Settings;
+use super::{Kubelet, Settings};
 use crate::{runtime::ImageInfo, volumes::Mounts};
 
 /// Paths that unprivileged containers do not see, or only read (`pkg/securitycontext/util.go`).
@@ -95,15 +97,10 @@ fn selinux(host: &HostSecurity, options: Option<&SELinuxOptions>) -> Option<cri:
     Some(cri::SeLinuxOption { user, role, r#type, level })
 }
 
-/// The cgroup of a pod.
-pub(crate) fn cgroup_parent(settings: &Settings, uid: &str) -> String {
-    format!("{}/pod{}", settings.cgroup_root.trim_end_matches('/'), path_component(uid))
-}
-
 /// A sandbox's configuration. The same for each of its containers, as the runtime compares them.
-pub(super) fn sandbox(settings: &Settings, host: &HostSecurity, pod: &Pod, attempt: u32) -> cri::PodSandboxConfig {
-    let spec = pod::spec(pod);
-    let resolv = resolv::for_pod(pod, &settings.cluster_dns, &settings.cluster_domain, &settings.host_resolv);
+pub(super) fn sandbox(kubelet: &Kubelet, pod: &Pod, attempt: u32) -> cri::PodSandboxConfig {
+    let (settings, host, spec) = (&kubelet.parts.settings, &kubelet.options.security, pod::spec(pod));
+    let resolv = resolv::for_pod(pod, &settings.cluster_dns, &settings.cluster_domain, &kubelet.host_resolv());
     let (host_name, full_name) = resolv::host_name(pod, &settings.cluster_domain);
     let hostname = match full_name {
         _ if pod::host_network(pod) => String::new(),
@@ -137,7 +134,7 @@ pub(super) fn sandbox(settings: &Settings, host: &HostSecurity, pod: &Pod, attem
             attempt,
         }),
         hostname,
-        log_directory: path_text(settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod))),
+        log_directory: path_text(kubelet.pod_logs_dir(pod)),
         dns_config: Some(cri::DnsConfig {
             servers: resolv.servers,
             searches: resolv.searches,
@@ -148,11 +145,28 @@ pub(super) fn sandbox(settings: &Settings, host: &HostSecurity, pod: &Pod, attem
         labels: pod.metadata.labels.clone().unwrap_or_default().into_iter().chain(pod_labels(pod)).collect(),
         annotations: pod.metadata.annotations.clone().unwrap_or_default().into_iter().collect(),
         linux: Some(cri::LinuxPodSandboxConfig {
-            cgroup_parent: cgroup_parent(settings, pod::uid(pod)),
+            cgroup_parent: kubelet.cgroup_parent(pod),
             security_context: Some(security_context),
             sysctls: sysctls.map(|sysctl| (security::sysctl_name(&sysctl.name), sysctl.value.clone())).collect(),
-            ..Default::default()
+            // A runtime that starts a virtual machine sizes it by these two.
+            overhead: spec.overhead.clone().map(|overhead| {
+                let amounts = Some(overhead);
+                let resources = Some(ResourceRequirements { requests: amounts.clone(), limits: amounts, claims: None });
+                sandbox_resources(PodSpec { resources, ..PodSpec::default() })
+            }),
+            resources: Some(sandbox_resources(PodSpec { overhead: None, ..spec.clone() })),
         }),
+    }
+}
+
+fn sandbox_resources(spec: PodSpec) -> cri::LinuxContainerResources {
+    let limits = cgroup::Limits::of_pod(&Pod { spec: Some(spec), ..Pod::default() }, None);
+    cri::LinuxContainerResources {
+        cpu_period: resources::CPU_PERIOD_MICROS,
+        cpu_quota: limits.cpu_quota_micros.unwrap_or(0),
+        cpu_shares: limits.cpu_shares,
+        memory_limit_in_bytes: limits.memory_bytes.unwrap_or(0),
+        ..Default::default()
     }
 }
 
@@ -160,7 +174,7 @@ fn port_mappings(pod: &Pod) -> Vec<cri::PortMapping> {
     if pod::host_network(pod) {
         return Vec::new();
     }
-    let ports = pod::spec(pod).containers.iter().flat_map(|container| container.ports.iter().flatten());
+    let ports = pod::long_running_containers(pod).flat_map(|container| container.ports.iter().flatten());
     ports
         .filter_map(|port| {
             let protocol = match port.protocol.as_deref() {

@@ -26,6 +26,6 @@ pub(super) async fn run(
         return Ok(());
     }
     let (Some(get), Some(spec)) = (&hook.http_get, spec) else { return Ok(()) };
-    let ip = pod_ip.map_or_else(|| kubelet.host.ip.clone(), str::to_owned);
+    let ip = pod_ip.map_or_else(|| kubelet.host_ip(), str::to_owned);
     http_get::http_get(get, spec, &ip, limit).await
 }

@@ -38,13 +38,21 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
 async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen) -> Result<(), RuntimeError> {
     let runtime = &kubelet.parts.runtime;
     let mut names: BTreeSet<String> = BTreeSet::from([kept.to_owned()]);
+    names.extend(kubelet.detected().await?.info.sandbox_image.clone());
+    if let Some(importer) = &kubelet.parts.importer {
+        names.extend(importer.names().await?);
+    }
     for found in kubelet.pods() {
         let containers = pod::spec(&found).containers.iter().chain(pod::init_containers(&found)).cloned();
         names.extend(containers.chain(pod::ephemeral_containers(&found)).filter_map(|container| container.image));
     }
     let mut used = BTreeSet::new();
     for name in names {
-        used.extend(runtime.image(&name).await?.map(|image| image.id));
+        match runtime.image(&name).await {
+            // A pod may name an image that the runtime cannot parse.
+            Err(RuntimeError::Failed(error)) => tracing::debug!(image = name, error, "failed to look up an image"),
+            found => used.extend(found?.map(|image| image.id)),
+        }
     }
     let now = kubelet.parts.clock.now();
     let images = runtime.images().await?;
@@ -63,6 +71,7 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
     for id in image_gc::collect(policy, size, free, unused, now) {
         tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
         runtime.remove_image(&id).await?;
+        kubelet.puller.update(|records| records.forget(&id))?;
     }
     Ok(())
 }

@@ -17,6 +17,9 @@ const ROTATE_PERIOD: Duration = Duration::from_secs(10);
 /// Most of a log's end that is read for a termination message.
 const TAIL_BYTES_MAX: u64 = 64 << 10;
 
+/// A file name has at most 255 bytes, `.log` included.
+const LINK_STEM_BYTES_MAX: usize = 251;
+
 /// The files of one container's log.
 #[derive(Debug, Clone)]
 pub struct LogPaths {
@@ -30,6 +33,11 @@ impl LogPaths {
         let dir =
             settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(&*path_component(container));
         Self { dir, restart_count }
+    }
+
+    /// As [`Self::new`], in the directory that this kubelet uses.
+    pub(crate) fn of(kubelet: &Kubelet, pod: &Pod, container: &str, restart_count: u32) -> Self {
+        Self { dir: kubelet.pod_logs_dir(pod).join(&*path_component(container)), restart_count }
     }
 
     /// The file being written.
@@ -58,6 +66,31 @@ impl LogPaths {
     }
 }
 
+impl Kubelet {
+    /// Links `<pod>_<namespace>_<container>-<id>.log` to a container's log: collectors read its metadata from that name.
+    pub(super) fn link_log(&self, pod: &Pod, container: &str, restart_count: u32, id: &str) {
+        let Some(dir) = &self.options.container_logs_dir else { return };
+        let name = format!("{}_{}_{container}-{id}", pod::name(pod), pod::namespace(pod));
+        let name = path_component(&name);
+        let link = dir.join(format!("{}.log", &name[..name.len().min(LINK_STEM_BYTES_MAX)]));
+        let target = std::path::absolute(LogPaths::of(self, pod, container, restart_count).current());
+        if let Err(error) = target.and_then(|target| std::os::unix::fs::symlink(target, &link)) {
+            tracing::warn!(link = %link.display(), %error, "failed to link a container's log");
+        }
+    }
+
+    /// Removes the links to a log file, or to the files in a directory.
+    pub(super) fn unlink_logs(&self, target: &Path) {
+        let Ok(target) = std::path::absolute(target) else { return };
+        let links = self.options.container_logs_dir.iter().flat_map(fs::read_dir).flatten().flatten();
+        for link in links.filter(|link| fs::read_link(link.path()).is_ok_and(|found| found.starts_with(&target))) {
+            if let Err(error) = fs::remove_file(link.path()) {
+                tracing::warn!(link = %link.path().display(), %error, "failed to remove the link to a container's log");
+            }
+        }
+    }
+}
+
 /// Rotates logs of running containers that grew beyond `bytes_max`, keeping `files_max` files each.
 pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize) {
     loop {
@@ -74,7 +107,7 @@ pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize
 }
 
 async fn rotate_pod(kubelet: &Kubelet, pod: &Pod, bytes_max: u64, files_max: usize) -> Result<(), String> {
-    let dir = kubelet.parts.settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+    let dir = kubelet.pod_logs_dir(pod);
     let too_large = |entry: &fs::DirEntry| {
         let files = fs::read_dir(entry.path()).into_iter().flatten().filter_map(Result::ok);
         files.filter_map(|file| file.metadata().ok()).any(|metadata| metadata.len() > bytes_max)
@@ -84,7 +117,7 @@ async fn rotate_pod(kubelet: &Kubelet, pod: &Pod, bytes_max: u64, files_max: usi
     }
     let actual = kubelet.parts.runtime.observe(pod::uid(pod)).await.map_err(|error| error.to_string())?;
     for container in actual.containers.iter().filter(|container| container.state == State::Running) {
-        let paths = LogPaths::new(&kubelet.parts.settings, pod, &container.name, container.restart_count);
+        let paths = LogPaths::of(kubelet, pod, &container.name, container.restart_count);
         let size = fs::metadata(paths.current()).map_or(0, |metadata| metadata.len());
         if size <= bytes_max {
             continue;

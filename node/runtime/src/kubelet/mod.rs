@@ -2,6 +2,7 @@
 
 mod act;
 mod admit;
+mod archives;
 mod config;
 mod hooks;
 mod http_get;
@@ -9,7 +10,9 @@ mod image_gc;
 mod images;
 mod logs;
 mod observe;
+mod options;
 mod probes;
+mod pull;
 mod relist;
 mod report;
 mod start;
@@ -27,15 +30,15 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
-use xebec_node_core::{
-    env::DownwardValues, pod, resolv::Resolv, security::HostSecurity, status::Host, validate::path_component,
-};
+use xebec_node_core::{env::DownwardValues, pod, resolv::Resolv, security::HostSecurity, validate::path_component};
 
+pub use archives::{CtrImporter, ImageImporter};
 pub use image_gc::collect_images;
-pub use images::{CtrImporter, ImageImporter};
 pub use logs::{LogPaths, rotate_logs};
+pub use options::Options;
 use worker::Handle;
 
+use self::options::Detected;
 use crate::{objects::ObjectSource, runtime::Runtime, volumes::Volumes};
 
 /// The time, so that tests can pass their own.
@@ -83,7 +86,7 @@ impl Settings {
         self.data_dir.join("pods").join(&*path_component(uid))
     }
 
-    /// Where the pods' logs live.
+    /// Where the pods' logs live without [`Options::pod_logs_dir`].
     pub fn logs_dir(&self) -> PathBuf {
         self.data_dir.join("pods-logs")
     }
@@ -144,8 +147,9 @@ pub struct Parts {
 /// A kubelet. Dropping it stops workers and touches no container.
 pub struct Kubelet {
     pub(crate) parts: Parts,
-    host: Host,
-    security: HostSecurity,
+    pub(crate) options: Options,
+    detected: tokio::sync::OnceCell<Detected>,
+    puller: pull::Puller,
     workers: Mutex<HashMap<String, Handle>>,
     /// UIDs of the pods that may run here.
     admitted: Mutex<HashSet<String>>,
@@ -162,11 +166,16 @@ impl Kubelet {
 
     /// As [`Self::new`], admitting pods by `security` instead of the host's defaults.
     pub fn with_security(parts: Parts, security: HostSecurity, stop: CancellationToken) -> Arc<Self> {
-        let host = Host { ip: parts.settings.node_ip.to_string(), runtime_name: parts.runtime.name().to_owned() };
+        Self::with_options(parts, Options { security, ..Options::default() }, stop)
+    }
+
+    /// As [`Self::new`], with the optional duties that `options` turns on.
+    pub fn with_options(parts: Parts, options: Options, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
+            puller: pull::Puller::new(&parts.settings.data_dir, options.parallel_pulls_max),
+            detected: tokio::sync::OnceCell::new(),
             parts,
-            host,
-            security,
+            options,
             workers: Mutex::default(),
             admitted: Mutex::default(),
             addresses: Mutex::default(),

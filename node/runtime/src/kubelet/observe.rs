@@ -53,7 +53,7 @@ impl Kubelet {
         if !from_logs || container.exit_code == 0 {
             return None;
         }
-        let paths = LogPaths::new(&self.parts.settings, pod, &container.name, container.restart_count);
+        let paths = LogPaths::of(self, pod, &container.name, container.restart_count);
         let text = super::logs::last_lines(&paths.current(), MESSAGE_LOG_LINES_MAX).ok()?;
         let cut = text.ceil_char_boundary(text.len().saturating_sub(MESSAGE_LOG_BYTES_MAX));
         // Without output, the runtime's own message (why the container could not start) stays.
@@ -63,7 +63,8 @@ impl Kubelet {
     /// Takes away what the kubelet wrote for a pod that is deleted.
     pub(super) fn remove_pod_files(&self, pod: &Pod) {
         let settings = &self.parts.settings;
-        let logs = settings.pod_logs_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+        let logs = self.pod_logs_dir(pod);
+        self.unlink_logs(&logs);
         for dir in [settings.pod_dir(pod::uid(pod)), logs] {
             match std::fs::remove_dir_all(&dir) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -71,7 +71,7 @@ impl Probes {
             let started_at = container.started_at.unwrap_or(container.created_at);
             let sandbox = actual.sandbox();
             let pod_ip = if pod::host_network(pod) {
-                self.kubelet.host.ip.clone()
+                self.kubelet.host_ip()
             } else {
                 sandbox.and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
             };

@@ -98,7 +98,11 @@ impl Worker {
         let parts = &kubelet.parts;
         // Admission saw neither ephemeral containers nor the pods that an earlier version started.
         validate::pod_fields(pod).map_err(NotStarted::config)?;
-        kubelet.security.admit_container(pod, spec).map_err(|rejection| NotStarted::config(rejection.message))?;
+        kubelet
+            .options
+            .security
+            .admit_container(pod, spec)
+            .map_err(|rejection| NotStarted::config(rejection.message))?;
         let image = kubelet.ensure_image(pod, spec, &self.knowledge, now).await.map_err(|failure| match failure {
             ImageFailure::BackOff { message, until } => {
                 NotStarted { reason: "ImagePullBackOff", message, event: "BackOff", retry_at: Some(until) }
@@ -111,7 +115,7 @@ impl Worker {
         let objects = parts.objects.objects(pod).await.map_err(|error| NotStarted::config(error.to_string()))?;
         let services: Vec<_> = parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
         let services: Vec<&Service> = services.iter().map(std::convert::AsRef::as_ref).collect();
-        let ips = if pod::host_network(pod) { vec![kubelet.host.ip.clone()] } else { sandbox.ips.clone() };
+        let ips = if pod::host_network(pod) { vec![kubelet.host_ip()] } else { sandbox.ips.clone() };
         let facts = parts.settings.facts(ips);
         let environment = env::environment(pod, spec, &objects, &services, &facts)
             .map_err(|error| NotStarted::config(error.to_string()))?;
@@ -128,7 +132,7 @@ impl Worker {
             pod_ips: &facts.pod_ips,
             termination_file: kubelet.termination_file(pod::uid(pod), &spec.name, restart_count),
             real: parts.runtime.is_real(),
-            security: &kubelet.security,
+            security: &kubelet.options.security,
             target_container: pod::target_container(pod, &spec.name)
                 .and_then(|name| Some(actual.newest(name)?.id.clone())),
         };
@@ -141,15 +145,16 @@ impl Worker {
                 retry_at: None,
             }
         };
-        let sandbox_config = config::sandbox(&parts.settings, &kubelet.security, pod, sandbox.attempt);
+        let sandbox_config = config::sandbox(kubelet, pod, sandbox.attempt);
         let id = parts
             .runtime
             .create_container(&sandbox.id, config, sandbox_config)
             .await
             .map_err(failed("CreateContainerError"))?;
+        kubelet.link_log(pod, &spec.name, restart_count, &id);
         let container = Some(spec.name.as_str());
         kubelet.event(pod, container, false, "Created", format!("Created container: {}", spec.name));
-        if let Some(warning) = kubelet.security.warning(pod, spec) {
+        if let Some(warning) = kubelet.options.security.warning(pod, spec) {
             kubelet.event(pod, container, true, "SecurityContextNotEnforced", warning.to_owned());
         }
         // A container that fails to start is an exited one to the runtime, and is planned as such.

@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xebec_node_core::{
     actual::Actual,
+    cgroup::Limits,
     plan::{self, Action, Cause, Desired, Intent, WorkerState},
     pod, resize,
     status::{self, Inputs},
@@ -20,6 +21,7 @@ use xebec_node_core::{
 
 use super::{Kubelet, PodUpdate, probes::Probes, report::Reporter};
 use crate::{
+    cgroups::PodCgroup,
     runtime::RuntimeError,
     volumes::{Mounts, VolumeError, sub_path},
 };
@@ -29,6 +31,9 @@ const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How often volumes made of API objects are brought up to date, and a quiet pod is looked at again.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
+
+/// Pause before a pod's cgroup limits are written again after a failure.
+const CGROUP_RETRY: Duration = Duration::from_secs(5);
 
 /// A worker, seen from outside.
 pub(super) struct Handle {
@@ -208,6 +213,8 @@ impl Worker {
     async fn step(&mut self) -> Result<Next, StepError> {
         let update = self.updates.borrow_and_update().clone();
         let pod = self.pod_with_status(&update);
+        let kubelet = self.kubelet.clone();
+        let host = &kubelet.detected().await?.host;
         let actual = self.kubelet.observe(&pod).await?;
         if !std::mem::replace(&mut self.admission_done, true)
             && let Some(refusal) = self.kubelet.admit(&pod, &actual)
@@ -231,14 +238,7 @@ impl Worker {
         let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
         let mid_replacement = std::mem::replace(&mut self.replacing, actions.iter().any(replaces)) && starts;
         if !(self.finished || mid_replacement || is_settled(&pod, &actual)) {
-            let inputs = Inputs {
-                pod: &pod,
-                intent,
-                actual: &actual,
-                knowledge: &knowledge,
-                host: &self.kubelet.host,
-                now: whole_seconds,
-            };
+            let inputs = Inputs { pod: &pod, intent, actual: &actual, knowledge: &knowledge, host, now: whole_seconds };
             let computed = status::pod_status(&inputs);
             if !update.gone {
                 self.reporter.send(computed.clone(), &update.pod);
@@ -255,7 +255,27 @@ impl Worker {
         if actions.contains(&Action::Finish) {
             return self.finish(&update, &pod, intent, &actions).await;
         }
+        let mut actions = actions;
+        if intent == Intent::Run
+            && let Err(error) = self.limit_pod(&pod, &actual, &knowledge).await
+        {
+            // A running pod is not held up: its memory limit may be below its usage for now.
+            if actual.sandbox().is_none() {
+                return Err(RuntimeError::Failed(error.to_string()).into());
+            }
+            self.kubelet.event(&pod, None, true, "FailedUpdatePodCgroup", error.to_string());
+            actions.extend(now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
+        }
         self.act(&pod, &actual, actions, now).await
+    }
+
+    /// Brings the pod's cgroup in line: it grows before its containers do, and shrinks after them.
+    async fn limit_pod(&self, pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> std::io::Result<()> {
+        let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
+        let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
+        let running = of(&resize::as_running(pod, actual, knowledge));
+        let limits = if knowledge.resize_refused.is_some() { running } else { running.widened(of(pod)) };
+        cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await
     }
 
     /// Tells once per back-off that a container waits.
@@ -336,6 +356,11 @@ impl Worker {
             sub_path::unpin_all(&pinned)
                 .map_err(|source| VolumeError::File { volume: pinned.display().to_string(), source })?;
             self.kubelet.parts.volumes.unmount(pod).await?;
+            if let Some(cgroups) = self.kubelet.cgroups()
+                && let Err(error) = cgroups.remove(&self.uid).await
+            {
+                tracing::warn!(pod = pod::name(pod), %error, "failed to remove a pod's cgroup");
+            }
             self.mounts = None;
             self.finished = true;
         }

@@ -122,7 +122,7 @@ pub(super) async fn serve(
         };
         return plain(StatusCode::BAD_REQUEST, message);
     };
-    let paths = LogPaths::new(&kubelet.parts.settings, &found, container, instance.restart_count);
+    let paths = LogPaths::of(kubelet, &found, container, instance.restart_count);
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, io::Error>>(PIECES_MAX);
     let reader = Reader {
         kubelet: kubelet.clone(),

@@ -56,6 +56,7 @@ state = "{state}"
     conf_dir = "{cni}"
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
+    options.SystemdCgroup = false
 "#,
             root = at("root"),
             state = at("state"),
@@ -109,12 +110,16 @@ impl Drop for Containerd {
             .unwrap();
         let cgroups = fs::read_dir("/sys/fs/cgroup").unwrap().flatten();
         for cgroup in cgroups.map(|entry| entry.path().join(format!("xt-node-{}", std::process::id()))) {
-            if cgroup.exists() {
-                fs::remove_dir(&cgroup).unwrap_or_else(|error| eprintln!("{}: {error}", cgroup.display()));
-            }
+            remove_cgroup(&cgroup);
         }
         Command::new("ip").args(["netns", "del", &self.namespace]).status().unwrap();
     }
+}
+
+fn remove_cgroup(cgroup: &Path) {
+    let Ok(entries) = fs::read_dir(cgroup) else { return };
+    entries.flatten().for_each(|entry| remove_cgroup(&entry.path()));
+    fs::remove_dir(cgroup).unwrap_or_else(|error| eprintln!("{}: {error}", cgroup.display()));
 }
 
 fn digest(path: &Path) -> (String, u64) {

@@ -1,0 +1,224 @@
+//! Creates, limits and removes the cgroups of pods, on cgroup v1 and v2, directly or through systemd (ADR 44).
+
+use std::{
+    collections::HashMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use tokio::sync::Mutex;
+use xebec_node_core::cgroup::{Driver, Limits, Name, QOS_CLASSES, Version};
+
+use crate::process;
+
+/// How a node's cgroups are managed.
+#[derive(Clone, Debug)]
+pub struct CgroupOptions {
+    /// Where the hierarchies are mounted.
+    pub mount: PathBuf,
+    /// The cgroup of all pods under the systemd driver, if it differs from the kubelet's `cgroup_root`.
+    pub systemd_root: Option<String>,
+    /// The driver for a runtime that does not report its own.
+    pub driver: Option<Driver>,
+    /// The limits of all pods together.
+    pub all_pods: Limits,
+    /// The limit of processes in one pod.
+    pub pod_pids: Option<i64>,
+    /// The `systemctl` program.
+    pub systemctl: PathBuf,
+}
+
+/// A pod's cgroup and its settings.
+pub(crate) struct PodCgroup<'a> {
+    pub(crate) uid: &'a str,
+    pub(crate) qos_class: &'a str,
+    pub(crate) limits: Limits,
+}
+
+pub(crate) struct Cgroups {
+    pub(crate) options: CgroupOptions,
+    driver: Driver,
+    version: Version,
+    root: Name,
+    /// What has been written, so that nothing is written twice.
+    applied: Mutex<HashMap<Name, Limits>>,
+    /// CPU shares of the Burstable pods by UID; their sum is the weight of the class.
+    burstable: parking_lot::Mutex<HashMap<String, i64>>,
+}
+
+impl Cgroups {
+    pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str) -> Self {
+        let version = if options.mount.join("cgroup.controllers").exists() { Version::V2 } else { Version::V1 };
+        let root = Name::root(options.systemd_root.as_deref().filter(|_| driver == Driver::Systemd).unwrap_or(root));
+        tracing::info!(?driver, ?version, root = root.path(driver), "cgroup driver selected");
+        Self { options, driver, version, root, applied: Mutex::default(), burstable: Default::default() }
+    }
+
+    /// The `cgroup_parent` of a pod's sandbox.
+    pub(crate) fn parent(&self, qos_class: &str, uid: &str) -> String {
+        self.root.pod(qos_class, uid).path(self.driver)
+    }
+
+    /// Creates a pod's cgroup and those above it, and writes the settings that changed.
+    pub(crate) async fn apply(&self, pod: PodCgroup<'_>) -> io::Result<()> {
+        self.set(self.root.clone(), self.options.all_pods).await?;
+        match pod.qos_class {
+            "BestEffort" => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
+            "Burstable" => {
+                self.burstable.lock().insert(pod.uid.to_owned(), pod.limits.cpu_shares);
+                self.weigh_burstable().await?;
+            }
+            _ => {}
+        }
+        self.set(self.root.pod(pod.qos_class, pod.uid), pod.limits).await
+    }
+
+    async fn weigh_burstable(&self) -> io::Result<()> {
+        let cpu_milli = self.burstable.lock().values().sum::<i64>().saturating_mul(1000) / 1024;
+        self.set(self.root.class("Burstable"), Limits::weighted(cpu_milli)).await
+    }
+
+    async fn set(&self, name: Name, limits: Limits) -> io::Result<()> {
+        let mut applied = self.applied.lock().await;
+        if applied.get(&name) == Some(&limits) {
+            return Ok(());
+        }
+        match self.driver {
+            Driver::Cgroupfs => self.write(&name, limits)?,
+            Driver::Systemd => {
+                let slice = name.slice();
+                let properties = limits.systemd_properties(self.version);
+                let command = ["set-property", "--runtime", slice.as_str()].into_iter();
+                self.systemctl(command.chain(properties.iter().map(String::as_str))).await?;
+                if !applied.contains_key(&name) {
+                    self.systemctl(["start", slice.as_str()]).await?;
+                }
+            }
+        }
+        applied.insert(name, limits);
+        Ok(())
+    }
+
+    async fn systemctl(&self, arguments: impl IntoIterator<Item = &str>) -> io::Result<()> {
+        let mut command = tokio::process::Command::new(&self.options.systemctl);
+        process::output(command.args(arguments), &[], process::TIMEOUT).await.map(drop)
+    }
+
+    fn hierarchy(&self, controller: &str) -> PathBuf {
+        match self.version {
+            Version::V1 => self.options.mount.join(controller),
+            Version::V2 => self.options.mount.clone(),
+        }
+    }
+
+    fn dir(&self, hierarchy: &Path, name: &Name) -> PathBuf {
+        hierarchy.join(name.path(self.driver).trim_start_matches('/'))
+    }
+
+    fn write(&self, name: &Name, limits: Limits) -> io::Result<()> {
+        for (file, value) in limits.files(self.version) {
+            let controller = file.split('.').next().unwrap_or_default();
+            let dir = self.dir(&self.hierarchy(controller), name);
+            let written = self.create(&dir, controller).and_then(|()| fs::write(dir.join(file), &value));
+            // A kernel may lack a controller; that matters only where it has a limit to enforce.
+            let is_unlimited = value == "-1" || value.starts_with("max");
+            if let Err(error) = written
+                && (!is_unlimited || dir.join(file).exists())
+            {
+                let message = format!("failed to write {value:?} to {}: {error}", dir.join(file).display());
+                return Err(io::Error::new(error.kind(), message));
+            }
+        }
+        Ok(())
+    }
+
+    /// On cgroup v2, a controller's files exist only if every ancestor has enabled it for its children.
+    fn create(&self, dir: &Path, controller: &str) -> io::Result<()> {
+        let hierarchy = self.hierarchy(controller);
+        fs::metadata(&hierarchy)?;
+        fs::create_dir_all(dir)?;
+        if self.version == Version::V2 {
+            let ancestors: Vec<&Path> = dir.ancestors().skip(1).take_while(|up| up.starts_with(&hierarchy)).collect();
+            for ancestor in ancestors.into_iter().rev() {
+                fs::write(ancestor.join("cgroup.subtree_control"), format!("+{controller}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a pod's cgroup. Every class is tried, because an orphaned pod's is not known.
+    pub(crate) async fn remove(&self, uid: &str) -> io::Result<()> {
+        // The runtime also creates the cgroup in the v1 hierarchies that the agent does not write to.
+        let hierarchies = match self.version {
+            Version::V1 => fs::read_dir(&self.options.mount)?.flatten().map(|entry| entry.path()).collect(),
+            Version::V2 => vec![self.options.mount.clone()],
+        };
+        for name in QOS_CLASSES.map(|class| self.root.pod(class, uid)) {
+            let dirs: Vec<PathBuf> = hierarchies.iter().map(|hierarchy| self.dir(hierarchy, &name)).collect();
+            let was_applied = self.applied.lock().await.remove(&name).is_some();
+            if self.driver == Driver::Systemd && (was_applied || dirs.iter().any(|dir| dir.exists())) {
+                let slice = name.slice();
+                self.systemctl(["stop", slice.as_str()]).await?;
+                self.systemctl(["revert", "--no-reload", slice.as_str()]).await?;
+            }
+            dirs.iter().filter(|dir| dir.exists()).try_for_each(fs::remove_dir)?;
+        }
+        let was_burstable = self.burstable.lock().remove(uid).is_some();
+        if was_burstable { self.weigh_burstable().await } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cgroups(dir: &Path, driver: Driver) -> Cgroups {
+        fs::write(dir.join("cgroup.controllers"), "cpu memory pids").unwrap();
+        let options = CgroupOptions {
+            mount: dir.to_owned(),
+            systemd_root: Some("/kubepods".into()),
+            driver: None,
+            all_pods: Limits { memory_bytes: Some(1 << 30), ..Limits::weighted(2000) },
+            pod_pids: None,
+            systemctl: process::script(dir, "systemctl", r#"echo "$@" >> "$0.log""#),
+        };
+        Cgroups::new(options, driver, "/n")
+    }
+
+    fn burstable(uid: &str) -> PodCgroup<'_> {
+        PodCgroup { uid, qos_class: "Burstable", limits: Limits { pids: Some(9), ..Limits::weighted(1000) } }
+    }
+
+    #[tokio::test]
+    async fn on_v2_the_controllers_are_enabled_and_the_class_weighs_as_much_as_its_pods() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroups = cgroups(dir.path(), Driver::Cgroupfs);
+        cgroups.apply(burstable("a")).await.unwrap();
+        cgroups.apply(burstable("b")).await.unwrap();
+        let read = |path: &str| fs::read_to_string(dir.path().join(path)).unwrap();
+        assert_eq!(read("n/memory.max"), "1073741824");
+        assert_eq!([read("n/burstable/cpu.weight"), read("n/burstable/poda/cpu.weight")], ["79", "39"]);
+        assert_eq!([read("n/burstable/cgroup.subtree_control"), read("n/burstable/podb/pids.max")], ["+pids", "9"]);
+    }
+
+    #[tokio::test]
+    async fn with_systemd_a_slice_is_configured_once_and_stopped_with_its_pod() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroups = cgroups(dir.path(), Driver::Systemd);
+        cgroups.apply(burstable("a-b")).await.unwrap();
+        cgroups.apply(burstable("a-b")).await.unwrap();
+        cgroups.remove("a-b").await.unwrap();
+        let log = fs::read_to_string(dir.path().join("systemctl.log")).unwrap();
+        let log = log.replace("kubepods-burstable-poda_b.slice", "POD");
+        assert_eq!(
+            log.lines().filter(|line| line.contains("POD")).collect::<Vec<_>>(),
+            [
+                "set-property --runtime POD CPUWeight=39 CPUQuota= MemoryMax=infinity TasksMax=9",
+                "start POD",
+                "stop POD",
+                "revert --no-reload POD"
+            ]
+        );
+        assert!(log.starts_with("set-property --runtime kubepods.slice CPUWeight=79 CPUQuota= MemoryMax=1073741824"));
+    }
+}

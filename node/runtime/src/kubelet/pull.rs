@@ -1,0 +1,126 @@
+//! Pulling an image: with which credentials, how many at a time, and the record of who may use the result.
+
+use std::{
+    fs, io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+use xebec_node_core::{
+    credentials::{self, Credential},
+    pod,
+    pull_records::PullRecords,
+};
+use xebec_proto::runtime::v1 as cri;
+
+use super::{Kubelet, write_atomically};
+use crate::runtime::{ImageInfo, RuntimeError};
+
+pub(super) struct Puller {
+    slots: Semaphore,
+    /// Holds the records; only root can read it, since they contain hashes of passwords.
+    dir: PathBuf,
+    records: Mutex<PullRecords>,
+}
+
+fn hash(credential: &Credential) -> String {
+    let Credential { username, password, identity_token } = credential;
+    let digest = Sha256::digest([username.as_str(), password, identity_token].join("\0"));
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Puller {
+    pub(super) fn new(data_dir: &Path, parallel_max: Option<u16>) -> Self {
+        let dir = data_dir.join("image-pulls");
+        let records = fs::read(dir.join("records.json")).ok().and_then(|bytes| {
+            let parsed = serde_json::from_slice(&bytes);
+            parsed.inspect_err(|error| tracing::error!(%error, "failed to read the image pull records")).ok()
+        });
+        let slots = Semaphore::new(parallel_max.unwrap_or(u16::MAX).into());
+        Self { slots, dir, records: Mutex::new(records.unwrap_or_default()) }
+    }
+
+    /// Whether a pod with these credentials may use a cached image without a pull.
+    pub(super) fn allows(&self, image: &ImageInfo, credentials: &[Credential]) -> bool {
+        self.records.lock().allow(&image.id, &image.names, &credentials.iter().map(hash).collect::<Vec<_>>())
+    }
+
+    /// Changes the records, in memory and on disk.
+    pub(super) fn update(&self, change: impl FnOnce(&mut PullRecords)) -> Result<(), RuntimeError> {
+        let mut records = self.records.lock();
+        change(&mut records);
+        let save = || -> io::Result<()> {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            write_atomically(&self.dir.join("records.json"), &serde_json::to_vec(&*records)?)
+        };
+        save().map_err(|error| RuntimeError::Failed(format!("failed to save the image pull records: {error}")))
+    }
+}
+
+impl Kubelet {
+    /// The credentials for an image from all of the pod's pull secrets. A secret that cannot be used causes a warning.
+    pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<Credential> {
+        let names = pod::spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
+        let mut found = Vec::new();
+        for name in names.filter(|name| !name.is_empty() && self.parts.runtime.is_real()) {
+            let keyring = match self.parts.objects.pull_secret(pod, name).await {
+                Ok(data) => data.as_ref().ok_or("not found").and_then(credentials::of_secret).map_err(str::to_owned),
+                Err(error) => Err(error.to_string()),
+            };
+            match keyring {
+                Ok(keyring) => found.extend(credentials::lookup(&keyring, image)),
+                Err(reason) => {
+                    let message = format!("Unable to use image pull secret {name}: {reason}");
+                    self.event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
+                }
+            }
+        }
+        found
+    }
+
+    /// Pulls with each of the pod's credentials in turn, then with the node's; anonymously if there are none.
+    pub(super) async fn pull(&self, image: &str, of_pod: Vec<Credential>) -> Result<ImageInfo, RuntimeError> {
+        let _slot = self.puller.slots.acquire().await;
+        let is_private = !of_pod.is_empty();
+        let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (Some(hash(&each)), Some(each))).collect();
+        attempts.extend(self.options.credentials.lookup(image).await.into_iter().map(|each| (None, Some(each))));
+        if attempts.is_empty() {
+            attempts.push((None, None));
+        }
+        if is_private {
+            self.puller.update(|records| records.begin(image))?;
+        }
+        let mut errors = Vec::new();
+        for (hash, credential) in attempts {
+            // `server_address` stays empty: containerd drops the credentials unless it is a URL of the very host it dials.
+            let auth = credential.map(|Credential { username, password, identity_token }| cri::AuthConfig {
+                username,
+                password,
+                identity_token,
+                ..Default::default()
+            });
+            if let Err(error) = self.parts.runtime.pull(image, auth).await {
+                errors.push(error.to_string());
+                continue;
+            }
+            let found = self.parts.runtime.image(image).await?;
+            let found = found.ok_or_else(|| RuntimeError::NotFound("the image, after it was pulled".into()))?;
+            self.puller.update(|records| {
+                records.record(&found.id, hash);
+                if is_private {
+                    records.end(image);
+                }
+            })?;
+            return Ok(found);
+        }
+        if is_private {
+            self.puller.update(|records| records.end(image))?;
+        }
+        errors.dedup();
+        Err(RuntimeError::Failed(errors.join("; ")))
+    }
+}
