@@ -31,5 +31,7 @@ pub mod resources;
 pub mod routes;
 pub mod security;
 pub mod status;
+pub mod storage_limits;
 pub mod tunnel;
+pub mod unsupported;
 pub mod validate;

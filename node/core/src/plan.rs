@@ -15,7 +15,7 @@ use crate::{
     actual::{Actual, Container, Sandbox, State},
     backoff::Backoff,
     labels::container_hash,
-    pod::{self, RestartPolicy},
+    pod,
     probe::Kind,
     resize,
 };
@@ -167,6 +167,9 @@ const DEAD_KEPT: usize = 1;
 /// Least grace a kill gets for a container that a probe accuses or that lost its sandbox.
 const GRACE_MIN_SECONDS: i64 = 0;
 
+/// Grace of a pod that is evicted: it is using up a resource that the node needs.
+const EVICTION_GRACE_SECONDS: i64 = 1;
+
 /// Where the pod is headed. Terminal phases never come back (`pkg/kubelet/status`).
 pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
     let grace = pod::grace_seconds(pod);
@@ -178,6 +181,9 @@ pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
     if matches!(pod::phase(pod), "Succeeded" | "Failed") {
         let cause = if reason == Some("DeadlineExceeded") { Cause::Deadline } else { Cause::Finished };
         return Intent::Terminate { cause, grace_seconds: grace };
+    }
+    if pod::is_evicted(pod) {
+        return Intent::Terminate { cause: Cause::Finished, grace_seconds: EVICTION_GRACE_SECONDS.min(grace) };
     }
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };
@@ -200,15 +206,13 @@ fn is_finished(pod: &Pod, actual: &Actual) -> bool {
     let ended = |spec: &Spec| {
         actual.newest(&spec.name).filter(|container| container.state == State::Exited).map(|found| found.exit_code)
     };
-    let init_failed = pod::init_containers(pod).iter().filter(|spec| !pod::is_sidecar(spec)).any(|spec| {
-        ended(spec).is_some_and(|code| code != 0 && pod::container_restart_policy(pod, spec) == RestartPolicy::Never)
-    });
+    let init_failed = pod::init_containers(pod)
+        .iter()
+        .filter(|spec| !pod::is_sidecar(spec))
+        .any(|spec| ended(spec).is_some_and(|code| code != 0 && !pod::restarts(pod, spec, code)));
     let spec = pod::spec(pod);
     let all_ended = !spec.containers.is_empty()
-        && spec
-            .containers
-            .iter()
-            .all(|spec| ended(spec).is_some_and(|code| !pod::container_restart_policy(pod, spec).restarts(code)));
+        && spec.containers.iter().all(|spec| ended(spec).is_some_and(|code| !pod::restarts(pod, spec, code)));
     init_failed || all_ended
 }
 
@@ -247,7 +251,16 @@ fn renew_sandbox(actual: &Actual) -> Vec<Action> {
 fn terminate(pod: &Pod, actual: &Actual, grace_seconds: i64, cause: Cause) -> Vec<Action> {
     let is_sidecar = |container: &&Container| pod::container(pod, &container.name).is_some_and(pod::is_sidecar);
     let (sidecars, others): (Vec<_>, Vec<_>) = actual.alive().partition(is_sidecar);
-    let first = if others.is_empty() { sidecars } else { others };
+    // Sidecars stop one at a time in reverse order, since each may depend on those before it (KEP-753).
+    let position =
+        |container: &&Container| pod::init_containers(pod).iter().position(|spec| spec.name == container.name);
+    let first = if others.is_empty() && grace_seconds > 0 {
+        sidecars.into_iter().max_by_key(position).into_iter().collect()
+    } else if others.is_empty() {
+        sidecars
+    } else {
+        others
+    };
     if !first.is_empty() {
         return first.into_iter().map(|container| kill(container, grace_seconds, KillReason::PodEnds)).collect();
     }
@@ -262,7 +275,7 @@ fn terminate(pod: &Pod, actual: &Actual, grace_seconds: i64, cause: Cause) -> Ve
     }
     // The containers of a pod that ended by itself stay, for `kubectl logs`, until its object goes.
     let mut actions = vec![Action::Finish];
-    if cause == Cause::Deleted {
+    if cause == Cause::Deleted || pod::is_evicted(pod) {
         actions.extend(actual.containers.iter().map(|found| Action::RemoveContainer { id: found.id.clone() }));
         actions.extend(actual.sandboxes.iter().map(|found| Action::RemoveSandbox { id: found.id.clone() }));
     }
@@ -345,7 +358,6 @@ impl Run<'_> {
     }
 
     fn keep_running(&mut self, spec: &Spec) {
-        let policy = pod::container_restart_policy(self.desired.pod, spec);
         let Some(newest) = self.actual.newest(&spec.name) else {
             return self.start(spec, 0, None);
         };
@@ -363,6 +375,10 @@ impl Run<'_> {
             // A crash between making and starting it; nothing ran, so it is no restart.
             State::Created => {
                 let (id, count) = (newest.id.clone(), newest.restart_count);
+                // Some runtimes leave a container whose start failed in this state.
+                if let Some((until, _)) = self.knowledge.backoff.wait(&spec.name, newest.created_at, self.desired.now) {
+                    return self.actions.push(Action::WakeAt(until));
+                }
                 self.actions.push(Action::RemoveContainer { id });
                 self.start(spec, count, None);
             }
@@ -371,13 +387,15 @@ impl Run<'_> {
                     && pod::init_containers(self.desired.pod).iter().any(|init| init.name == spec.name);
                 // Init containers run again until they succeed, and run again in a new sandbox.
                 let again = match (is_init, here) {
-                    (true, true) => newest.exit_code != 0 && policy != RestartPolicy::Never,
+                    (true, true) => newest.exit_code != 0 && pod::restarts(self.desired.pod, spec, newest.exit_code),
                     (true, false) => true,
-                    (false, _) => policy.restarts(newest.exit_code),
+                    (false, _) => pod::restarts(self.desired.pod, spec, newest.exit_code),
                 };
                 if again {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
-                    self.start(spec, newest.restart_count + 1, here.then_some(ended_at));
+                    // A new image deserves a start without back-off.
+                    let is_same = newest.hash.is_empty() || newest.hash == container_hash(spec);
+                    self.start(spec, newest.restart_count + 1, (here && is_same).then_some(ended_at));
                 }
             }
         }

@@ -229,3 +229,13 @@ fn a_container_that_was_made_but_never_started_is_made_anew() {
     let found = [container("a", 0, 2, State::Created, 0), container("b", 0, 0, State::Running, 0)];
     check(&pod, &[sandbox(0, true)], &found, &["remove a2", "start a2"]);
 }
+
+#[test]
+fn a_restart_rule_wins_over_the_policy() {
+    let rules = json!([{"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}}]);
+    let pod = pod(
+        json!({"containers": [{"name": "a", "image": "i", "restartPolicy": "Never", "restartPolicyRules": rules}]}),
+    );
+    check(&pod, &[sandbox(0, true)], &[container("a", 0, 0, State::Exited, 42)], &["start a1 again"]);
+    check(&pod, &[sandbox(0, true)], &[container("a", 0, 0, State::Exited, 1)], &["stop s0"]);
+}

@@ -102,6 +102,19 @@ pub fn container_restart_policy(pod: &Pod, container: &Container) -> RestartPoli
     }
 }
 
+/// Whether a container that exited with this code starts again, by its `restartPolicyRules` or else its policy.
+pub fn restarts(pod: &Pod, container: &Container, exit_code: i32) -> bool {
+    let rules = container.restart_policy_rules.iter().flatten().filter(|rule| rule.action == "Restart");
+    let mut conditions = rules.filter_map(|rule| rule.exit_codes.as_ref());
+    conditions.any(|codes| codes.values.iter().flatten().any(|code| *code == exit_code) == (codes.operator == "In"))
+        || container_restart_policy(pod, container).restarts(exit_code)
+}
+
+/// Whether the agent has evicted the pod.
+pub fn is_evicted(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"))
+}
+
 /// Whether the pod lives on the host's network.
 pub fn host_network(pod: &Pod) -> bool {
     spec(pod).host_network.unwrap_or(false)

@@ -75,6 +75,16 @@ impl Machine {
         }
     }
 
+    /// Continues from the verdict that an earlier agent reached.
+    pub fn resume(&mut self, verdict: bool) {
+        self.verdict = verdict;
+    }
+
+    /// Skips an attempt that could not be made; it counts neither as a success nor as a failure.
+    pub fn skip(&mut self, now: Timestamp) {
+        self.due = now.saturating_add(self.period).unwrap_or(Timestamp::MAX);
+    }
+
     /// When to probe next.
     pub fn due(&self) -> Timestamp {
         self.due

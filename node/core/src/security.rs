@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SELinuxOptions};
 
-use crate::{pod, validate};
+use crate::{pod, unsupported, validate};
 
 /// Sysctls that are namespaced and cannot affect other pods (`pkg/kubelet/sysctl/safe_sysctls.go`).
 const SAFE_SYSCTLS: [&str; 12] = [
@@ -59,6 +59,12 @@ impl HostSecurity {
     pub fn admit(&self, pod: &Pod) -> Result<(), Rejection> {
         let spec = pod::spec(pod);
         validate::pod_fields(pod).or_else(|message| reject("InvalidPodSpec", message))?;
+        if let Some(field) = unsupported::of_pod(pod) {
+            return reject("UnsupportedField", format!("{field} is not supported on this node"));
+        }
+        if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
+            return reject("PodOSNotSupported", "spec.os.name: this node runs only linux pods");
+        }
         if spec.host_users == Some(false) {
             return reject("UserNamespacesNotSupported", "spec.hostUsers: user namespaces are not supported");
         }
@@ -86,6 +92,9 @@ impl HostSecurity {
     pub fn admit_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
         let reject = |reason, problem: &str| reject(reason, format!("container {:?}: {problem}", container.name));
         validate::container_fields(container).or_else(|message| reject("InvalidPodSpec", &message))?;
+        if let Some(field) = unsupported::of_container(container) {
+            return reject("UnsupportedField", &format!("{field} is not supported on this node"));
+        }
         match apparmor_profile(pod, container).as_ref().map(|profile| profile.type_.as_str()) {
             None | Some("Unconfined") => {}
             Some("RuntimeDefault" | "Localhost") if self.apparmor => {}

@@ -171,15 +171,15 @@ fn waits_to_restart(inputs: &Inputs<'_>, spec: &Spec, found: &Container) -> Opti
     if inputs.intent != Intent::Run {
         return None;
     }
-    if let Some((reason, message)) = inputs.knowledge.waiting.get(&spec.name) {
-        return Some(waiting(reason, Some(message.clone())));
-    }
-    if !pod::container_restart_policy(inputs.pod, spec).restarts(found.exit_code) {
+    if !pod::restarts(inputs.pod, spec, found.exit_code) {
         return None;
     }
     let ended_at = found.finished_at.unwrap_or(found.created_at);
-    let (_, delay) = inputs.knowledge.backoff.wait(&spec.name, ended_at, inputs.now)?;
-    Some(waiting("CrashLoopBackOff", Some(back_off_message(inputs.pod, &spec.name, delay))))
+    if let Some((_, delay)) = inputs.knowledge.backoff.wait(&spec.name, ended_at, inputs.now) {
+        return Some(waiting("CrashLoopBackOff", Some(back_off_message(inputs.pod, &spec.name, delay))));
+    }
+    let (reason, message) = inputs.knowledge.waiting.get(&spec.name)?;
+    Some(waiting(reason, Some(message.clone())))
 }
 
 /// What upstream's event says of a container in back-off (`doBackOff`, `pkg/kubelet/kuberuntime`).
@@ -252,7 +252,10 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
     if let Intent::Terminate { cause, .. } = inputs.intent
         && inputs.actual.is_stopped()
     {
-        let good = cause != Cause::Deadline && succeeded == mains.len() && ended == mains.len();
+        let good = cause != Cause::Deadline
+            && !pod::is_evicted(inputs.pod)
+            && succeeded == mains.len()
+            && ended == mains.len();
         return if good { "Succeeded" } else { "Failed" };
     }
     let specs = pod::init_containers(inputs.pod);

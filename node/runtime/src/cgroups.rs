@@ -1,4 +1,4 @@
-//! Creates, limits and removes the cgroups of pods, on cgroup v1 and v2, directly or through systemd (ADR 44).
+//! Creates, limits and removes the cgroups of pods, on cgroup v1 and v2, directly or through systemd.
 
 use std::{
     collections::HashMap,

@@ -176,6 +176,10 @@ pub trait Runtime: Send + Sync + 'static {
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError>;
     /// What containers use.
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError>;
+    /// The bytes in the writable layers of a pod's running containers, with their names.
+    async fn writable_layers(&self, _pod_uid: &str) -> Result<Vec<(String, i64)>, RuntimeError> {
+        Ok(Vec::new())
+    }
     /// Whether probes and hooks can reach into containers; a hollow runtime's pods are ready by themselves.
     fn is_real(&self) -> bool {
         true

@@ -285,6 +285,17 @@ impl Runtime for CriRuntime {
         Ok(mountpoint.map(PathBuf::from))
     }
 
+    async fn writable_layers(&self, pod_uid: &str) -> Result<Vec<(String, i64)>, RuntimeError> {
+        let filter = Some(cri::ContainerStatsFilter { label_selector: by_pod(Some(pod_uid)), ..Default::default() });
+        let request = cri::ListContainerStatsRequest { filter };
+        let stats = bounded(CALL_TIMEOUT, self.runtime.clone().list_container_stats(request)).await?.stats;
+        let layer = |stats: cri::ContainerStats| {
+            let bytes = i64::try_from(stats.writable_layer.as_ref()?.used_bytes?.value).ok()?;
+            Some((convert::usage(stats)?.container, bytes))
+        };
+        Ok(stats.into_iter().filter_map(layer).collect())
+    }
+
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError> {
         let request = cri::ListContainerStatsRequest::default();
         let answer = bounded(CALL_TIMEOUT, self.runtime.clone().list_container_stats(request)).await?;

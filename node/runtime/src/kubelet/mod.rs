@@ -16,6 +16,7 @@ mod pull;
 mod relist;
 mod report;
 mod start;
+mod storage;
 mod worker;
 
 use std::{

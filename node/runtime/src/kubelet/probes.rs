@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_node_core::{
     actual::{Actual, State},
+    env::expand,
     plan::WorkerState,
     pod,
     probe::{KINDS, Kind, Machine},
@@ -14,6 +15,7 @@ use xebec_node_core::{
 use xebec_proto::grpc::health::v1 as health;
 
 use super::{Kubelet, http_get};
+use crate::runtime::RuntimeError;
 
 struct Task(JoinHandle<()>);
 
@@ -34,6 +36,17 @@ pub(super) struct Probes {
 impl Probes {
     pub(super) fn new(kubelet: Arc<Kubelet>, knowledge: Arc<Mutex<WorkerState>>, wake: Arc<Notify>) -> Self {
         Self { kubelet, knowledge, wake, tasks: HashMap::new() }
+    }
+
+    /// Takes the verdicts from the pod's stored status, so that a restart of the agent makes no container unready.
+    pub(super) fn resume(&self, pod: &Pod) {
+        let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+        for status in lists.flatten().flatten() {
+            let Some((_, id)) = status.container_id.as_deref().and_then(|id| id.split_once("://")) else { continue };
+            let held = [(Kind::Startup, status.started == Some(true)), (Kind::Readiness, status.ready)];
+            let held = held.into_iter().filter(|(_, holds)| *holds);
+            self.knowledge.lock().verdicts.extend(held.map(|(kind, _)| ((id.to_owned(), kind), true)));
+        }
     }
 
     /// Stops all probing.
@@ -75,6 +88,10 @@ impl Probes {
             } else {
                 sandbox.and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
             };
+            let mut machine = Machine::new(key.1, probe, started_at);
+            if let Some(verdict) = self.knowledge.lock().verdicts.get(&key) {
+                machine.resume(*verdict);
+            }
             let task = ProbeTask {
                 kubelet: self.kubelet.clone(),
                 knowledge: self.knowledge.clone(),
@@ -85,7 +102,7 @@ impl Probes {
                 kind: key.1,
                 id: key.0.clone(),
                 pod_ip,
-                machine: Machine::new(key.1, probe, started_at),
+                machine,
             };
             self.tasks.insert(key, Task(tokio::spawn(task.run())));
         }
@@ -112,7 +129,15 @@ impl ProbeTask {
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
             let limit = Duration::try_from(self.machine.timeout()).unwrap_or(Duration::from_secs(1));
-            let result = self.ask(limit).await;
+            let result = match self.attempt(limit).await {
+                Ok(result) => result,
+                Err(error) => {
+                    let message = format!("{} probe errored: {error}", self.kind.name());
+                    self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
+                    self.machine.skip(self.kubelet.parts.clock.now());
+                    continue;
+                }
+            };
             if let Err(reason) = &result {
                 let message = format!("{} probe failed: {reason}", self.kind.name());
                 self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
@@ -125,17 +150,23 @@ impl ProbeTask {
         }
     }
 
-    async fn ask(&self, limit: Duration) -> Result<(), String> {
-        if let Some(exec) = &self.probe.exec {
-            let command = exec.command.clone().unwrap_or_default();
-            let answer =
-                self.kubelet.parts.runtime.exec(&self.id, command, limit).await.map_err(|error| error.to_string())?;
-            return if answer.exit_code == 0 {
-                Ok(())
-            } else {
-                Err(String::from_utf8_lossy(&answer.output).trim().to_owned())
-            };
+    /// The outer error means that the runtime could not run the probe, which says nothing about the container.
+    async fn attempt(&self, limit: Duration) -> Result<Result<(), String>, RuntimeError> {
+        let Some(exec) = &self.probe.exec else { return Ok(self.ask(limit).await) };
+        let variables = self.spec.env.iter().flatten();
+        let known = variables.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?))).collect();
+        let command = exec.command.iter().flatten().map(|word| expand(word, &known)).collect();
+        match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
+            Ok(answer) if answer.exit_code == 0 => Ok(Ok(())),
+            Ok(answer) => Ok(Err(String::from_utf8_lossy(&answer.output).trim().to_owned())),
+            Err(RuntimeError::TimedOut(after)) if after == limit => {
+                Ok(Err(format!("command timed out after {limit:?}")))
+            }
+            Err(error) => Err(error),
         }
+    }
+
+    async fn ask(&self, limit: Duration) -> Result<(), String> {
         if let Some(get) = &self.probe.http_get {
             return http_get::http_get(get, &self.spec, &self.pod_ip, limit).await;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
-use xebec_node_core::{actual::Actual, env, pod, validate};
+use xebec_node_core::{actual::Actual, env, labels, pod, validate};
 
 use super::{
     config::{self, ContainerInputs},
@@ -18,6 +18,9 @@ use crate::runtime::RuntimeError;
 const CONFIG_RETRY: Duration = Duration::from_secs(2);
 /// Bound on a postStart hook.
 const POST_START_MAX: Duration = Duration::from_secs(300);
+
+/// The reason of a start that was given up, during its image pull, because the pod is being deleted.
+const INTERRUPTED: &str = "PodDeleted";
 
 /// Why a container was not started: what `kubectl get` shows as its reason.
 #[derive(Debug)]
@@ -61,6 +64,9 @@ impl Worker {
         if self.mounts.is_none() {
             self.mount(pod, actual).await?;
         }
+        if actual.newest(name).is_some_and(|old| !old.hash.is_empty() && old.hash != labels::container_hash(&spec)) {
+            self.knowledge.lock().backoff.reset(name);
+        }
         match self.try_start(pod, actual, &spec, restart_count, now).await {
             Ok(()) => {
                 let mut knowledge = self.knowledge.lock();
@@ -70,7 +76,11 @@ impl Worker {
                 }
                 Ok(None)
             }
+            Err(failure) if failure.reason == INTERRUPTED => Ok(None),
             Err(failure) => {
+                if failure.reason == "RunContainerError" {
+                    self.knowledge.lock().backoff.next(name, now);
+                }
                 let known = (failure.reason.to_owned(), failure.message.clone());
                 let news = self.knowledge.lock().waiting.insert(name.to_owned(), known.clone()) != Some(known);
                 if news {
@@ -103,7 +113,15 @@ impl Worker {
             .security
             .admit_container(pod, spec)
             .map_err(|rejection| NotStarted::config(rejection.message))?;
-        let image = kubelet.ensure_image(pod, spec, &self.knowledge, now).await.map_err(|failure| match failure {
+        let mut updates = self.updates.clone();
+        let deleted = updates.wait_for(|update| update.gone || update.pod.metadata.deletion_timestamp.is_some());
+        let image = tokio::select! {
+            image = kubelet.ensure_image(pod, spec, &self.knowledge, now) => image,
+            true = async { deleted.await.is_ok() } => {
+                return Err(NotStarted { reason: INTERRUPTED, ..NotStarted::config(String::new()) });
+            }
+        };
+        let image = image.map_err(|failure| match failure {
             ImageFailure::BackOff { message, until } => {
                 NotStarted { reason: "ImagePullBackOff", message, event: "BackOff", retry_at: Some(until) }
             }

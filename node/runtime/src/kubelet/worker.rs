@@ -17,6 +17,7 @@ use xebec_node_core::{
     plan::{self, Action, Cause, Desired, Intent, WorkerState},
     pod, resize,
     status::{self, Inputs},
+    storage_limits,
 };
 
 use super::{Kubelet, PodUpdate, probes::Probes, report::Reporter};
@@ -34,6 +35,11 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 
 /// Pause before a pod's cgroup limits are written again after a failure.
 const CGROUP_RETRY: Duration = Duration::from_secs(5);
+
+/// Time between two measurements of a pod that has a limit of local storage.
+const STORAGE_PERIOD: Duration = Duration::from_secs(10);
+/// Grace of a sidecar whose turn comes after the pod's grace period (upstream's `minimumGracePeriodInSeconds`).
+const GRACE_LEFT_SECONDS_MIN: i64 = 2;
 
 /// A worker, seen from outside.
 pub(super) struct Handle {
@@ -83,6 +89,10 @@ pub(super) struct Worker {
     last_status: Option<PodStatus>,
     published: Arc<ArcSwapOption<PodStatus>>,
     refreshed_at: Instant,
+    /// When the pod's local storage is measured next.
+    storage_due: Instant,
+    /// When the grace period of a terminating pod ends; all its containers share it.
+    grace_ends: Option<Instant>,
     failures: u32,
     /// Whether it was decided that the pod may run here, or not.
     admission_done: bool,
@@ -117,6 +127,8 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         last_status: None,
         published: published.clone(),
         refreshed_at: Instant::now(),
+        storage_due: Instant::now(),
+        grace_ends: None,
         failures: 0,
         admission_done: false,
         finished: false,
@@ -135,6 +147,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
 
 impl Worker {
     async fn run(mut self) {
+        self.probes.resume(&self.updates.borrow().pod);
         loop {
             let next = match self.step().await {
                 Ok(next) => {
@@ -227,7 +240,7 @@ impl Worker {
             return Ok(Next::Again);
         }
         let now = self.now();
-        let intent = plan::intent(&pod, &actual, now);
+        let intent = self.with_remaining_grace(plan::intent(&pod, &actual, now));
         let mut knowledge = self.knowledge.lock().clone();
         if resize::is_due(&pod, &actual, &knowledge) {
             knowledge.resize_refused = self.kubelet.refuse_resize(&pod);
@@ -266,7 +279,34 @@ impl Worker {
             self.kubelet.event(&pod, None, true, "FailedUpdatePodCgroup", error.to_string());
             actions.extend(now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
         }
+        if intent == Intent::Run && storage_limits::exist(&pod) && !pod::is_critical(&pod) {
+            if self.evict_over_storage_limit(&pod).await {
+                return Ok(Next::Again);
+            }
+            actions.extend(now.checked_add(STORAGE_PERIOD).ok().map(Action::WakeAt));
+        }
         self.act(&pod, &actual, actions, now).await
+    }
+
+    /// The intent with what is left of its grace period, in whole seconds rounded up.
+    fn with_remaining_grace(&mut self, intent: Intent) -> Intent {
+        let Intent::Terminate { cause, grace_seconds } = intent else { return intent };
+        let now = Instant::now();
+        let asked = now + Duration::from_secs(u32::try_from(grace_seconds.max(0)).unwrap_or(u32::MAX).into());
+        let ends = *self.grace_ends.insert(self.grace_ends.map_or(asked, |earlier| earlier.min(asked)));
+        let left = i64::try_from((ends - now).as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
+        Intent::Terminate { cause, grace_seconds: left.max(GRACE_LEFT_SECONDS_MIN.min(grace_seconds)) }
+    }
+
+    /// Marks the pod as evicted if it exceeds a limit of local storage; the next plan ends it.
+    async fn evict_over_storage_limit(&mut self, pod: &Pod) -> bool {
+        let Some(mounts) = self.mounts.as_ref().filter(|_| Instant::now() >= self.storage_due) else { return false };
+        self.storage_due = Instant::now() + STORAGE_PERIOD / 2;
+        let Some(message) = self.kubelet.exceeded_storage(pod, mounts).await else { return false };
+        self.kubelet.event(pod, None, true, "Evicted", message.clone());
+        let status = self.last_status.get_or_insert_default();
+        (status.reason, status.message) = (Some("Evicted".to_owned()), Some(message));
+        true
     }
 
     /// Brings the pod's cgroup in line: it grows before its containers do, and shrinks after them.
@@ -364,7 +404,7 @@ impl Worker {
             self.mounts = None;
             self.finished = true;
         }
-        if !deleted {
+        if !deleted && !pod::is_evicted(pod) {
             return Ok(Next::Wait(None));
         }
         for action in actions {
@@ -375,6 +415,9 @@ impl Worker {
             }
         }
         self.kubelet.remove_pod_files(pod);
+        if !deleted {
+            return Ok(Next::Wait(None));
+        }
         if !update.gone {
             self.reporter.delete().await;
         }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
 mod images;
+mod lifecycle;
 mod runtime_config;
 mod server;
 
