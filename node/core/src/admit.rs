@@ -1,9 +1,10 @@
 //! Whether a pod that was bound to this node can run here at all. The scheduler sees to it; who names a node himself is
 //! checked here (upstream `pkg/kubelet/lifecycle/predicate.go`).
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use xebec_api::typed::{selector, taint};
 
-use crate::pod;
+use crate::{pod, resources, security::Rejection};
 
 /// Why a pod is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +43,45 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Opti
     })
 }
 
+/// Rejects a pod that does not fit on the node beside `others`, or that its labels or `NoExecute` taints exclude.
+pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
+    let reject = |reason, message: String| Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
+    let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref()).map(resources::amounts);
+    let requests = |pod: &Pod| resources::pod_requests(pod).into_iter().chain([("pods".to_owned(), 1)]);
+    let mut used = resources::Amounts::new();
+    for (name, amount) in others.iter().flat_map(|other| requests(other)) {
+        let sum = used.entry(name).or_default();
+        *sum = sum.saturating_add(amount);
+    }
+    for (name, wanted) in requests(pod).filter(|(_, wanted)| *wanted > 0) {
+        // A resource that the node does not list is cluster-wide, and a scheduler extender's to count.
+        let Some(capacity) = allocatable.as_ref().and_then(|all| all.get(&name)) else { continue };
+        let used = used.get(&name).copied().unwrap_or(0);
+        if used.saturating_add(wanted) > *capacity {
+            let known = ["OutOfcpu", "OutOfmemory", "OutOfpods", "OutOfephemeral-storage"];
+            let reason = known.into_iter().find(|reason| reason.strip_prefix("OutOf") == Some(&name));
+            let message = format!(
+                "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
+            );
+            return reject(reason.unwrap_or("UnexpectedAdmissionError"), message);
+        }
+    }
+    let spec = pod::spec(pod);
+    if !selector::node_matches(spec, node.metadata.name.as_deref().unwrap_or_default(), node.metadata.labels.as_ref()) {
+        return reject(
+            "NodeAffinity",
+            "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector".into(),
+        );
+    }
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let tolerations = spec.tolerations.as_deref().unwrap_or_default();
+    let found = taints.find(|each| each.effect == "NoExecute" && !taint::is_tolerated(each, tolerations))?;
+    reject(
+        "TaintToleration",
+        format!("Predicate TaintToleration failed: the pod does not tolerate the taint {}", found.key),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,5 +104,25 @@ mod tests {
         ] {
             assert_eq!(refusal(&other, [&held]).is_none(), free, "{other:?}");
         }
+    }
+
+    #[test]
+    fn resources_selectors_and_taints_are_checked() {
+        let node = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"taints": [{"key": "k", "effect": "NoExecute"}]},
+            "status": {"allocatable": {"cpu": "1", "pods": "3"}}});
+        let node: Node = serde_json::from_value(node).unwrap();
+        let pod = |cpu: &str, label: &str, tolerated: &str| -> Pod {
+            let containers = json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
+            let tolerations = json!([{"key": tolerated, "operator": "Exists"}]);
+            let spec = json!({"containers": containers, "nodeSelector": {"a": label}, "tolerations": tolerations});
+            serde_json::from_value(json!({"spec": spec})).unwrap()
+        };
+        let other = pod("300m", "b", "k");
+        let reason = |pod: Pod, others: usize| misfit(&pod, &node, &vec![&other; others]).map(|found| found.reason);
+        assert_eq!(reason(pod("400m", "b", "k"), 2), None);
+        assert_eq!(reason(pod("401m", "b", "k"), 2), Some("OutOfcpu"));
+        assert_eq!(reason(pod("0", "b", "k"), 3), Some("OutOfpods"));
+        assert_eq!(reason(pod("0", "x", "k"), 0), Some("NodeAffinity"));
+        assert_eq!(reason(pod("0", "b", "x"), 0), Some("TaintToleration"));
     }
 }

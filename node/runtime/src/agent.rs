@@ -125,7 +125,7 @@ pub(crate) async fn run(
             recorder: Some(Recorder::start(client.clone(), "kubelet", &name, stop.clone())),
             clock: Arc::new(SystemClock),
         },
-        options,
+        Options { nodes: Some(nodes.clone()), ..options },
         stop.clone(),
     );
     let mut tasks = JoinSet::new();
@@ -319,6 +319,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
     };
     Ok(Options {
         security,
+        nodes: None,
         cgroups: Some(cgroups),
         credentials,
         parallel_pulls_max: Some(flags.max_parallel_image_pulls),
@@ -374,6 +375,8 @@ fn node_config(
         data_dir: flags.data_dir.clone(),
         lease_seconds: flags.node_lease_duration_seconds,
         eviction: flags.eviction_hard,
+        provider_id: flags.provider_id.clone(),
+        external_cloud: flags.cloud_provider.is_some(),
     })
 }
 

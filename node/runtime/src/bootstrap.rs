@@ -16,6 +16,7 @@ use kube::api::{Api, ObjectMeta, PostParams};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+use x509_parser::extensions::GeneralName;
 use xebec_pki::{Identity, Issued, KeyAndRequest, read_certificates, spki_sha256};
 
 /// Pause between attempts to reach a master, or to get a certificate.
@@ -118,6 +119,24 @@ impl Identities {
         let chain = read_certificates(&certificate).ok().filter(|_| key.exists())?;
         let identity = Identity::from_der(chain.first()?).ok()?;
         (identity.common_name == common_name).then(|| identity.not_after_unix_seconds - Timestamp::now().as_second())
+    }
+
+    /// Whether the certificate is missing, is in the last part of its validity period, or lacks one of the addresses.
+    fn is_due(&self, csr: &CsrSpec, now: Timestamp) -> bool {
+        let is_fresh = || {
+            let chain = read_certificates(&self.pair(csr.stem).0).ok()?;
+            let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
+            let (start, end) =
+                (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
+            let names = certificate.subject_alternative_name().ok()?.map(|found| &found.value.general_names[..]);
+            let has = |octets: &[u8]| names.unwrap_or_default().contains(&GeneralName::IPAddress(octets));
+            let has_all = csr.addresses.iter().all(|address| match address {
+                IpAddr::V4(address) => has(&address.octets()),
+                IpAddr::V6(address) => has(&address.octets()),
+            });
+            Some(has_all && (end - now.as_second()) * 100 > (end - start) * RENEW_AT_REMAINING_PERCENT)
+        };
+        self.seconds_left(csr.stem, &csr.common_name()).is_none() || is_fresh() != Some(true)
     }
 
     /// Whether the certificate can be used.
@@ -314,15 +333,39 @@ async fn request(
 
 /// Keeps a certificate fresh until `stop`; whoever uses it reads its files again.
 pub async fn rotate(identities: Identities, client: kube::Client, csr: CsrSpec, stop: CancellationToken) {
-    let mut lifetime = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
     while !stop.is_cancelled() {
-        let left = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
-        if left * 100 <= lifetime * RENEW_AT_REMAINING_PERCENT {
-            if let Err(error) = obtain(&identities, &client, &csr, &stop).await {
-                tracing::warn!(%error, "failed to renew a certificate; retrying");
-            }
-            lifetime = identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0);
+        if identities.is_due(&csr, Timestamp::now())
+            && let Err(error) = obtain(&identities, &client, &csr, &stop).await
+        {
+            tracing::warn!(%error, "failed to renew a certificate; retrying");
         }
         pause(RENEWAL_CHECK, &stop).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_pki::{Authority, CertificateRequest, Usage};
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_renewed_by_its_own_dates_and_for_a_new_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let (identities, csr) = (Identities::new(dir.path()).unwrap(), CsrSpec::serving("n", [192, 0, 2, 1].into()));
+        let day = |days: u64| Duration::from_hours(24 * days);
+        let request = CertificateRequest {
+            common_name: csr.common_name(),
+            organization: None,
+            dns_names: Vec::new(),
+            addresses: csr.addresses.clone(),
+            usages: vec![Usage::Server],
+            validity: day(100),
+        };
+        let now = Timestamp::now();
+        assert!(identities.is_due(&csr, now));
+        Authority::create("ca").unwrap().issue(&request).unwrap().write(&identities.dir, csr.stem).unwrap();
+        assert_eq!([0, 70, 80].map(|days| identities.is_due(&csr, now + day(days))), [false, false, true]);
+        assert!(identities.is_due(&CsrSpec::serving("n", [192, 0, 2, 2].into()), now));
     }
 }

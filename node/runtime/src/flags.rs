@@ -72,6 +72,12 @@ pub struct Flags {
     /// Taints to register the Node with, `key=value:effect`, comma-separated.
     #[arg(long, value_name = "TAINTS", value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
+    /// ID of this machine at its cloud provider, for the Node's `spec.providerID`.
+    #[arg(long, value_name = "ID")]
+    pub provider_id: Option<String>,
+    /// With `external`, a new Node is tainted until a cloud controller has initialized it, and that sets its addresses.
+    #[arg(long, value_name = "NAME", value_parser = ["external"])]
+    pub cloud_provider: Option<String>,
     /// Maximum number of pods on this node.
     #[arg(long, value_name = "N", default_value_t = 110)]
     pub max_pods: u32,

@@ -38,6 +38,11 @@ const IMAGES_MAX: usize = 50;
 /// Namespace of heartbeats.
 const LEASES: &str = "kube-node-lease";
 
+/// The annotation that tells a cloud controller the value of `--node-ip`.
+const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
+/// The taint that a cloud controller removes from a Node that it has initialized.
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized=true:NoSchedule";
+
 /// What a Node is registered with.
 #[derive(Clone)]
 pub struct NodeConfig {
@@ -59,6 +64,10 @@ pub struct NodeConfig {
     pub lease_seconds: u32,
     /// When it counts as short of memory or disk.
     pub eviction: Thresholds,
+    /// Its ID at the cloud provider.
+    pub provider_id: Option<String>,
+    /// Whether a cloud controller initializes it and owns its addresses.
+    pub external_cloud: bool,
 }
 
 /// Parses `key=value:effect`.
@@ -111,13 +120,14 @@ impl NodeUpdater {
         let mut node = Node {
             metadata: ObjectMeta {
                 name: Some(self.config.name.clone()),
+                annotations: self
+                    .config
+                    .external_cloud
+                    .then(|| [(PROVIDED_IP.into(), self.config.ip.to_string())].into()),
                 labels: Some(labels.into_iter().chain(self.config.labels.iter().cloned()).collect()),
                 ..Default::default()
             },
-            spec: Some(NodeSpec {
-                taints: Some(self.config.taints.clone()).filter(|taints| !taints.is_empty()),
-                ..Default::default()
-            }),
+            spec: Some(spec(&self.config.taints, self.config.provider_id.clone(), self.config.external_cloud)),
             status: None,
         };
         loop {
@@ -161,6 +171,9 @@ impl NodeUpdater {
             let due = reported.is_none_or(|at: tokio::time::Instant| at.elapsed() >= STATUS_REPORT_PERIOD);
             if due || without_heartbeats(&status) != without_heartbeats(&written) {
                 let mut patch = json!({"status": status});
+                if self.config.external_cloud {
+                    patch["status"].as_object_mut().map(|status| status.remove("addresses"));
+                }
                 for name in self.withdrawn() {
                     patch["status"]["allocatable"][name] = Value::Null;
                 }
@@ -322,6 +335,12 @@ impl NodeUpdater {
     }
 }
 
+fn spec(taints: &[Taint], provider_id: Option<String>, external_cloud: bool) -> NodeSpec {
+    let uninitialized = parse_taint(UNINITIALIZED).ok().filter(|_| external_cloud);
+    let taints: Vec<Taint> = taints.iter().cloned().chain(uninitialized).collect();
+    NodeSpec { taints: Some(taints).filter(|taints| !taints.is_empty()), provider_id, ..Default::default() }
+}
+
 fn condition(old: &NodeStatus, type_: &str, holds: bool, reason: &str, message: String, now: &Time) -> NodeCondition {
     let status = if holds { "True" } else { "False" };
     let before = old.conditions.iter().flatten().find(|found| found.type_ == type_ && found.status == status);
@@ -383,5 +402,13 @@ mod tests {
         );
         assert_eq!(parse_taint("k:NoExecute").unwrap().value, None);
         assert!(parse_taint("k=v").is_err() && parse_taint("k:Never").is_err());
+    }
+
+    #[test]
+    fn a_node_of_an_external_cloud_registers_as_uninitialized() {
+        let taint =
+            json!({"key": "node.cloudprovider.kubernetes.io/uninitialized", "value": "true", "effect": "NoSchedule"});
+        assert_eq!(json!(spec(&[], Some("c://1".into()), true)), json!({"providerID": "c://1", "taints": [taint]}));
+        assert_eq!(spec(&[], None, false), NodeSpec::default());
     }
 }

@@ -1,13 +1,23 @@
 //! Refusing pods that cannot run here, once, before anything is made for them.
 
-use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
+use xebec_client::ObjectKey;
 use xebec_node_core::{actual::Actual, admit, pod, resize, security::Rejection};
 
-use super::Kubelet;
+use super::{Kubelet, worker::Handle};
 
 impl Kubelet {
     /// Decides about a pod that is new here. What the runtime knows already, or what has ended, was decided about before.
-    pub(super) fn admit(&self, pod: &Pod, actual: &Actual) -> Option<Rejection> {
+    pub(super) async fn admit(&self, pod: &Pod, actual: &Actual) -> Option<Rejection> {
+        let name = &self.parts.settings.node_name;
+        let cached = self.options.nodes.as_ref().and_then(|nodes| nodes.get(&ObjectKey::cluster(name)));
+        let rejection = self.admit_on(pod, actual, cached.as_deref())?;
+        // A rejection is final, and the scheduler may have seen a newer Node than the cache has.
+        let Some(client) = self.parts.client.clone().filter(|_| cached.is_some()) else { return Some(rejection) };
+        self.admit_on(pod, actual, kube::Api::<Node>::all(client).get(name).await.ok().as_ref())
+    }
+
+    fn admit_on(&self, pod: &Pod, actual: &Actual, node: Option<&Node>) -> Option<Rejection> {
         let is_new = actual.sandboxes.is_empty()
             && actual.containers.is_empty()
             && pod.metadata.deletion_timestamp.is_none()
@@ -24,6 +34,19 @@ impl Kubelet {
             });
             if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, running) {
                 return Some(Rejection { reason, message: message.to_owned() });
+            }
+            // A pod with a start time was admitted before the agent restarted.
+            let has_started = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
+            if let Some(node) = node.filter(|_| !has_started(pod)) {
+                // The scheduler no longer counts a pod whose object is gone.
+                let present: Vec<_> =
+                    self.workers.lock().values().filter(|each| !each.is_gone()).map(Handle::pod).collect();
+                let counts =
+                    |other: &&Pod| (admitted.contains(pod::uid(other)) || has_started(other)) && !pod::has_ended(other);
+                let others: Vec<&Pod> = present.iter().map(AsRef::as_ref).filter(counts).collect();
+                if let Some(rejection) = admit::misfit(pod, node, &others) {
+                    return Some(rejection);
+                }
             }
         }
         admitted.insert(pod::uid(pod).to_owned());

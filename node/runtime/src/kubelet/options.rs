@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_node_core::{
     cgroup::Driver, pod, resolv::Resolv, security::HostSecurity, status::Host, validate::path_component,
 };
@@ -20,6 +20,8 @@ use crate::{
 pub struct Options {
     /// What the host can enforce.
     pub security: HostSecurity,
+    /// A cache with this kubelet's Node, against which pods are admitted.
+    pub nodes: Option<xebec_client::Cache<Node>>,
     /// How to manage the cgroups of pods. Without it, only containers have limits.
     pub cgroups: Option<CgroupOptions>,
     /// Registry credentials for all pods.

@@ -54,6 +54,10 @@ impl Handle {
         self.updates.send_replace(update);
     }
 
+    pub(super) fn is_gone(&self) -> bool {
+        self.updates.borrow().gone
+    }
+
     pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
@@ -230,7 +234,7 @@ impl Worker {
         let host = &kubelet.detected().await?.host;
         let actual = self.kubelet.observe(&pod).await?;
         if !std::mem::replace(&mut self.admission_done, true)
-            && let Some(refusal) = self.kubelet.admit(&pod, &actual)
+            && let Some(refusal) = self.kubelet.admit(&pod, &actual).await
         {
             self.kubelet.event(&pod, None, true, refusal.reason, refusal.message.to_owned());
             let status = super::admit::refused(&pod, &refusal);

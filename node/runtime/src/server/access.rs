@@ -3,9 +3,11 @@
 use std::{collections::HashMap, time::Duration};
 
 use http::Method;
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use kube::api::{Api, PostParams};
 use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use xebec_pki::Identity;
 
@@ -13,6 +15,8 @@ use xebec_pki::Identity;
 const ALLOWED_TTL: Duration = Duration::from_secs(300);
 /// How long a denied request is cached.
 const DENIED_TTL: Duration = Duration::from_secs(5);
+/// How long an accepted bearer token is cached (upstream's `authentication.webhook.cacheTTL`).
+const TOKEN_TTL: Duration = Duration::from_secs(120);
 /// Cached decisions; at the limit the cache is emptied.
 const CACHE_ENTRIES_MAX: usize = 1_000;
 /// Attempts per review, and the pause between them: the first may have gone to a master that just failed.
@@ -60,11 +64,40 @@ pub(crate) struct Access {
     node: String,
     /// Decisions, and when they expire.
     cache: Mutex<HashMap<CacheKey, (bool, Instant)>>,
+    /// Users by the hash of their token, and when they expire.
+    tokens: Mutex<HashMap<Vec<u8>, (Identity, Instant)>>,
 }
 
 impl Access {
     pub(crate) fn new(client: kube::Client, node: String) -> Self {
-        Self { client, node, cache: Mutex::default() }
+        Self { client, node, cache: Mutex::default(), tokens: Mutex::default() }
+    }
+
+    /// The user of a request's bearer token, by TokenReview; `None` without a valid token.
+    pub(crate) async fn authenticate(&self, headers: &http::HeaderMap) -> Result<Option<Identity>, kube::Error> {
+        let value = headers.get(http::header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+        let Some((_, token)) = value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
+            return Ok(None);
+        };
+        let key = Sha256::digest(token).to_vec();
+        if let Some((user, _)) = self.tokens.lock().get(&key).filter(|(_, expiry)| Instant::now() < *expiry) {
+            return Ok(Some(user.clone()));
+        }
+        let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: None };
+        let review = TokenReview { spec, ..Default::default() };
+        let status = Api::all(self.client.clone()).create(&PostParams::default(), &review).await?.status;
+        let Some(user) = status.filter(|status| status.authenticated == Some(true)).and_then(|status| status.user)
+        else {
+            return Ok(None);
+        };
+        let (common_name, organizations) = (user.username.unwrap_or_default(), user.groups.unwrap_or_default());
+        let user = Identity { common_name, organizations, not_after_unix_seconds: i64::MAX };
+        let mut tokens = self.tokens.lock();
+        if tokens.len() >= CACHE_ENTRIES_MAX {
+            tokens.clear();
+        }
+        tokens.insert(key, (user.clone(), Instant::now() + TOKEN_TTL));
+        Ok(Some(user))
     }
 
     pub(crate) async fn check(&self, peer: &Identity, permission: Permission) -> Result<bool, kube::Error> {
@@ -144,6 +177,20 @@ mod tests {
             let organizations = vec![group.to_owned()];
             let peer = Identity { common_name: "eve".into(), organizations, not_after_unix_seconds: 0 };
             assert_eq!(access.check(&peer, permission).await.unwrap(), allowed, "{group}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_token_that_the_api_server_accepts_has_a_user() {
+        let reviewer = tower::service_fn(|request: http::Request<kube::client::Body>| async {
+            let mut review: Value = serde_json::from_slice(&request.collect().await.unwrap().to_bytes()).unwrap();
+            review["status"] = json!({"authenticated": review["spec"]["token"] == "good", "user": {"username": "u"}});
+            Ok::<_, std::io::Error>(http::Response::new(kube::client::Body::from(serde_json::to_vec(&review).unwrap())))
+        });
+        let access = Access::new(kube::Client::new(reviewer, "default"), "n".into());
+        for (value, user) in [("Bearer good", Some("u")), ("Bearer bad", None), ("Basic good", None)] {
+            let headers = http::HeaderMap::from_iter([(http::header::AUTHORIZATION, value.parse().unwrap())]);
+            assert_eq!(access.authenticate(&headers).await.unwrap().map(|found| found.common_name).as_deref(), user);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! `/containerLogs`: CRI log files as `kubectl logs` wants them.
 
 use std::{
-    collections::VecDeque,
     io::{self, SeekFrom},
     path::PathBuf,
     sync::Arc,
@@ -16,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::{
     fs::File,
-    io::{AsyncBufReadExt, AsyncSeekExt, BufReader},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader},
     sync::mpsc,
 };
 use xebec_node_core::{
@@ -33,6 +32,9 @@ const PIECES_MAX: usize = 32;
 const FOLLOW_POLL: Duration = Duration::from_millis(100);
 /// Quiet looks between two questions whether the container still runs.
 const QUIET_LOOKS: u32 = 10;
+
+/// Bytes read at a time while searching a log backwards.
+const BLOCK_BYTES: u64 = 64 << 10;
 
 /// What is wanted of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -171,30 +173,21 @@ impl Reader {
     async fn run(mut self, paths: LogPaths) -> io::Result<()> {
         let files = paths.all();
         let current = paths.current();
-        let mut tail: VecDeque<Vec<u8>> = VecDeque::new();
-        let mut position = 0;
-        for path in &files {
-            let mut lines = match open(path, 0).await? {
-                Some(lines) => lines,
-                None => continue,
-            };
-            position = 0;
+        let (first, mut position) = match self.wanted.tail {
+            Some(lines) => tail_start(&files, lines).await?,
+            None => (0, 0),
+        };
+        for (index, path) in files.iter().enumerate().skip(first) {
+            if index > first {
+                position = 0;
+            }
+            let Some(mut lines) = open(path, position).await? else { continue };
             while let Some(line) = next_line(&mut lines).await? {
                 position += line.len() as u64;
-                let Some(shown) = self.wanted.shown(&line) else { continue };
-                match self.wanted.tail {
-                    None => self.send(shown).await?,
-                    Some(lines) => {
-                        tail.push_back(shown);
-                        if tail.len() > lines {
-                            tail.pop_front();
-                        }
-                    }
+                if let Some(shown) = self.wanted.shown(&line) {
+                    self.send(shown).await?;
                 }
             }
-        }
-        for line in tail {
-            self.send(line).await?;
         }
         if self.wanted.follow { self.follow(current, position).await } else { Ok(()) }
     }
@@ -245,6 +238,30 @@ impl Reader {
     }
 }
 
+/// The file and the offset at which the last `lines` records begin. Only those records are read.
+async fn tail_start(files: &[PathBuf], lines: usize) -> io::Result<(usize, u64)> {
+    let (mut newlines, mut start) = (0, (0, 0));
+    for (index, path) in files.iter().enumerate().rev() {
+        let Some(mut file) = open(path, 0).await? else { continue };
+        let mut end = file.get_ref().metadata().await?.len();
+        while end > 0 {
+            let begin = end.saturating_sub(BLOCK_BYTES);
+            let mut block = Vec::new();
+            file.seek(SeekFrom::Start(begin)).await?;
+            (&mut file).take(end - begin).read_to_end(&mut block).await?;
+            for (at, _) in block.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
+                if newlines == lines {
+                    return Ok((index, begin + at as u64 + 1));
+                }
+                newlines += 1;
+            }
+            end = begin;
+        }
+        start = (index, 0);
+    }
+    Ok(start)
+}
+
 async fn open(path: &PathBuf, position: u64) -> io::Result<Option<BufReader<File>>> {
     let mut file = match File::open(path).await {
         Ok(file) => file,
@@ -277,5 +294,16 @@ mod tests {
         assert_eq!(shown("sinceSeconds=15").as_deref(), Some("a b\n"));
         assert_eq!(Wanted::default().shown(b"t stdout P half\n").unwrap(), b"half");
         assert!(Wanted::parse("tailLines=x", now).is_err());
+    }
+
+    #[tokio::test]
+    async fn the_tail_is_found_from_the_end_across_rotated_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["old", "new"].map(|name| dir.path().join(name));
+        std::fs::write(&files[0], "a\nb\n").unwrap();
+        std::fs::write(&files[1], "c\nd\nunfinished").unwrap();
+        for (lines, start) in [(0, (1, 4)), (1, (1, 2)), (2, (0, 4)), (3, (0, 2)), (9, (0, 0))] {
+            assert_eq!(tail_start(&files, lines).await.unwrap(), start, "{lines}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The kubelet's HTTPS server: logs, streams into containers, tunnels to pods, health and metrics.
 //!
-//! Every client presents a certificate of the cluster CA. `system:masters` may do everything; for any other client a
+//! A client presents a certificate of the cluster CA, or a bearer token. `system:masters` may do everything; for any other client a
 //! SubjectAccessReview decides (`pkg/kubelet/server/auth.go`).
 
 mod access;
@@ -83,7 +83,7 @@ pub(crate) async fn run(
         cert,
         key,
         client_ca: Some(identity.identities.ca()),
-        require_client_cert: true,
+        require_client_cert: false,
         alpn: vec![b"http/1.1".to_vec()],
     };
     let config = match server_config(&tls) {
@@ -144,17 +144,26 @@ async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAccepto
         Err(_) => return,
     };
     let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let Some(Ok(peer)) = peer.map(|der| xebec_pki::Identity::from_der(der)) else { return };
+    let Ok(peer) = peer.map(|der| xebec_pki::Identity::from_der(der)).transpose() else { return };
     let service = service_fn(move |request| {
         let (context, peer) = (context.clone(), peer.clone());
-        async move { Ok::<_, std::convert::Infallible>(answer(request, &context, &peer).await) }
+        async move { Ok::<_, std::convert::Infallible>(answer(request, &context, peer).await) }
     });
     if let Err(error) = http_builder().serve_connection(TokioIo::new(stream), service).with_upgrades().await {
         tracing::debug!(%error, "kubelet connection failed");
     }
 }
 
-async fn answer(request: Request<Incoming>, context: &Context, peer: &xebec_pki::Identity) -> Response<Body> {
+async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebec_pki::Identity>) -> Response<Body> {
+    let peer = if peer.is_some() { Ok(peer) } else { context.access.authenticate(request.headers()).await };
+    let peer = &match peer {
+        Ok(Some(peer)) => peer,
+        Ok(None) => return plain(StatusCode::UNAUTHORIZED, "Unauthorized"),
+        Err(error) => {
+            tracing::warn!(%error, "failed to review a bearer token");
+            return plain(StatusCode::UNAUTHORIZED, "Unauthorized");
+        }
+    };
     let path = request.uri().path().to_owned();
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let Some(permission) = access::Permission::of(request.method(), &parts) else {
@@ -173,6 +182,7 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: &xebec_pki:
         (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
         (&Method::GET, ["metrics"]) => metrics::metrics(&context.kubelet).await,
+        (&Method::GET, ["metrics", "resource"]) => metrics::resource(&context.kubelet).await,
         (&Method::GET, ["stats", "summary"]) => context.stats.summary(&context.kubelet).await,
         (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
