@@ -14,6 +14,8 @@ mod rocksdb;
 mod sim;
 mod tests;
 mod tidy;
+mod vm;
+mod wait;
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
@@ -52,12 +54,13 @@ enum Command {
     },
     /// Run Kubernetes' conformance specs against a reference cluster of their own
     Conformance(conformance::Flags),
+    /// Run the example operator in a reference cluster of its own, and kill the masters under it
+    Operator,
     /// Serve the stand-in images; `conformance` starts this on each node
     #[command(hide = true)]
-    ConformanceRegistry {
-        /// The directory of images
-        images: std::path::PathBuf,
-    },
+    ConformanceRegistry(conformance::registry::Flags),
+    /// Join a node in a Debian virtual machine to a reference cluster of its own, and check it
+    Vm(vm::Flags),
     /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
     #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose")]
     Sim(Forwarded),
@@ -136,7 +139,9 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
         Command::Conformance(flags) => conformance::run(&flags),
-        Command::ConformanceRegistry { images } => conformance::registry::serve(&images),
+        Command::Operator => conformance::operator::run(),
+        Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),
+        Command::Vm(flags) => vm::run(&flags),
         Command::Sim(Forwarded { words }) => sim::run(&words),
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy => tidy::run(),

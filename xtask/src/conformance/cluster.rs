@@ -23,8 +23,8 @@ pub struct IsolatedCluster {
     xebec: PathBuf,
 }
 
-/// A registry process, killed when this is dropped.
-pub struct Registry(Child);
+/// A process that is killed when this is dropped.
+pub struct Background(pub Child);
 
 impl IsolatedCluster {
     pub fn new(xebec: PathBuf) -> Self {
@@ -43,6 +43,22 @@ impl IsolatedCluster {
     /// A command that runs where the cluster's API is reachable.
     pub fn command(program: &Path) -> Command {
         in_namespace(NAMESPACE, program)
+    }
+
+    /// Runs kubectl against the cluster, and returns its output.
+    pub fn kubectl(kubectl: &Path, args: &[&str], input: &str) -> Result<String> {
+        Self::output(kubectl, &[&["--kubeconfig", KUBECONFIG], args].concat(), input)
+    }
+
+    /// Runs `xebec cluster host`, and returns its output.
+    pub fn host(&self, args: &[&str]) -> Result<String> {
+        Self::output(&self.xebec, &[&["cluster", "host"], args].concat(), "")
+    }
+
+    /// Runs a program where the cluster is reachable, and returns its output.
+    pub fn output(program: &Path, args: &[&str], input: &str) -> Result<String> {
+        let namespace = format!("--net={}", namespace_path(NAMESPACE).display());
+        shell::run_with_input("nsenter", &[&[namespace.as_str(), &program.to_string_lossy()], args].concat(), input)
     }
 
     pub fn up(&self) -> Result<()> {
@@ -65,18 +81,22 @@ impl IsolatedCluster {
     }
 
     /// Starts a registry on each node's loopback address, from which containerd pulls without TLS.
-    pub fn start_registries(&self, images: &Path, logs: &Path) -> Result<Vec<Registry>> {
-        let xtask = env::current_exe().context("failed to find this program")?;
-        let start = |namespace: &&str| {
-            let log_path = logs.join(format!("registry-{namespace}.log"));
-            let mut command = in_namespace(namespace, &xtask);
-            command.arg("conformance-registry").arg(images).stdout(Stdio::piped()).stderr(File::create(&log_path)?);
-            let mut registry = Registry(command.spawn().context("failed to start a registry")?);
-            let output = registry.0.stdout.take().context("the registry's output is not piped")?;
-            ensure!(registry::wait_until_ready(output)?, "a registry failed to start; see {}", log_path.display());
-            Ok(registry)
-        };
-        NODE_NAMESPACES.iter().map(start).collect()
+    pub fn start_registries(&self, images: &Path, logs: &Path) -> Result<Vec<Background>> {
+        NODE_NAMESPACES.iter().map(|namespace| start_registry(namespace, images, logs, &[])).collect()
+    }
+
+    /// Starts a registry beside the cluster's bridge that asks for a password; `auth` is `user:password` in base64.
+    pub fn start_private_registry(&self, images: &Path, logs: &Path, address: &str, auth: &str) -> Result<Background> {
+        start_registry(NAMESPACE, images, logs, &["--address", address, "--auth", auth])
+    }
+
+    /// A bootstrap token, and the hash of the CA.
+    pub fn join_credentials(&self) -> Result<(String, String)> {
+        let token = Self::output(&self.xebec, &["token", "create", "--kubeconfig", KUBECONFIG], "")?;
+        let hash = format!(
+            "openssl x509 -in {CLUSTER_DIR}/pki/ca.crt -pubkey -noout | openssl pkey -pubin -outform der | sha256sum | cut -c-64"
+        );
+        Ok((token.trim().to_owned(), format!("sha256:{}", shell::run("sh", &["-c", &hash])?.trim())))
     }
 
     fn cluster(&self, verb: &str) -> Result<()> {
@@ -86,10 +106,21 @@ impl IsolatedCluster {
     }
 }
 
-impl Drop for Registry {
+fn start_registry(namespace: &str, images: &Path, logs: &Path, flags: &[&str]) -> Result<Background> {
+    let xtask = env::current_exe().context("failed to find this program")?;
+    let log_path = logs.join(format!("registry-{namespace}.log"));
+    let mut command = in_namespace(namespace, &xtask);
+    command.arg("conformance-registry").arg(images).args(flags).stdout(Stdio::piped()).stderr(File::create(&log_path)?);
+    let mut registry = Background(command.spawn().context("failed to start a registry")?);
+    let output = registry.0.stdout.take().context("the registry's output is not piped")?;
+    ensure!(registry::wait_until_ready(output)?, "a registry failed to start; see {}", log_path.display());
+    Ok(registry)
+}
+
+impl Drop for Background {
     fn drop(&mut self) {
         if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
-            eprintln!("failed to stop a registry: {error}");
+            eprintln!("failed to stop a process: {error}");
         }
     }
 }

@@ -75,7 +75,7 @@ fn write_all(store: &Store, programs: &Path) -> Result<()> {
     store.image("jessie-dnsutils:1.7", &[&base, &tools], json!({"Cmd": ["bash"]}))?;
     write_agnhost_images(store, programs, [&base, &tools])?;
 
-    let pause = store.layer(|tree| tree.compile(PAUSE_C, "/pause", 0o755))?;
+    let pause = store.layer(pause)?;
     store.image("pause:3.10.1", &[&pause], json!({"Entrypoint": ["/pause"], "User": "65535:65535"}))?;
     let setuid = store.layer(|tree| tree.compile(EUID_C, "/usr/local/bin/nnp", 0o4755))?;
     store.image("nonewprivs:1.3", &[&base, &setuid], json!({"Cmd": ["/usr/local/bin/nnp"]}))?;
@@ -115,7 +115,13 @@ fn write_agnhost_images(store: &Store, programs: &Path, [base, tools]: [&Layer; 
     Ok(())
 }
 
-fn base(tree: &Tree) -> Result<()> {
+/// The layer of a sandbox image.
+pub fn pause(tree: &Tree) -> Result<()> {
+    tree.compile(PAUSE_C, "/pause", 0o755)
+}
+
+/// The layer of busybox.
+pub fn base(tree: &Tree) -> Result<()> {
     tree.program(Path::new(BUSYBOX), "/bin/busybox")?;
     for applet in shell::run(BUSYBOX, &["--list"])?.lines().filter(|applet| !["busybox", "sh"].contains(applet)) {
         tree.link(&format!("/bin/{applet}"), "busybox")?;

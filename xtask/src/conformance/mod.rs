@@ -1,9 +1,10 @@
 //! `cargo xtask conformance`: Kubernetes' conformance specs against the reference cluster. See `docs/testing/conformance.md`.
 
-mod cluster;
-mod images;
-mod oci;
-mod programs;
+pub mod cluster;
+pub mod images;
+pub mod oci;
+pub mod operator;
+pub mod programs;
 pub mod registry;
 mod tally;
 

@@ -25,12 +25,14 @@ pub fn ensure_suite(dir: &Path) -> Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
     if !dir.join("suite.test").exists() {
         eprintln!("building the conformance specs; this is done once, and takes long");
-        succeed(go()?.args(["test", "-c", "-vet=off"]).args(STRIPPED).arg("-o").arg(dir.join("suite.test")).arg("."))?;
+        succeed(
+            go(MODULE)?.args(["test", "-c", "-vet=off"]).args(STRIPPED).arg("-o").arg(dir.join("suite.test")).arg("."),
+        )?;
     }
     if !TOOLS.iter().all(|tool| dir.join(tool).exists()) {
         eprintln!("building {}", TOOLS.join(", "));
         // With the trailing slash, `-o` names a directory.
-        succeed(go()?.arg("build").args(STRIPPED).arg("-o").arg(dir.join("")).arg("tool"))?;
+        succeed(go(MODULE)?.arg("build").args(STRIPPED).arg("-o").arg(dir.join("")).arg("tool"))?;
     }
     Ok(())
 }
@@ -41,10 +43,20 @@ pub fn kubectl() -> Result<PathBuf> {
         .context("no kubectl for the specs; name one with --kubectl")
 }
 
-fn go() -> Result<Command> {
+/// Builds the main package of a Go module of the checkout.
+pub fn go_build(module: &str, binary: &Path) -> Result<()> {
+    succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))
+}
+
+/// Type-checks and lints a Go module of the checkout.
+pub fn go_vet(module: &str) -> Result<()> {
+    succeed(go(module)?.args(["vet", STRIPPED[1], "./..."]))
+}
+
+fn go(module: &str) -> Result<Command> {
     let go = shell::find_program("go").map_or_else(|| from_conda_forge("go", "go", "go"), Ok);
-    let mut command = Command::new(go.context("building the specs needs Go 1.25 or later")?);
-    command.current_dir(build::root().join(MODULE)).env("CGO_ENABLED", "0");
+    let mut command = Command::new(go.context("Go 1.25 or later is needed")?);
+    command.current_dir(build::root().join(module)).env("CGO_ENABLED", "0");
     Ok(command)
 }
 

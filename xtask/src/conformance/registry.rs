@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{self, BufRead as _, BufReader, Read, Write as _},
     net::{Ipv4Addr, TcpListener, TcpStream},
-    path::Path,
+    path::PathBuf,
     thread,
     time::Duration,
 };
@@ -23,14 +23,27 @@ const REQUEST_HEAD_BYTES_MAX: u64 = 16 * 1024;
 /// Time after which a silent client loses its worker.
 const IO_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Serves `images` until the process is killed.
-pub fn serve(images: &Path) -> Result<()> {
+/// Flags of the hidden command that runs a registry.
+#[derive(clap::Args)]
+pub struct Flags {
+    /// The directory of images
+    images: PathBuf,
+    /// The address to listen on
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST)]
+    address: Ipv4Addr,
+    /// `user:password` in base64, required for the repository `private`
+    #[arg(long)]
+    auth: Option<String>,
+}
+
+/// Serves the images until the process is killed.
+pub fn serve(flags: &Flags) -> Result<()> {
     let listener =
-        TcpListener::bind((Ipv4Addr::LOCALHOST, PORT)).with_context(|| format!("failed to listen on port {PORT}"))?;
+        TcpListener::bind((flags.address, PORT)).with_context(|| format!("failed to listen on port {PORT}"))?;
     println!("{READY}");
     let work = || {
         for stream in listener.incoming() {
-            if let Err(error) = stream.map_err(Into::into).and_then(|stream| respond(&stream, images)) {
+            if let Err(error) = stream.map_err(Into::into).and_then(|stream| respond(&stream, flags)) {
                 eprintln!("failed to serve a request: {error:#}");
             }
         }
@@ -45,7 +58,7 @@ pub fn wait_until_ready(output: impl Read) -> Result<bool> {
 }
 
 /// Serves one request, and closes the connection.
-fn respond(mut stream: &TcpStream, images: &Path) -> Result<()> {
+fn respond(mut stream: &TcpStream, Flags { images, auth, .. }: &Flags) -> Result<()> {
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let mut reader = BufReader::new(stream.take(REQUEST_HEAD_BYTES_MAX));
@@ -62,6 +75,11 @@ fn respond(mut stream: &TcpStream, images: &Path) -> Result<()> {
     }
     if target == "/v2/" {
         return empty_response(stream, "200 OK");
+    }
+    if let Some(auth) = auth.as_ref().filter(|_| target.starts_with("/v2/private/"))
+        && !head.contains(&format!("Authorization: Basic {auth}"))
+    {
+        return empty_response(stream, "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"registry\"");
     }
     let Some(name) = file_name(target).filter(|name| images.join(name).is_file()) else {
         eprintln!("not found: {target}");

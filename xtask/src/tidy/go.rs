@@ -1,10 +1,13 @@
-//! Go sources must parse, and be formatted and simplified as `gofmt -s` does.
+//! Go sources must parse, and be formatted and simplified as `gofmt -s` does; the example operator must pass `go vet`.
 
 use anyhow::Result;
 use xebec_machine::{shell, skip};
 
 use super::sources::files_with_extension;
-use crate::build;
+use crate::{
+    build,
+    conformance::{operator, programs},
+};
 
 pub fn check() -> Result<Vec<String>> {
     if shell::find_program("gofmt").is_none() {
@@ -20,5 +23,7 @@ pub fn check() -> Result<Vec<String>> {
             violations.push(format!("{0} is not formatted: gofmt -s -w {0}", path.display()));
         }
     }
+    // Not the conformance suite: its one file only imports Kubernetes' specs, which take a quarter of an hour to compile.
+    violations.extend(programs::go_vet(operator::MODULE).err().map(|error| format!("{error:#}")));
     Ok(violations)
 }

@@ -1,0 +1,92 @@
+//! The machine's disk: a minimal Debian, configured as its documentation recommends for a Kubernetes node.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use xebec_machine::shell;
+
+use super::{GUEST_ADDRESS, HOST_ADDRESS, REGISTRY, guest::SHELL_PORT};
+
+const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,udev,dbus,procps,\
+    containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack";
+const DISK_SIZE: &str = "6G";
+
+/// Returns the root file system of `suite`, which is installed once.
+pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
+    let (root, staged) = (dir.join("root"), dir.join("root.new"));
+    if root.exists() {
+        return Ok(root);
+    }
+    if staged.exists() {
+        fs::remove_dir_all(&staged)?;
+    }
+    fs::create_dir_all(dir)?;
+    eprintln!("installing Debian {suite}; this is done once, and takes some minutes");
+    let log = dir.join("debootstrap.log");
+    // In a mount namespace, so that an interruption leaves no /proc mounted. Every Debian release uses sid's script, and an older
+    // debootstrap does not know newer names.
+    let mut debootstrap = Command::new("unshare");
+    debootstrap.args(["--mount", "debootstrap", "--variant=minbase", &format!("--include={PACKAGES}"), suite]);
+    debootstrap.arg(&staged).args(["", "sid"]).stdout(fs::File::create(&log)?);
+    ensure!(debootstrap.status()?.success(), "debootstrap failed; see {}", log.display());
+    fs::rename(&staged, &root)?;
+    Ok(root)
+}
+
+/// Writes the configuration and `xebec` into `root`, and returns a disk image of it.
+pub fn write_image(dir: &Path, root: &Path, xebec: &Path) -> Result<PathBuf> {
+    for (path, content) in configuration() {
+        let path = root.join(path);
+        fs::create_dir_all(path.parent().context("a file has no directory")?)?;
+        fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
+    }
+    fs::copy(xebec, root.join("usr/local/bin/xebec"))?;
+    let (root, image) = (root.to_string_lossy(), dir.join("disk.img"));
+    shell::run("ln", &["-sf", "/run/systemd/resolve/stub-resolv.conf", &format!("{root}/etc/resolv.conf")])?;
+    shell::run("chroot", &[&root, "systemctl", "enable", "systemd-networkd", "systemd-resolved", "shell.socket"])?;
+    shell::run("mke2fs", &["-q", "-F", "-t", "ext4", "-d", &root, &image.to_string_lossy(), DISK_SIZE])?;
+    Ok(image)
+}
+
+fn configuration() -> [(String, String); 7] {
+    let file = |path: &str, content: String| (path.to_owned(), content);
+    [
+        file("etc/hostname", "vm\n".into()),
+        file("etc/fstab", "/dev/vda / ext4 defaults 0 0\n".into()),
+        file(
+            "etc/systemd/network/host.network",
+            format!(
+                "[Match]\nName=en* eth*\n[Network]\nAddress={GUEST_ADDRESS}/24\nGateway={HOST_ADDRESS}\nDNS={HOST_ADDRESS}\n"
+            ),
+        ),
+        // A root shell for the checks. The machine's network is the cluster's namespace, which nothing else can reach.
+        file(
+            "etc/systemd/system/shell.socket",
+            format!("[Socket]\nListenStream={SHELL_PORT}\nAccept=yes\n[Install]\nWantedBy=multi-user.target\n"),
+        ),
+        file("etc/systemd/system/shell@.service", "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n".into()),
+        file("etc/containerd/config.toml", containerd()),
+        file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("server = \"http://{REGISTRY}\"\n")),
+    ]
+}
+
+fn containerd() -> String {
+    format!(
+        r#"version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+  sandbox_image = "{REGISTRY}/pause:1"
+  [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+    runtime_type = "io.containerd.runc.v2"
+    [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+      SystemdCgroup = true
+  [plugins."io.containerd.grpc.v1.cri".cni]
+    bin_dir = "/usr/lib/cni"
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "/etc/containerd/certs.d"
+"#
+    )
+}

@@ -1,0 +1,77 @@
+//! The running machine: QEMU on the cluster's bridge, its name server, and a shell in it.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail};
+
+use super::{GUEST_ADDRESS, HOST_ADDRESS};
+use crate::{
+    conformance::cluster::{Background, IsolatedCluster},
+    wait,
+};
+
+pub const SHELL_PORT: &str = "2222";
+/// Emulation on a busy machine is slow.
+const BOOT_MAX: Duration = Duration::from_secs(600);
+const TAP: &str = "xebec-vm";
+/// The last line of a script's output if it succeeded.
+const SUCCESS: &str = "script succeeded";
+
+/// The machine; it is powered off when this is dropped.
+pub struct Guest {
+    _processes: [Background; 2],
+}
+
+impl Guest {
+    /// Boots the disk `image` with the kernel in `root`, and returns when its shell responds. Logs go to `dir`.
+    pub fn boot(dir: &Path, root: &Path, image: &Path, accel: &str) -> Result<Self> {
+        let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
+        IsolatedCluster::output(Path::new("ip"), &["-batch", "-"], &links)?;
+        let mut dns = IsolatedCluster::command(Path::new("dnsmasq"));
+        dns.args(["--no-daemon", "--no-resolv", "--no-hosts", "--conf-file=/dev/null", "--bind-interfaces"]);
+        dns.args([format!("--listen-address={HOST_ADDRESS}"), format!("--address=/example.test/{HOST_ADDRESS}")]);
+        dns.arg("--local=/example.test/");
+        let dns = Background(dns.stderr(File::create(dir.join("dnsmasq.log"))?).spawn()?);
+
+        let console = dir.join("console.log");
+        let mut qemu = IsolatedCluster::command(Path::new("qemu-system-x86_64"));
+        qemu.args(["-accel", accel, "-cpu", "max", "-m", "2048", "-nodefaults", "-display", "none"]);
+        qemu.arg("-kernel").arg(boot_file(root, "vmlinuz-")?).arg("-initrd").arg(boot_file(root, "initrd.img-")?);
+        qemu.args(["-append", "root=/dev/vda rw console=ttyS0 mitigations=off", "-device", "virtio-rng-pci"]);
+        qemu.args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", image.display())]);
+        qemu.args(["-nic", &format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci")]);
+        qemu.args(["-serial", &format!("file:{}", console.display())]);
+        let guest = Self { _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
+        let booted = format!("the machine has booted (see {})", console.display());
+        wait::until(&booted, BOOT_MAX, || guest.run("systemctl is-active containerd systemd-resolved"))?;
+        Ok(guest)
+    }
+
+    /// Runs a shell script as root, and returns its output and errors.
+    pub fn run(&self, script: &str) -> Result<String> {
+        let input = format!("set -e\n{script}\necho {SUCCESS}\n");
+        let output = IsolatedCluster::output(Path::new("nc.openbsd"), &["-N", GUEST_ADDRESS, SHELL_PORT], &input)?;
+        match output.trim_end().strip_suffix(SUCCESS) {
+            Some(output) => Ok(output.trim().to_owned()),
+            None => bail!("a script failed in the machine: {output}"),
+        }
+    }
+
+    /// Copies the machine's journal to `path`, for a failed run.
+    pub fn save_journal(&self, path: &Path) {
+        match self.run("journalctl --no-pager").and_then(|journal| Ok(fs::write(path, journal)?)) {
+            Ok(()) => eprintln!("the machine's journal is in {}", path.display()),
+            Err(error) => eprintln!("failed to save the machine's journal: {error:#}"),
+        }
+    }
+}
+
+fn boot_file(root: &Path, prefix: &str) -> Result<PathBuf> {
+    let mut files = fs::read_dir(root.join("boot"))?.flatten();
+    let found = files.find(|file| file.file_name().to_string_lossy().starts_with(prefix));
+    Ok(found.with_context(|| format!("the machine has no /boot/{prefix}*"))?.path())
+}
