@@ -6,10 +6,8 @@ use std::sync::Arc;
 
 use crate::filter::Reason;
 use crate::pod::{PodInfo, Term};
+use crate::profile::Profile;
 use crate::snapshot::{NodeInfo, PlacedTerms, Placement, Snapshot};
-
-/// Weight of another pod's required affinity towards this one (`hardPodAffinityWeight`).
-const HARD_AFFINITY_WEIGHT: i64 = 1;
 
 type Domain = (String, String);
 
@@ -71,7 +69,12 @@ impl Required {
 }
 
 /// How well each node suits the preferred terms of the pod and of those already placed; `None` if there are none.
-pub(crate) fn preferences(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Option<Vec<i64>> {
+pub(crate) fn preferences(
+    profile: &Profile,
+    snapshot: &Snapshot,
+    pod: &PodInfo,
+    nodes: &[&Arc<NodeInfo>],
+) -> Option<Vec<i64>> {
     let mut weights: HashMap<Domain, i64> = HashMap::new();
     let mut keys: HashSet<String> = HashSet::new();
     let mut add = |key: &str, placement: &Placement, weight: i64| {
@@ -94,7 +97,7 @@ pub(crate) fn preferences(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<Node
         }
     };
     towards_this(&snapshot.preferred, 1);
-    towards_this(&snapshot.required, HARD_AFFINITY_WEIGHT);
+    towards_this(&snapshot.required, profile.hard_affinity_weight);
     if weights.is_empty() {
         return None;
     }

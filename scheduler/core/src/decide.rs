@@ -8,10 +8,14 @@ use std::sync::Arc;
 use crate::affinity::Required;
 use crate::filter::{Reason, refusals};
 use crate::pod::PodInfo;
+use crate::profile::{NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
 use crate::score::scores;
 use crate::snapshot::{NodeInfo, Snapshot};
 use crate::spread::HardSpread;
 use crate::volumes::PodVolumes;
+
+/// The step from one filtered node to the next. A prime above any node count, so that every node is visited once.
+const NODE_STRIDE: u64 = 2_654_435_761;
 
 /// Where a pod goes, or why nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,64 +79,121 @@ impl fmt::Display for Unfit {
     }
 }
 
-/// Decides where `pod` goes. The same snapshot and pod always give the same answer.
+/// [`Profile::schedule`] with the default profile.
 pub fn schedule(snapshot: &Snapshot, pod: &Pod) -> Decision {
-    decide(snapshot, &PodInfo::new(pod))
+    Profile::default().schedule(snapshot, pod)
 }
 
-pub(crate) fn decide(snapshot: &Snapshot, pod: &PodInfo) -> Decision {
-    let filters = Filters::new(snapshot, pod);
-    let mut fitting = Vec::new();
-    let mut unfit = Unfit::default();
-    for node in snapshot.nodes() {
-        unfit.nodes += 1;
-        let refusals = filters.refusals(pod, node);
-        if refusals.is_empty() {
+impl Profile {
+    /// Decides where `pod` goes. The same snapshot and pod always give the same decision.
+    pub fn schedule(&self, snapshot: &Snapshot, pod: &Pod) -> Decision {
+        let pod = &PodInfo::new(pod);
+        let filters = Filters::new(self, snapshot, pod);
+        let first_choice = snapshot.nominated_node(&pod.uid).or_else(|| self.pinned_node(pod));
+        if let Some(node) = first_choice.and_then(|name| snapshot.node(name))
+            && filters.refusals(node).is_empty()
+        {
+            return Decision::Bind { node: node.name.to_string() };
+        }
+        let nodes: Vec<&Arc<NodeInfo>> = snapshot.nodes().collect();
+        let (mut fitting, enough) = (Vec::new(), self.feasible_nodes_max(nodes.len()));
+        let mut unfit = Unfit { nodes: nodes.len(), ..Unfit::default() };
+        // Nodes are ordered by name, which often groups them by zone: a stride samples all zones.
+        let start = tie_break(&pod.uid, "") >> 1;
+        for step in 0..nodes.len() as u64 {
+            let node = nodes[((start + step * NODE_STRIDE) % nodes.len() as u64) as usize];
+            let refusals = filters.refusals(node);
+            if !refusals.is_empty() {
+                unfit.refused.insert(node.name.to_string(), refusals);
+                continue;
+            }
             fitting.push(node);
-        } else {
-            unfit.refused.insert(node.name.to_string(), refusals);
+            if fitting.len() == enough {
+                break;
+            }
+        }
+        match self.best(snapshot, pod, &fitting) {
+            Some(node) => Decision::Bind { node: node.name.to_string() },
+            None => Decision::Unfit(unfit),
         }
     }
-    match best(snapshot, pod, &fitting) {
-        Some(node) => Decision::Bind { node: node.name.to_string() },
-        None => Decision::Unfit(unfit),
+
+    /// The only node that the pod's required affinity allows, if it names one, as a daemon pod's does.
+    fn pinned_node<'a>(&self, pod: &'a PodInfo) -> Option<&'a str> {
+        let affinity =
+            pod.spec.affinity.as_ref()?.node_affinity.as_ref().filter(|_| self.filters.contains(NODE_AFFINITY))?;
+        let [term] = &affinity.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms[..]
+        else {
+            return None;
+        };
+        let field =
+            term.match_fields.iter().flatten().find(|field| field.key == "metadata.name" && field.operator == "In")?;
+        let [name] = field.values.as_deref()? else { return None };
+        Some(name)
+    }
+
+    fn best<'a>(&self, snapshot: &Snapshot, pod: &PodInfo, fitting: &[&'a Arc<NodeInfo>]) -> Option<&'a Arc<NodeInfo>> {
+        if fitting.len() < 2 {
+            return fitting.first().copied();
+        }
+        let ranked = fitting.iter().zip(scores(self, snapshot, pod, fitting));
+        ranked.max_by_key(|(node, score)| (*score, tie_break(&pod.uid, &node.name))).map(|(node, _)| *node)
     }
 }
 
-/// All filters, with what they share between nodes worked out once.
-pub(crate) struct Filters {
-    claimed: PodVolumes,
-    spread: HardSpread,
-    affinity: Required,
+/// The filters of one pod, with what they share between nodes computed once.
+pub(crate) struct Filters<'a> {
+    plain: Pass<'a>,
+    /// The same with the nominated pods placed. A node has to pass both: a nominated pod takes room, but cannot be
+    /// relied on to satisfy an affinity.
+    reserved: Option<(Snapshot, Pass<'a>)>,
 }
 
-impl Filters {
-    pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
+impl<'a> Filters<'a> {
+    pub(crate) fn new(profile: &'a Profile, snapshot: &Snapshot, pod: &'a PodInfo) -> Self {
+        let reserved = snapshot.with_nominated(pod).map(|snapshot| {
+            let pass = Pass::new(profile, &snapshot, pod);
+            (snapshot, pass)
+        });
+        Self { plain: Pass::new(profile, snapshot, pod), reserved }
+    }
+
+    /// The reasons of the first filter that rejects the node, in upstream's order.
+    pub(crate) fn refusals(&self, node: &NodeInfo) -> Vec<Reason> {
+        let reserved =
+            self.reserved.as_ref().and_then(|(snapshot, pass)| Some(pass.refusals(snapshot.node(&node.name)?)));
+        reserved.filter(|refusals| !refusals.is_empty()).unwrap_or_else(|| self.plain.refusals(node))
+    }
+}
+
+/// The filters against one snapshot.
+struct Pass<'a> {
+    profile: &'a Profile,
+    pod: &'a PodInfo,
+    volumes: PodVolumes,
+    spread: Option<HardSpread>,
+    affinity: Option<Required>,
+}
+
+impl<'a> Pass<'a> {
+    fn new(profile: &'a Profile, snapshot: &Snapshot, pod: &'a PodInfo) -> Self {
         Self {
-            claimed: PodVolumes::new(snapshot, pod),
-            spread: HardSpread::new(snapshot, pod),
-            affinity: Required::new(snapshot, pod),
+            profile,
+            pod,
+            volumes: PodVolumes::new(snapshot, pod),
+            spread: profile.filters.contains(TOPOLOGY_SPREAD).then(|| HardSpread::new(profile, snapshot, pod)),
+            affinity: profile.filters.contains(POD_AFFINITY).then(|| Required::new(snapshot, pod)),
         }
     }
 
-    /// The reasons of the first filter that refuses, in upstream's order.
-    pub(crate) fn refusals(&self, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
-        let refusals = refusals(pod, node);
+    fn refusals(&self, node: &NodeInfo) -> Vec<Reason> {
+        let refusals = refusals(self.profile, self.pod, node);
         if !refusals.is_empty() {
             return refusals;
         }
-        let volumes = self.claimed.refusal(pod, node);
-        volumes.or_else(|| self.spread.refusal(node)).or_else(|| self.affinity.refusal(node)).into_iter().collect()
+        let refusal = self.volumes.refusal(self.pod, node).or_else(|| self.spread.as_ref()?.refusal(node));
+        refusal.or_else(|| self.affinity.as_ref()?.refusal(node)).into_iter().collect()
     }
-}
-
-fn best<'a>(snapshot: &Snapshot, pod: &PodInfo, fitting: &[&'a Arc<NodeInfo>]) -> Option<&'a Arc<NodeInfo>> {
-    if let [only] = fitting {
-        return Some(only);
-    }
-    let scores = scores(snapshot, pod, fitting);
-    let ranked = fitting.iter().zip(scores);
-    ranked.max_by_key(|(node, score)| (*score, tie_break(&pod.uid, &node.name))).map(|(node, _)| *node)
 }
 
 /// Spreads ties over the nodes by a rule instead of chance: FNV-1a (64 bits) of pod uid and node name, mixed at the end

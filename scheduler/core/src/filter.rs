@@ -5,10 +5,16 @@ use std::fmt;
 use xebec_api::typed::{selector, taint::is_tolerated};
 
 use crate::pod::PodInfo;
+use crate::profile::{
+    NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
+    TOPOLOGY_SPREAD,
+};
 use crate::snapshot::NodeInfo;
 
 /// The taint that goes with `spec.unschedulable`.
 const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
+const RESOURCE_CLAIMS: &str =
+    "cannot allocate the pod's spec.resourceClaims: dynamic resource allocation is not supported";
 
 /// Why a node is no place for a pod; its `Display` is upstream's text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +36,7 @@ pub enum Reason {
     PortTaken,
     /// `NodeResourcesFit`: what is short, in upstream's words.
     Resource(String),
-    /// `VolumeBinding`: a claim that does not exist, or not for long; in upstream's words.
+    /// A volume claim or a resource claim that the pod cannot use, and why.
     Claim(String),
     /// `VolumeBinding`: a claim that should have its volume already.
     ClaimUnbound,
@@ -54,15 +60,16 @@ impl Reason {
     /// The plugin whose reason this is.
     pub fn plugin(&self) -> &'static str {
         match self {
-            Self::Unschedulable => "NodeUnschedulable",
-            Self::OtherNodeRequested => "NodeName",
-            Self::Tainted { .. } => "TaintToleration",
-            Self::NodeAffinity => "NodeAffinity",
-            Self::PortTaken => "NodePorts",
-            Self::Resource(_) => "NodeResourcesFit",
+            Self::Unschedulable => NODE_UNSCHEDULABLE,
+            Self::OtherNodeRequested => NODE_NAME,
+            Self::Tainted { .. } => TAINT_TOLERATION,
+            Self::NodeAffinity => NODE_AFFINITY,
+            Self::PortTaken => NODE_PORTS,
+            Self::Resource(_) => RESOURCES_FIT,
+            Self::Claim(what) if what == RESOURCE_CLAIMS => "DynamicResources",
             Self::Claim(_) | Self::ClaimUnbound | Self::VolumeElsewhere | Self::NoVolume => "VolumeBinding",
-            Self::Spread | Self::SpreadLabelMissing => "PodTopologySpread",
-            Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => "InterPodAffinity",
+            Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
+            Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => POD_AFFINITY,
         }
     }
 
@@ -110,27 +117,33 @@ impl fmt::Display for Reason {
 }
 
 /// The reasons of the first filter that refuses the node, in upstream's order; empty if none does.
-pub(crate) fn refusals(pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+    if pod.spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
+        return vec![Reason::Claim(RESOURCE_CLAIMS.to_owned())];
+    }
+    let runs = |plugin: &str| profile.filters.contains(plugin);
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
-    if node.unschedulable && !tolerates_unschedulable(tolerations) {
+    if node.unschedulable && !tolerates_unschedulable(tolerations) && runs(NODE_UNSCHEDULABLE) {
         return vec![Reason::Unschedulable];
     }
-    if pod.spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && *name != *node.name) {
+    if pod.spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && *name != *node.name) && runs(NODE_NAME) {
         return vec![Reason::OtherNodeRequested];
     }
     let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
-    if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations)) {
+    if let Some(taint) = node.taints.iter().filter(repels).find(|taint| !is_tolerated(taint, tolerations))
+        && runs(TAINT_TOLERATION)
+    {
         return vec![Reason::Tainted { key: taint.key.clone(), value: taint.value.clone().unwrap_or_default() }];
     }
-    if !node_affinity_accepts(&pod.spec, node) {
+    if !node_affinity_accepts(&pod.spec, node) && runs(NODE_AFFINITY) {
         return vec![Reason::NodeAffinity];
     }
     let taken = |wanted: &crate::pod::HostPort| node.ports.keys().any(|port| port.conflicts(wanted));
-    if pod.ports.iter().any(taken) {
+    if pod.ports.iter().any(taken) && runs(NODE_PORTS) {
         return vec![Reason::PortTaken];
     }
     let missing = node.allocatable.shortages(&node.used, &pod.requests);
-    missing.into_iter().map(Reason::Resource).collect()
+    missing.into_iter().filter(|_| runs(RESOURCES_FIT)).map(Reason::Resource).collect()
 }
 
 /// `spec.nodeSelector` and required node affinity together (`nodeaffinity.GetRequiredNodeAffinity`).

@@ -9,10 +9,13 @@
 
 mod affinity;
 mod budget;
+mod config;
 mod decide;
 mod filter;
+mod nomination;
 mod pod;
 mod preempt;
+mod profile;
 mod queue;
 mod resources;
 mod score;
@@ -21,10 +24,12 @@ mod snapshot;
 mod spread;
 mod volumes;
 
+pub use config::{Config, ConfigError};
 pub use decide::{Decision, Unfit, schedule};
 pub use filter::Reason;
 pub use pod::{PodInfo, is_waiting_at_gate, scheduler_name};
 pub use preempt::{Preemption, preempt};
+pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};
 pub use resources::{Resources, quantity_milli, quantity_units};
 pub use snapshot::{NodeInfo, Snapshot};

@@ -8,7 +8,7 @@ use crate::resources::{Resources, pod_requests, scored_requests};
 use crate::selector::{Labels, Selector};
 
 /// The scheduler's name in `spec.schedulerName` if none is given.
-const DEFAULT_SCHEDULER: &str = "default-scheduler";
+pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
 /// The name of the scheduler a pod asks for.
 pub fn scheduler_name(pod: &Pod) -> &str {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::decide::{Filters, Unfit};
 use crate::filter::Reason;
 use crate::pod::PodInfo;
+use crate::profile::Profile;
 use crate::snapshot::Snapshot;
 
 /// Whom to evict where.
@@ -20,28 +21,40 @@ pub struct Preemption {
     pub broken: usize,
 }
 
-/// Where evicting less important pods makes room for `pod`, with the least harm: fewest broken disruption budgets, then
-/// lowest highest victim, least sum of priorities, fewest victims (`pickOneNodeForPreemption`). `None` if nowhere.
+/// [`Profile::preempt`] with the default profile.
 pub fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
-    let pod = PodInfo::new(pod);
-    if pod.never_preempts {
-        return None;
+    Profile::default().preempt(snapshot, pod, unfit)
+}
+
+impl Profile {
+    /// Where evicting pods of lower priority makes room for `pod`, with the least harm: fewest violated disruption
+    /// budgets, then lowest highest victim, fewest victims, least sum of priorities (`pickOneNodeForPreemption`).
+    pub fn preempt(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
+        let pod = PodInfo::new(pod);
+        if pod.never_preempts || !self.preempts {
+            return None;
+        }
+        let resolvable = unfit.refused.iter().filter(|(_, reasons)| reasons.iter().all(Reason::preemption_may_help));
+        let candidates = resolvable.filter_map(|(node, _)| {
+            let (victims, broken) = victims(self, snapshot, &pod, node)?;
+            Some(Preemption { node: node.clone(), victims, broken })
+        });
+        candidates.min_by_key(|candidate| {
+            let priorities = || candidate.victims.iter().map(|victim| i64::from(victim.priority));
+            (
+                candidate.broken,
+                priorities().max(),
+                candidate.victims.len(),
+                priorities().sum::<i64>(),
+                candidate.node.clone(),
+            )
+        })
     }
-    let resolvable = unfit.refused.iter().filter(|(_, reasons)| reasons.iter().all(Reason::preemption_may_help));
-    let candidates = resolvable.filter_map(|(node, _)| {
-        let (victims, broken) = victims(snapshot, &pod, node)?;
-        Some(Preemption { node: node.clone(), victims, broken })
-    });
-    candidates.min_by_key(|candidate| {
-        let priorities = || candidate.victims.iter().map(|victim| i64::from(victim.priority));
-        let (highest, sum) = (priorities().max(), priorities().sum::<i64>());
-        (candidate.broken, highest, sum, candidate.victims.len(), candidate.node.clone())
-    })
 }
 
 /// The fewest pods whose eviction makes the pod fit on `node`, and how many of them break a budget: all less important ones
 /// go, and then come back, those with a budget to break and the most important first, as long as the pod still fits.
-fn victims(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(Vec<Arc<PodInfo>>, usize)> {
+fn victims(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(Vec<Arc<PodInfo>>, usize)> {
     let mut lesser: Vec<_> =
         snapshot.node(node)?.pods().filter(|other| other.priority < pod.priority).cloned().collect();
     if lesser.is_empty() {
@@ -52,14 +65,14 @@ fn victims(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(Vec<Arc<Po
     lesser.sort_by_key(|other| !breaking.contains(&other.uid));
     let mut trial = snapshot.clone();
     lesser.iter().for_each(|other| trial.remove_pod(&other.uid));
-    if !fits(&trial, pod, node) {
+    if !fits(profile, &trial, pod, node) {
         return None;
     }
     let mut victims = Vec::new();
     for other in lesser {
         let before = trial.clone();
         trial.place(other.clone(), node);
-        if !fits(&trial, pod, node) {
+        if !fits(profile, &trial, pod, node) {
             trial = before;
             victims.push(other);
         }
@@ -69,6 +82,6 @@ fn victims(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(Vec<Arc<Po
     (!victims.is_empty()).then_some((victims, broken))
 }
 
-fn fits(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
-    snapshot.node(node).is_some_and(|node| Filters::new(snapshot, pod).refusals(pod, node).is_empty())
+fn fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
+    snapshot.node(node).is_some_and(|node| Filters::new(profile, snapshot, pod).refusals(node).is_empty())
 }

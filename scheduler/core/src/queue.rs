@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 /// Pause after the first failed attempt (upstream `podInitialBackoffSeconds`).
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Longest pause (upstream `podMaxBackoffSeconds`).
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A pod is tried again after this long even if nothing seems to have changed (upstream `podMaxInUnschedulablePodsDuration`).
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
 
@@ -32,17 +32,26 @@ struct Entry {
     seen: u64,
     /// When its last attempt began.
     tried: Duration,
+    /// When its first attempt began.
+    first_tried: Option<Duration>,
 }
 
 type Turn = (Reverse<i32>, i64, String);
 
 /// Pods waiting to be scheduled, by key. Bounded by the number of pending pods.
-#[derive(Default)]
 pub struct SchedulingQueue {
     entries: HashMap<String, Entry>,
     active: BTreeSet<Turn>,
     timed: BTreeMap<(Duration, String), ()>,
     changes: u64,
+    backoff_min: Duration,
+    backoff_max: Duration,
+}
+
+impl Default for SchedulingQueue {
+    fn default() -> Self {
+        Self::with_backoff(BACKOFF_MIN, BACKOFF_MAX)
+    }
 }
 
 impl SchedulingQueue {
@@ -51,12 +60,43 @@ impl SchedulingQueue {
         Self::default()
     }
 
+    /// An empty queue whose back-off after a failed attempt doubles from `backoff_min` to `backoff_max`.
+    pub fn with_backoff(backoff_min: Duration, backoff_max: Duration) -> Self {
+        Self {
+            entries: HashMap::new(),
+            active: BTreeSet::new(),
+            timed: BTreeMap::new(),
+            changes: 0,
+            backoff_min,
+            backoff_max,
+        }
+    }
+
+    /// Where each pod waits.
+    pub fn states(&self) -> impl Iterator<Item = &Waiting> {
+        self.entries.values().map(|entry| &entry.waiting)
+    }
+
+    /// How often a pod has been tried, and when first.
+    pub fn attempts(&self, key: &str) -> Option<(u32, Duration)> {
+        let entry = self.entries.get(key)?;
+        Some((entry.attempts, entry.first_tried?))
+    }
+
     /// Adds a pod, or one whose spec changed: it is tried at its next turn. `created` orders pods of equal priority.
     pub fn add(&mut self, key: &str, priority: i32, created: i64) {
-        let attempts = self.entries.get(key).map_or(0, |entry| entry.attempts);
+        let (attempts, first_tried) =
+            self.entries.get(key).map_or((0, None), |entry| (entry.attempts, entry.first_tried));
         self.leave(key);
-        let entry =
-            Entry { priority, created, attempts, waiting: Waiting::Active, seen: self.changes, tried: Duration::ZERO };
+        let entry = Entry {
+            priority,
+            created,
+            attempts,
+            waiting: Waiting::Active,
+            seen: self.changes,
+            tried: Duration::ZERO,
+            first_tried,
+        };
         self.active.insert((Reverse(priority), created, key.to_owned()));
         self.entries.insert(key.to_owned(), entry);
     }
@@ -100,6 +140,7 @@ impl SchedulingQueue {
             entry.attempts = entry.attempts.saturating_add(1);
             entry.seen = changes;
             entry.tried = now;
+            entry.first_tried.get_or_insert(now);
         }
         Some(key)
     }
@@ -121,7 +162,7 @@ impl SchedulingQueue {
 
     /// Keeps a pod that was just added from being tried before a first pause is over.
     pub fn back_off(&mut self, key: &str, now: Duration) {
-        self.wait(key, Waiting::Backoff(now + BACKOFF_MIN), now + BACKOFF_MIN);
+        self.wait(key, Waiting::Backoff(now + self.backoff_min), now + self.backoff_min);
     }
 
     /// How many pods wait.
@@ -137,7 +178,7 @@ impl SchedulingQueue {
     fn retry(&mut self, key: &str, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
         let doublings = entry.attempts.saturating_sub(1).min(10);
-        let until = entry.tried + (BACKOFF_MIN * (1 << doublings)).min(BACKOFF_MAX);
+        let until = entry.tried + (self.backoff_min * (1 << doublings)).min(self.backoff_max);
         if until <= now {
             self.leave(key);
             self.activate(key);

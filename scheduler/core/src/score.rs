@@ -1,59 +1,79 @@
-//! Which of the nodes that fit suits best: upstream's default plugins with their default weights.
+//! The score plugins: which of the feasible nodes suits a pod best.
 
 use std::sync::Arc;
 use xebec_api::typed::taint::is_tolerated;
 
 use crate::affinity::preferences;
 use crate::pod::PodInfo;
+use crate::profile::{
+    BALANCED_ALLOCATION, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
+    TOPOLOGY_SPREAD,
+};
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
 use crate::spread::soft_costs;
 
 /// The best score of a plugin.
 const MAX: i64 = 100;
-const TAINT_WEIGHT: i64 = 3;
-const NODE_AFFINITY_WEIGHT: i64 = 2;
-const SPREAD_WEIGHT: i64 = 2;
-const POD_AFFINITY_WEIGHT: i64 = 2;
-const LEAST_ALLOCATED_WEIGHT: i64 = 1;
-const BALANCED_WEIGHT: i64 = 1;
-const IMAGE_WEIGHT: i64 = 1;
 /// Images smaller than this are as good as absent, in bytes (upstream `minThreshold`).
 const IMAGE_BYTES_MIN: i64 = 23 * 1024 * 1024;
 /// Images larger than this, per container, count no more, in bytes (upstream `maxContainerThreshold`).
 const IMAGE_BYTES_MAX: i64 = 1000 * 1024 * 1024;
 
 /// The score of each node, in the order given.
-pub(crate) fn scores(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Vec<i64> {
-    let mut total: Vec<i64> = nodes
-        .iter()
-        .map(|node| {
-            LEAST_ALLOCATED_WEIGHT * least_allocated(pod, node)
-                + BALANCED_WEIGHT * balanced(pod, node)
-                + IMAGE_WEIGHT * image_locality(pod, node)
-        })
-        .collect();
-    let mut add = |scores: Vec<i64>, weight: i64| {
-        for (total, score) in total.iter_mut().zip(scores) {
-            *total += weight * score;
+pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Vec<i64> {
+    let mut total = vec![0; nodes.len()];
+    let mut add = |plugin: &str, scores: &dyn Fn() -> Vec<i64>| {
+        if let Some(weight) = profile.weights.get(plugin) {
+            total.iter_mut().zip(scores()).for_each(|(total, score)| *total += weight * score);
         }
     };
-    add(reversed(nodes.iter().map(|node| untolerated(pod, node)).collect()), TAINT_WEIGHT);
-    add(proportional(nodes.iter().map(|node| preferred_node(pod, node)).collect()), NODE_AFFINITY_WEIGHT);
-    if let Some(preferences) = preferences(snapshot, pod, nodes) {
-        add(ranged(preferences), POD_AFFINITY_WEIGHT);
-    }
-    if let Some(costs) = soft_costs(snapshot, pod, nodes) {
-        add(cheapest(costs), SPREAD_WEIGHT);
-    }
+    let each = |score: &dyn Fn(&NodeInfo) -> i64| -> Vec<i64> { nodes.iter().map(|node| score(node)).collect() };
+    let node_count = snapshot.node_count();
+    add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, node)));
+    add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
+    add(IMAGE_LOCALITY, &|| each(&|node| image_locality(snapshot, node_count, pod, node)));
+    add(TAINT_TOLERATION, &|| reversed(each(&|node| untolerated(pod, node))));
+    add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(pod, node))));
+    add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
+    add(TOPOLOGY_SPREAD, &|| soft_costs(profile, snapshot, pod, nodes).map(cheapest).unwrap_or_default());
     total
 }
 
-fn least_allocated(pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let free = |used: i64, has: i64| if has == 0 || used > has { 0 } else { percent(has - used, has) };
-    let cpu = free(node.scored.0.saturating_add(pod.scored.0), node.allocatable.milli_cpu);
-    let memory = free(node.scored.1.saturating_add(pod.scored.1), node.allocatable.memory);
-    (cpu + memory) / 2
+/// `NodeResourcesFit`: the weighted mean of each resource's score at its utilization with the pod on the node.
+fn allocation(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
+    let (mut sum, mut weights) = (0, 0);
+    for (name, weight) in &profile.scored_resources {
+        let (used, wanted, allocatable) = match name.as_str() {
+            "cpu" => (node.scored.0, pod.scored.0, node.allocatable.milli_cpu),
+            "memory" => (node.scored.1, pod.scored.1, node.allocatable.memory),
+            "ephemeral-storage" => {
+                (node.used.ephemeral_storage, pod.requests.ephemeral_storage, node.allocatable.ephemeral_storage)
+            }
+            _ => {
+                // An extended resource counts only for a pod that requests it.
+                let Some(wanted) = pod.requests.scalar.get(name).filter(|wanted| **wanted > 0) else { continue };
+                let [used, allocatable] =
+                    [&node.used, &node.allocatable].map(|all| all.scalar.get(name).copied().unwrap_or(0));
+                (used, *wanted, allocatable)
+            }
+        };
+        if allocatable > 0 {
+            sum += weight * interpolate(&profile.utilization_shape, percent(used.saturating_add(wanted), allocatable));
+            weights += weight;
+        }
+    }
+    sum.checked_div(weights).unwrap_or(0)
+}
+
+/// The value at `x` of the line through `points`, which is flat before the first and after the last.
+fn interpolate(points: &[(i64, i64)], x: i64) -> i64 {
+    let (before, after) = points.split_at(points.partition_point(|(at, _)| *at < x));
+    match (before.last(), after.first()) {
+        (Some((x0, y0)), Some((x1, y1))) => y0 + (y1 - y0) * (x - x0) / (x1 - x0),
+        (Some((_, y)), None) | (None, Some((_, y))) => *y,
+        (None, None) => 0,
+    }
 }
 
 /// The closer the fractions of CPU and memory in use, the better. With two fractions the standard deviation is half
@@ -69,16 +89,20 @@ fn percent(part: i64, whole: i64) -> i64 {
     i64::try_from(i128::from(part) * i128::from(MAX) / i128::from(whole)).unwrap_or(MAX)
 }
 
-fn image_locality(pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let present = pod.spec.containers.iter().filter_map(|container| {
+/// The size of the pod's images on the node. Each counts by the fraction of nodes that have it, so that the first node
+/// to pull an image does not attract all of its pods.
+fn image_locality(snapshot: &Snapshot, node_count: usize, pod: &PodInfo, node: &NodeInfo) -> i64 {
+    let containers = || pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
+    let present = containers().filter_map(|container| {
         let image = container.image.as_deref()?;
         // A name without tag or digest means `latest`.
         let tagged = image.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
         let normalized = if tagged { image.to_owned() } else { format!("{image}:latest") };
-        node.images.get(&normalized)
+        let (bytes, nodes) = (node.images.get(&normalized)?, snapshot.image_nodes.get(&normalized)?);
+        bytes.saturating_mul(i64::from(*nodes)).checked_div(i64::try_from(node_count).ok()?)
     });
-    let bytes: i64 = present.sum();
-    let containers = i64::try_from(pod.spec.containers.len()).unwrap_or(1).max(1);
+    let bytes: i64 = present.fold(0, i64::saturating_add);
+    let containers = i64::try_from(containers().count()).unwrap_or(1).max(1);
     let most = IMAGE_BYTES_MAX.saturating_mul(containers);
     percent(bytes.clamp(IMAGE_BYTES_MIN, most) - IMAGE_BYTES_MIN, most - IMAGE_BYTES_MIN)
 }

@@ -90,6 +90,10 @@ pub struct Snapshot {
     services: OrdMap<(String, String), Arc<Labels>>,
     pub(crate) budgets: Budgets,
     pub(crate) storage: Storage,
+    /// Pending pods, by uid, and the nodes on which room is reserved for them.
+    pub(crate) nominated: OrdMap<String, (Arc<PodInfo>, Arc<str>)>,
+    /// On how many nodes each image is present.
+    pub(crate) image_nodes: OrdMap<String, u32>,
 }
 
 impl Snapshot {
@@ -101,6 +105,11 @@ impl Snapshot {
     /// How many nodes there are.
     pub fn node_count(&self) -> usize {
         self.nodes.values().filter(|node| node.known).count()
+    }
+
+    /// How many pods are on nodes.
+    pub fn pod_count(&self) -> usize {
+        self.placed.len()
     }
 
     /// A node by name.
@@ -131,17 +140,25 @@ impl Snapshot {
             let bytes = image.size_bytes.unwrap_or(0);
             image.names.iter().flatten().map(move |name| (name.clone(), bytes))
         });
-        info.images = Arc::new(sized.collect());
+        self.set_images(&mut info, sized.collect());
         self.nodes.insert(name, Arc::new(info));
+    }
+
+    fn set_images(&mut self, node: &mut NodeInfo, images: BTreeMap<String, i64>) {
+        if *node.images != images {
+            node.images.keys().for_each(|image| tally(&mut self.image_nodes, image, false));
+            images.keys().for_each(|image| tally(&mut self.image_nodes, image, true));
+            node.images = Arc::new(images);
+        }
     }
 
     /// Forgets a node. Pods on it stay counted against it until they are gone too.
     pub fn remove_node(&mut self, name: &str) {
-        let Some(info) = self.nodes.get(name) else { return };
+        let Some(mut info) = self.nodes.get(name).map(|info| (**info).clone()) else { return };
+        self.set_images(&mut info, BTreeMap::new());
         if info.pods.is_empty() {
             self.nodes.remove(name);
         } else {
-            let mut info = (**info).clone();
             info.known = false;
             self.nodes.insert(info.name.clone(), Arc::new(info));
         }
@@ -164,6 +181,7 @@ impl Snapshot {
 
     /// Puts a pod on a node, for example one that is about to be bound to it.
     pub fn place(&mut self, pod: Arc<PodInfo>, node: &str) {
+        self.clear_nomination(&pod.uid);
         self.remove_pod(&pod.uid);
         self.count(&pod, &node.into(), true);
     }

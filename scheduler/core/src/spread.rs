@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::filter::{Reason, node_affinity_accepts, taints_tolerated};
 use crate::pod::PodInfo;
+use crate::profile::Profile;
 use crate::selector::{Labels, Selector};
 use crate::snapshot::{NodeInfo, PodGroup, Snapshot};
 
@@ -55,11 +56,27 @@ impl Constraint {
     }
 }
 
-fn constraints(pod: &PodInfo, when: &str) -> Vec<Constraint> {
-    let all = pod.spec.topology_spread_constraints.iter().flatten();
-    all.filter(|constraint| constraint.when_unsatisfiable == when)
-        .map(|constraint| Constraint::new(constraint, &pod.labels))
-        .collect()
+fn own_constraints(pod: &PodInfo) -> &[TopologySpreadConstraint] {
+    pod.spec.topology_spread_constraints.as_deref().unwrap_or_default()
+}
+
+/// The pod's constraints of one kind; for a pod without any, the profile's defaults of that kind.
+fn constraints(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, when: &str) -> Vec<Constraint> {
+    let of_kind = |all: &[TopologySpreadConstraint]| -> Vec<Constraint> {
+        all.iter()
+            .filter(|each| each.when_unsatisfiable == when)
+            .map(|each| Constraint::new(each, &pod.labels))
+            .collect()
+    };
+    if !own_constraints(pod).is_empty() {
+        return of_kind(own_constraints(pod));
+    }
+    let mut defaults = of_kind(profile.default_spread.as_deref().unwrap_or(&system_defaults()));
+    if !defaults.is_empty() {
+        let Some(selector) = default_selector(snapshot, pod) else { return Vec::new() };
+        defaults.iter_mut().for_each(|constraint| constraint.selector = selector.clone());
+    }
+    defaults
 }
 
 /// Matching pods per node: visits label sets of the pod's namespace, not pods. Pods being deleted do not count.
@@ -91,8 +108,8 @@ struct Counted {
 }
 
 impl HardSpread {
-    pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
-        let constraints = constraints(pod, "DoNotSchedule");
+    pub(crate) fn new(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo) -> Self {
+        let constraints = constraints(profile, snapshot, pod, "DoNotSchedule");
         let keys: Vec<_> = constraints.iter().map(|constraint| constraint.topology_key.clone()).collect();
         let counted = constraints.into_iter().map(|constraint| count(snapshot, pod, &keys, constraint)).collect();
         Self { keys, constraints: counted }
@@ -132,10 +149,15 @@ fn count(snapshot: &Snapshot, pod: &PodInfo, keys: &[String], constraint: Constr
 
 /// The raw cost of each node under the soft constraints (the more alike pods near, the higher); `None` for nodes that
 /// lack a label the pod's own constraints name. `None` altogether if nothing is to be spread.
-pub(crate) fn soft_costs(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Option<Vec<Option<i64>>> {
-    let own = constraints(pod, "ScheduleAnyway");
-    let by_default = pod.spec.topology_spread_constraints.as_ref().is_none_or(Vec::is_empty);
-    let constraints = if by_default { defaults(snapshot, pod) } else { own };
+pub(crate) fn soft_costs(
+    profile: &Profile,
+    snapshot: &Snapshot,
+    pod: &PodInfo,
+    nodes: &[&Arc<NodeInfo>],
+) -> Option<Vec<Option<i64>>> {
+    let constraints = constraints(profile, snapshot, pod, "ScheduleAnyway");
+    // The system's defaults also count on nodes that lack one of their labels.
+    let by_default = own_constraints(pod).is_empty() && profile.default_spread.is_none();
     if constraints.is_empty() {
         return None;
     }
@@ -169,9 +191,19 @@ fn to_f64(count: i64) -> f64 {
     count as f64
 }
 
-/// Upstream's default constraints: hosts with skew 3, zones with skew 5, both soft. Pods belong together if a Service
-/// selects them, or a controller made them: then by their labels, less those that tell siblings apart.
-fn defaults(snapshot: &Snapshot, pod: &PodInfo) -> Vec<Constraint> {
+/// Upstream's default constraints: hosts with skew 3, zones with skew 5, both soft.
+fn system_defaults() -> [TopologySpreadConstraint; 2] {
+    [(HOSTNAME, 3), (ZONE, 5)].map(|(key, max_skew)| TopologySpreadConstraint {
+        topology_key: key.to_owned(),
+        max_skew,
+        when_unsatisfiable: "ScheduleAnyway".to_owned(),
+        ..TopologySpreadConstraint::default()
+    })
+}
+
+/// The pods that default constraints spread together with `pod`: those of its Services and, if it has a controller,
+/// those with its labels, less the labels that differ between siblings.
+fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Option<Selector> {
     let mut selector = Selector::default();
     let services = snapshot.services_of(pod);
     for (key, value) in services.iter().flat_map(|labels| labels.iter()) {
@@ -181,16 +213,5 @@ fn defaults(snapshot: &Snapshot, pod: &PodInfo) -> Vec<Constraint> {
         let shared = pod.labels.iter().filter(|(key, _)| !INDIVIDUAL_LABELS.contains(&key.as_str()));
         shared.for_each(|(key, value)| selector.require(key, value));
     }
-    if services.is_empty() && !pod.controller || selector == Selector::default() {
-        return Vec::new();
-    }
-    let constraint = |key: &str, max_skew| Constraint {
-        topology_key: key.to_owned(),
-        max_skew,
-        min_domains: None,
-        selector: selector.clone(),
-        honor_affinity: true,
-        honor_taints: false,
-    };
-    vec![constraint(HOSTNAME, 3), constraint(ZONE, 5)]
+    (selector != Selector::default()).then_some(selector)
 }

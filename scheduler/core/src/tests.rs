@@ -1,11 +1,11 @@
-use crate::{Decision, Snapshot, VolumeStep, preempt, schedule};
+use crate::{Decision, Profile, Snapshot, VolumeStep, preempt, schedule};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn node(name: &str, zone: &str, extra: Value) -> Node {
+pub(crate) fn node(name: &str, zone: &str, extra: Value) -> Node {
     let mut node = json!({
         "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone}},
         "spec": {},
@@ -15,7 +15,7 @@ fn node(name: &str, zone: &str, extra: Value) -> Node {
     serde_json::from_value(node).unwrap()
 }
 
-fn pod(name: &str, extra: Value) -> Pod {
+pub(crate) fn pod(name: &str, extra: Value) -> Pod {
     let mut pod = json!({
         "metadata": {"namespace": "default", "name": name, "uid": name, "labels": {"app": "a"}},
         "spec": {"containers": [{"name": "c"}]},
@@ -33,23 +33,27 @@ fn merge(into: &mut Value, from: Value) {
     }
 }
 
-fn cpu(amount: &str) -> Value {
+pub(crate) fn cpu(amount: &str) -> Value {
     json!({"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": amount}}}]}})
 }
 
-fn cluster(nodes: &[Node]) -> Snapshot {
+pub(crate) fn cluster(nodes: &[Node]) -> Snapshot {
     let mut snapshot = Snapshot::new();
     nodes.iter().for_each(|node| snapshot.set_node(node));
     snapshot
 }
 
-fn three() -> Snapshot {
+pub(crate) fn three() -> Snapshot {
     cluster(&[node("n1", "a", json!({})), node("n2", "a", json!({})), node("n3", "b", json!({}))])
 }
 
 /// Schedules and places; the node's name, or the message.
-fn put(snapshot: &mut Snapshot, mut pod: Pod) -> String {
-    match schedule(snapshot, &pod) {
+fn put(snapshot: &mut Snapshot, pod: Pod) -> String {
+    put_with(&Profile::default(), snapshot, pod)
+}
+
+pub(crate) fn put_with(profile: &Profile, snapshot: &mut Snapshot, mut pod: Pod) -> String {
+    match profile.schedule(snapshot, &pod) {
         Decision::Bind { node } => {
             pod.spec.as_mut().unwrap().node_name = Some(node.clone());
             snapshot.set_pod(&pod);
@@ -204,6 +208,51 @@ fn preemption_breaks_a_disruption_budget_only_where_nothing_else_helps() {
     assert_eq!(chosen(&snapshot).1, 1);
     snapshot.remove_budget("default", "a");
     assert_eq!(chosen(&snapshot), ("n1".to_owned(), 0));
+}
+
+fn ranked(name: &str, amount: &str, priority: i32) -> Pod {
+    let mut pod = pod(name, cpu(amount));
+    pod.spec.as_mut().unwrap().priority = Some(priority);
+    pod
+}
+
+#[test]
+fn a_nominated_pod_keeps_its_room_against_all_but_higher_priorities() {
+    let mut snapshot = cluster(&[node("n1", "a", json!({}))]);
+    snapshot.nominate(&ranked("nominee", "1500m", 5), "n1");
+    let tried = |pod: Pod| put(&mut snapshot.clone(), pod);
+    assert!(tried(ranked("equal", "1", 5)).contains("Insufficient cpu"));
+    assert_eq!([tried(ranked("small", "500m", 0)), tried(ranked("higher", "1", 6))], ["n1", "n1"]);
+    assert_eq!(put(&mut snapshot, ranked("nominee", "1500m", 5)), "n1");
+    assert_eq!(put(&mut snapshot, ranked("small", "500m", 0)), "n1", "a placed pod is not counted twice");
+}
+
+#[test]
+fn preemption_prefers_fewer_victims_at_negative_priorities_too() {
+    let mut snapshot = cluster(&[node("n1", "a", json!({})), node("n2", "a", json!({}))]);
+    for (name, amount, node) in [("a", "1", "n1"), ("b", "1", "n1"), ("c", "2", "n2")] {
+        snapshot.place(Arc::new(crate::PodInfo::new(&ranked(name, amount, -10))), node);
+    }
+    let Decision::Unfit(unfit) = schedule(&snapshot, &ranked("vip", "2", 0)) else { panic!() };
+    assert_eq!(preempt(&snapshot, &ranked("vip", "2", 0), &unfit).unwrap().node, "n2");
+}
+
+#[test]
+fn a_pod_with_resource_claims_is_unschedulable_with_the_fields_name() {
+    let claims = json!({"spec": {"resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]}});
+    assert!(put(&mut three(), pod("p", claims)).contains("3 cannot allocate the pod's spec.resourceClaims"));
+}
+
+#[test]
+fn an_image_counts_by_how_many_nodes_have_it() {
+    let image = json!({"status": {"images": [{"names": ["big:latest"], "sizeBytes": 1_048_576_000}]}});
+    let score = |others: Value| {
+        let snapshot = cluster(&[node("n1", "a", image.clone()), node("n2", "a", others)]);
+        let pod = crate::PodInfo::new(&pod("p", json!({"spec": {"containers": [{"name": "c", "image": "big"}]}})));
+        let profile = Profile { weights: [("ImageLocality", 1)].into(), ..Profile::default() };
+        crate::score::scores(&profile, &snapshot, &pod, &snapshot.nodes().collect::<Vec<_>>())
+    };
+    assert_eq!([score(json!({})), score(image.clone())], [[48, 0], [100, 100]]);
 }
 
 #[test]

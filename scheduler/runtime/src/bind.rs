@@ -50,7 +50,7 @@ pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -
     Ok(())
 }
 
-/// Says in the pod's status why it is not scheduled; writes only if that changes anything.
+/// Sets the pod's `PodScheduled` condition and its `nominatedNodeName`, unless it has them already.
 pub(crate) async fn report(
     client: &Client,
     pod: &Pod,
@@ -67,7 +67,7 @@ pub(crate) async fn report(
             && condition.message.as_deref() == Some(message)
     };
     let nominated_now = status.and_then(|status| status.nominated_node_name.as_deref());
-    if present.is_some_and(same) && nominated.is_none_or(|node| nominated_now == Some(node)) {
+    if present.is_some_and(same) && nominated == nominated_now {
         return Ok(());
     }
     // The transition time tells when the status last changed, not the message (`podutil.UpdatePodCondition`).
@@ -82,9 +82,7 @@ pub(crate) async fn report(
         "message": message,
         "lastTransitionTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(since),
     }]});
-    if let Some(node) = nominated {
-        status["nominatedNodeName"] = json!(node);
-    }
+    status["nominatedNodeName"] = json!(nominated);
     let key = ObjectKey::of(pod);
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
@@ -92,13 +90,13 @@ pub(crate) async fn report(
 }
 
 /// Deletes a pod that gives way to a more important one, and says so in its status first (KEP-3329).
-pub(crate) async fn evict(client: &Client, key: &ObjectKey, uid: &str) -> Result<(), kube::Error> {
+pub(crate) async fn evict(client: &Client, key: &ObjectKey, uid: &str, scheduler: &str) -> Result<(), kube::Error> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let condition = json!({
         "type": "DisruptionTarget",
         "status": "True",
         "reason": "PreemptionByScheduler",
-        "message": "default-scheduler: preempting to accommodate a higher priority pod",
+        "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
         "lastTransitionTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(Timestamp::now()),
     });
     let patch = json!({"metadata": {"uid": uid}, "status": {"conditions": [condition]}});

@@ -8,6 +8,10 @@ pub struct Flags {
     /// Kubeconfig with the API server's address and the credentials of `system:kube-scheduler`.
     #[arg(long)]
     pub kubeconfig: PathBuf,
+    /// KubeSchedulerConfiguration file (YAML) with profiles, plugin weights and plugin arguments. Its
+    /// clientConnection.kubeconfig and leaderElection fields take precedence over the flags.
+    #[arg(long, conflicts_with = "scheduler_name")]
+    pub config: Option<PathBuf>,
     /// Elect one leader among all instances before any pod is scheduled.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,

@@ -7,6 +7,7 @@
 
 mod bind;
 mod flags;
+mod metrics;
 mod run;
 mod state;
 mod term;

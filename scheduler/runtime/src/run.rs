@@ -1,7 +1,8 @@
-//! The component's entry.
+//! Startup and leader election.
 
 use futures::{FutureExt as _, future::BoxFuture};
 use k8s_openapi::api::core::v1::Pod;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
@@ -9,10 +10,12 @@ use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
 use xebec_client::health::{self, Health, HealthError};
 use xebec_client::{Campaign, Fence, Recorder, run_while_leading};
+use xebec_scheduler_core::Config;
 
 use crate::flags::Flags;
+use crate::metrics::Metrics;
 use crate::state::{Informers, State};
-use crate::term::{Counters, Term};
+use crate::term::Term;
 
 /// Why the scheduler cannot run.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +26,15 @@ pub enum Error {
     /// The health address cannot be listened on.
     #[error(transparent)]
     Health(#[from] HealthError),
+    /// The configuration file is unreadable, invalid, or asks for something that is not supported.
+    #[error("failed to load --config {path}: {source}")]
+    Config {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
 }
 
 /// Runs the scheduler until `stop`.
@@ -31,9 +43,23 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
     run_until(flags, stop).boxed()
 }
 
+fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send + Sync>> {
+    let document = xebec_yaml::read(&std::fs::read(path)?)?;
+    if let Some(duplicate) = document.duplicate_keys.first() {
+        return Err(duplicate.as_str().into());
+    }
+    Ok(Config::from_value(&document.value)?)
+}
+
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+    let config = match &flags.config {
+        Some(path) => read_config(path).map_err(|source| Error::Config { path: path.clone(), source })?,
+        None => Config::with_default_profile(&flags.scheduler_name),
+    };
+    let election = config.leader_election_name.clone().unwrap_or(flags.leader_elect_resource_name);
+    let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
     let connection = Connection::open(ConnectOptions {
-        kubeconfig: Some(flags.kubeconfig.clone()),
+        kubeconfig: Some(config.kubeconfig.clone().map_or(flags.kubeconfig, PathBuf::from)),
         component: "scheduler".to_owned(),
         ..ConnectOptions::default()
     })
@@ -43,14 +69,10 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let _ends_watches = stop.clone().drop_guard();
     let pods = Cache::builder(kube::Api::all(client.clone())).transform(strip).start(stop.clone());
     let informers = Informers::start(&client, &stop);
-    let state = State::new(flags.scheduler_name.clone());
+    let metrics = Arc::new(Metrics::new(&election, &names));
+    let state = State::new(names, config.backoff);
     state.follow(&pods, &informers);
-    let status = Arc::new(Status {
-        synced: AtomicBool::new(false),
-        leading: AtomicBool::new(false),
-        counters: Arc::default(),
-        state: state.clone(),
-    });
+    let status = Arc::new(Status { synced: AtomicBool::new(false), metrics: metrics.clone(), state: state.clone() });
     health::start(flags.health_address, status.clone(), stop.clone()).await?;
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
@@ -61,24 +83,26 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let host = host_name();
     let work = |fence: Fence, cancel: CancellationToken| {
         let (connection, state, pods) = (connection.clone(), state.clone(), pods.clone());
-        let (status, host) = (status.clone(), host.clone());
+        let (metrics, host, profiles) = (metrics.clone(), host.clone(), config.profiles.clone());
         async move {
             let client = match connection.fenced(&fence) {
                 Ok(client) => client,
                 Err(error) => return tracing::error!(%error, "failed to create a fenced client"),
             };
-            let recorder = Recorder::start(client.clone(), "default-scheduler", &host, cancel.clone());
-            let counters = status.counters.clone();
-            status.leading.store(true, Ordering::Relaxed);
-            Term { state, pods, client, recorder, counters }.run(cancel).await;
-            status.leading.store(false, Ordering::Relaxed);
+            let profiles = profiles.into_iter().map(|profile| {
+                let recorder = Recorder::start(client.clone(), profile.name(), &host, cancel.clone());
+                Arc::new((profile, recorder))
+            });
+            let profiles = profiles.collect();
+            metrics.leading.set(1);
+            Term { state, pods, client, profiles, metrics: metrics.clone() }.run(cancel).await;
+            metrics.leading.set(0);
         }
     };
-    if flags.leader_elect {
+    if config.leader_elect.unwrap_or(flags.leader_elect) {
         let identity =
             flags.leader_elect_identity.clone().unwrap_or_else(|| format!("{host}_{}", uuid::Uuid::new_v4()));
-        let name = flags.leader_elect_resource_name.clone();
-        run_while_leading(Campaign { connection: connection.clone(), name, identity }, stop, work).await;
+        run_while_leading(Campaign { connection: connection.clone(), name: election, identity }, stop, work).await;
     } else {
         work(Fence::leading(None), stop).await;
     }
@@ -101,8 +125,7 @@ fn host_name() -> String {
 
 struct Status {
     synced: AtomicBool,
-    leading: AtomicBool,
-    counters: Arc<Counters>,
+    metrics: Arc<Metrics>,
     state: Arc<State>,
 }
 
@@ -112,20 +135,6 @@ impl Health for Status {
     }
 
     fn metrics(&self) -> String {
-        let (pending, nodes) = self.state.sizes();
-        let leading = u8::from(self.leading.load(Ordering::Relaxed));
-        let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-        format!(
-            "# TYPE scheduler_pending_pods gauge\nscheduler_pending_pods {pending}\n\
-             # TYPE scheduler_cache_nodes gauge\nscheduler_cache_nodes {nodes}\n\
-             # TYPE leader_election_master_status gauge\nleader_election_master_status {leading}\n\
-             # TYPE scheduler_schedule_attempts_total counter\n\
-             scheduler_schedule_attempts_total{{result=\"scheduled\"}} {}\n\
-             scheduler_schedule_attempts_total{{result=\"unschedulable\"}} {}\n\
-             scheduler_schedule_attempts_total{{result=\"error\"}} {}\n",
-            count(&self.counters.scheduled),
-            count(&self.counters.unschedulable),
-            count(&self.counters.error),
-        )
+        self.metrics.encode(&self.state.sizes())
     }
 }

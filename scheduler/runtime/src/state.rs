@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::ObjectKey;
 use xebec_client::cache::{Cache, Cached, Change};
-use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, is_waiting_at_gate, scheduler_name};
+use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, scheduler_name};
 
 /// What decisions look at besides pods.
 pub(crate) struct Informers {
@@ -61,7 +61,21 @@ pub(crate) struct State {
     inner: Mutex<Inner>,
     pub(crate) wake: Notify,
     start: Instant,
-    scheduler_name: String,
+    /// The names of the profiles.
+    scheduler_names: Vec<String>,
+    backoff: (Duration, Duration),
+}
+
+/// Numbers of pending pods by queue, and of cached objects.
+#[derive(Default)]
+pub(crate) struct Sizes {
+    pub(crate) active: usize,
+    pub(crate) backoff: usize,
+    pub(crate) unschedulable: usize,
+    pub(crate) gated: usize,
+    pub(crate) nodes: usize,
+    pub(crate) pods: usize,
+    pub(crate) assumed: usize,
 }
 
 struct Inner {
@@ -71,6 +85,8 @@ struct Inner {
     assumed: HashMap<String, ObjectKey>,
     /// Pending pods that may fit because another pod arrives (affinity, spreading).
     awaiting_pods: HashSet<String>,
+    /// Our pods that have scheduling gates.
+    gated: HashSet<String>,
 }
 
 /// What a pod is to the scheduler.
@@ -79,19 +95,28 @@ enum PodState {
     Assigned,
     /// Waiting to be scheduled by us.
     Pending,
-    /// Not for us, or not yet: gated, being deleted, another scheduler's.
+    /// Ours, once its scheduling gates are removed.
+    Gated,
+    /// Being deleted, or another scheduler's.
     Ignored,
 }
 
 impl State {
-    pub(crate) fn new(scheduler_name: String) -> Arc<Self> {
+    pub(crate) fn new(scheduler_names: Vec<String>, backoff: (Duration, Duration)) -> Arc<Self> {
         let inner = Inner {
             snapshot: Snapshot::new(),
             queue: SchedulingQueue::new(),
             assumed: HashMap::new(),
             awaiting_pods: HashSet::new(),
+            gated: HashSet::new(),
         };
-        Arc::new(Self { inner: Mutex::new(inner), wake: Notify::new(), start: Instant::now(), scheduler_name })
+        Arc::new(Self {
+            inner: Mutex::new(inner),
+            wake: Notify::new(),
+            start: Instant::now(),
+            scheduler_names,
+            backoff,
+        })
     }
 
     /// Keeps the state current with the caches.
@@ -164,10 +189,11 @@ impl State {
         if bound || matches!(phase, Some("Succeeded" | "Failed")) {
             PodState::Assigned
         } else if pod.metadata.deletion_timestamp.is_some()
-            || is_waiting_at_gate(pod)
-            || scheduler_name(pod) != self.scheduler_name
+            || !self.scheduler_names.iter().any(|name| name == scheduler_name(pod))
         {
             PodState::Ignored
+        } else if is_waiting_at_gate(pod) {
+            PodState::Gated
         } else {
             PodState::Pending
         }
@@ -177,7 +203,8 @@ impl State {
         let now = self.now();
         let key = change.key.to_string();
         let mut inner = self.inner.lock();
-        // A pod replaced by a namesake between two looks: the old one is gone.
+        inner.gated.remove(&key);
+        // After a relist, a new pod of the same name can replace the old one in a single change.
         if let Some(old) = &change.old
             && change.new.as_ref().is_none_or(|new| new.metadata.uid != old.metadata.uid)
         {
@@ -191,7 +218,11 @@ impl State {
         match self.role(pod) {
             PodState::Assigned => {
                 let finished = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-                let frees = matches!(finished, Some("Succeeded" | "Failed"));
+                // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
+                let old = change.old.as_deref().filter(|old| matches!(self.role(old), PodState::Assigned));
+                let frees = matches!(finished, Some("Succeeded" | "Failed"))
+                    | old.is_some_and(|old| affects_scheduling(Some(old), pod))
+                    | inner.snapshot.clear_nomination(&uid);
                 inner.assumed.remove(&uid);
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
@@ -200,9 +231,13 @@ impl State {
                     inner.queue.changed(now);
                 }
             }
+            PodState::Gated => {
+                inner.gated.insert(key);
+            }
             PodState::Ignored => {
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
+                inner.nominate(pod, None, now);
             }
             PodState::Pending if inner.assumed.contains_key(&uid) => {}
             PodState::Pending => {
@@ -233,15 +268,19 @@ impl State {
 
     /// Begins a term: forgets what an earlier term assumed, and lines up all pending pods.
     pub(crate) fn restart(&self, pods: &Cache<Pod>) {
-        let all = pods.list();
+        // Listed under the lock: a change that the list does not show yet is applied afterwards.
         let mut inner = self.inner.lock();
+        let all = pods.list();
         let assumed: Vec<String> = inner.assumed.drain().map(|(uid, _)| uid).collect();
         assumed.iter().for_each(|uid| inner.snapshot.remove_pod(uid));
-        inner.queue = SchedulingQueue::new();
+        inner.queue = SchedulingQueue::with_backoff(self.backoff.0, self.backoff.1);
         inner.awaiting_pods.clear();
         for pod in all {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
+                // The previous leader's preemptions keep their room.
+                let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
+                inner.nominate(&pod, nominated.filter(|node| !node.is_empty()), self.now());
             }
         }
     }
@@ -256,13 +295,27 @@ impl State {
         }
     }
 
-    /// Counts a pod against its node before the binding is written.
-    pub(crate) fn assume(&self, key: &ObjectKey, pod: &Pod, node: &str) {
+    /// Counts a pod against its node before the binding is written. Returns how often it has been tried, and when first.
+    pub(crate) fn assume(&self, key: &ObjectKey, pod: &Pod, node: &str) -> Option<(u32, Instant)> {
         let info = Arc::new(PodInfo::new(pod));
         let mut inner = self.inner.lock();
+        // A pod that was deleted during its attempt has left the queue, and nothing would remove it from the node.
+        let (attempts, first) = inner.queue.attempts(&key.to_string())?;
+        if inner.snapshot.nominated_node(&info.uid).is_some_and(|nominated| nominated != node) {
+            inner.queue.changed(self.now());
+        }
         inner.assumed.insert(info.uid.clone(), key.clone());
         inner.snapshot.place(info, node);
         inner.queue.remove(&key.to_string());
+        Some((attempts, self.start + first))
+    }
+
+    /// Reserves room for a pending pod on `node`, or ends its reservation.
+    pub(crate) fn nominate(&self, key: &str, pod: &Pod, node: Option<&str>) {
+        let mut inner = self.inner.lock();
+        if inner.queue.contains(key) {
+            inner.nominate(pod, node, self.now());
+        }
     }
 
     /// The binding was refused: the pod is tried again, if it is still there.
@@ -295,6 +348,8 @@ impl State {
             inner.awaiting_pods.remove(key);
         }
         inner.queue.failed(key, transient, now);
+        drop(inner);
+        self.wake.notify_one();
     }
 
     /// Drops a key that no longer stands for a pod to schedule.
@@ -304,14 +359,33 @@ impl State {
         inner.awaiting_pods.remove(key);
     }
 
-    /// How many pods wait, and how many nodes are known.
-    pub(crate) fn sizes(&self) -> (usize, usize) {
+    pub(crate) fn sizes(&self) -> Sizes {
         let inner = self.inner.lock();
-        (inner.queue.len(), inner.snapshot.node_count())
+        let (nodes, pods) = (inner.snapshot.node_count(), inner.snapshot.pod_count());
+        let mut sizes =
+            Sizes { gated: inner.gated.len(), nodes, pods, assumed: inner.assumed.len(), ..Sizes::default() };
+        for waiting in inner.queue.states() {
+            match waiting {
+                Waiting::Active => sizes.active += 1,
+                Waiting::Backoff(_) => sizes.backoff += 1,
+                Waiting::Change(_) => sizes.unschedulable += 1,
+            }
+        }
+        sizes
     }
 }
 
 impl Inner {
+    fn nominate(&mut self, pod: &Pod, node: Option<&str>, now: Duration) {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        if self.snapshot.nominated_node(uid) != node && self.snapshot.clear_nomination(uid) {
+            self.queue.changed(now);
+        }
+        if let Some(node) = node {
+            self.snapshot.nominate(pod, node);
+        }
+    }
+
     fn enqueue(&mut self, key: &str, pod: &Pod) {
         let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
         let created = pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_microsecond());
@@ -323,6 +397,7 @@ impl Inner {
         self.assumed.remove(&uid);
         self.queue.remove(key);
         self.awaiting_pods.remove(key);
+        self.snapshot.clear_nomination(&uid);
         self.snapshot.remove_pod(&uid);
         self.queue.changed(now);
     }

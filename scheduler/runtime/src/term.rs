@@ -1,30 +1,24 @@
 //! One term of leadership: pods are tried one after the other, bound side by side.
 
+use futures::{FutureExt as _, future::BoxFuture};
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::cache::Cache;
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_scheduler_core::{Decision, Snapshot, Unfit, VolumeStep, preempt, schedule};
+use xebec_scheduler_core::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name};
 
 use crate::bind;
+use crate::metrics::Metrics;
 use crate::state::State;
 
 /// Bindings and status writes under way at a time.
 const WRITES_MAX: usize = 64;
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// Counters for `/metrics`.
-#[derive(Default)]
-pub(crate) struct Counters {
-    pub(crate) scheduled: AtomicU64,
-    pub(crate) unschedulable: AtomicU64,
-    pub(crate) error: AtomicU64,
-}
 
 /// What a term works with.
 #[derive(Clone)]
@@ -33,8 +27,18 @@ pub(crate) struct Term {
     pub(crate) pods: Cache<Pod>,
     /// A client under this term's fence.
     pub(crate) client: kube::Client,
-    pub(crate) recorder: Recorder,
-    pub(crate) counters: Arc<Counters>,
+    /// Each profile, with the recorder of events in its name.
+    pub(crate) profiles: Arc<[Arc<(Profile, Recorder)>]>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+/// One attempt to schedule a pod.
+struct Attempt {
+    term: Term,
+    profile: Arc<(Profile, Recorder)>,
+    key: ObjectKey,
+    pod: Arc<Pod>,
+    started: Instant,
 }
 
 impl Term {
@@ -70,99 +74,117 @@ impl Term {
         }
     }
 
-    /// Decides about one pod; what is left to do is the write.
-    fn attempt(&self, name: &str, snapshot: &Snapshot) -> Option<futures::future::BoxFuture<'static, ()>> {
+    /// Decides about one pod, and returns the writes that are left to do.
+    fn attempt(&self, name: &str, snapshot: &Snapshot) -> Option<BoxFuture<'static, ()>> {
         let (namespace, pod_name) = name.split_once('/')?;
         let key = ObjectKey::new(namespace, pod_name);
-        let Some(pod) = self.pods.get(&key) else {
+        let pod = self.pods.get(&key);
+        let profile =
+            pod.as_ref().and_then(|pod| self.profiles.iter().find(|each| each.0.name() == scheduler_name(pod)));
+        let (Some(pod), Some(profile)) = (pod, profile.cloned()) else {
             self.state.drop_key(name);
             return None;
         };
-        match schedule(snapshot, &pod) {
+        let attempt = Attempt { term: self.clone(), profile, key, pod, started: Instant::now() };
+        let decision = attempt.profile.0.schedule(snapshot, &attempt.pod);
+        self.metrics.algorithm_duration.observe(attempt.started.elapsed().as_secs_f64());
+        match decision {
             Decision::Bind { node } => {
-                let volumes = snapshot.volume_steps(&pod, &node);
-                self.state.assume(&key, &pod, &node);
-                Some(Box::pin(self.clone().bind(key, pod, node, volumes)))
+                let volumes = snapshot.volume_steps(&attempt.pod, &node);
+                let history = self.state.assume(&attempt.key, &attempt.pod, &node)?;
+                Some(attempt.bind(node, volumes, history).boxed())
             }
-            Decision::Unfit(unfit) => {
-                self.counters.unschedulable.fetch_add(1, Ordering::Relaxed);
-                let plugins = unfit.plugins();
-                let awaiting_pods = plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread");
-                let preemption = self.preemption(snapshot, &pod, &unfit);
-                self.state.failed(name, false, awaiting_pods);
-                Some(Box::pin(self.clone().report_unschedulable(pod, unfit, preemption)))
-            }
+            Decision::Unfit(unfit) => Some(attempt.unschedulable(name, snapshot, &unfit)),
         }
     }
+}
 
-    fn preemption(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<xebec_scheduler_core::Preemption> {
-        // Victims of an earlier attempt that are still on their way out are waited for first
-        // (upstream `PodEligibleToPreemptOthers`).
-        let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
-        let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
-        let leaving = nominated
-            .and_then(|node| snapshot.node(node))
-            .is_some_and(|node| node.pods().any(|other| other.terminating && other.priority < priority));
-        if leaving { None } else { preempt(snapshot, pod, unfit) }
+impl Attempt {
+    fn finish(&self, result: &str) {
+        self.term.metrics.attempt(self.profile.0.name(), result, self.started.elapsed());
     }
 
-    async fn bind(self, key: ObjectKey, pod: Arc<Pod>, node: String, volumes: Vec<VolumeStep>) {
+    fn event(&self, pod: &Pod, kind: EventType, reason: &str, message: String) {
+        self.profile.1.event(pod, kind, reason, message);
+    }
+
+    async fn bind(self, node: String, volumes: Vec<VolumeStep>, (attempts, first_tried): (u32, Instant)) {
+        let Self { term, key, pod, .. } = &self;
         let bound = async {
-            bind::volumes(&self.client, &volumes, &node).await?;
-            bind::bind(&self.client, &key, &pod, &node).await
+            bind::volumes(&term.client, &volumes, &node).await?;
+            bind::bind(&term.client, key, pod, &node).await
         };
         match bound.await {
             Ok(()) => {
-                self.counters.scheduled.fetch_add(1, Ordering::Relaxed);
-                let message = format!("Successfully assigned {key} to {node}");
-                self.recorder.event(pod.as_ref(), EventType::Normal, "Scheduled", message);
+                self.finish("scheduled");
+                term.metrics.bound(attempts, first_tried.elapsed());
+                self.event(pod, EventType::Normal, "Scheduled", format!("Successfully assigned {key} to {node}"));
                 tracing::info!(pod = %key, node, "bound pod to node");
             }
             Err(error) => {
-                self.counters.error.fetch_add(1, Ordering::Relaxed);
+                self.finish("error");
                 let gone = failure::is_not_found(&error);
-                self.state.forget(&key, &pod, !gone);
+                term.state.forget(key, pod, !gone);
                 if !gone {
                     tracing::warn!(pod = %key, node, %error, "failed to bind pod");
-                    let message = format!("binding rejected: {error}");
-                    self.recorder.event(pod.as_ref(), EventType::Warning, "FailedScheduling", message);
+                    self.event(pod, EventType::Warning, "FailedScheduling", format!("binding rejected: {error}"));
                 }
             }
         }
     }
 
-    async fn report_unschedulable(
-        self,
-        pod: Arc<Pod>,
-        unfit: Unfit,
-        preemption: Option<xebec_scheduler_core::Preemption>,
-    ) {
-        let message = match &preemption {
-            Some(_) => unfit.to_string(),
-            None => format!("{unfit} {}", unfit.preemption_note()).trim_end().to_owned(),
+    /// Looks for victims, updates the pod's nomination and requeues it. Returns the writes that follow from that.
+    fn unschedulable(self, name: &str, snapshot: &Snapshot, unfit: &Unfit) -> BoxFuture<'static, ()> {
+        let (term, uid) = (&self.term, self.pod.metadata.uid.as_deref().unwrap_or_default());
+        let (preemption, nominated, note) = if snapshot.awaits_victims(uid, unfit) {
+            let note = "preemption: not eligible due to a terminating pod on the nominated node.".to_owned();
+            (None, snapshot.nominated_node(uid).map(str::to_owned), note)
+        } else {
+            term.metrics.preemption_attempts.inc();
+            let preemption = self.profile.0.preempt(snapshot, &self.pod, unfit);
+            let nominated = preemption.as_ref().map(|preemption| preemption.node.clone());
+            let note = if preemption.is_some() { String::new() } else { unfit.preemption_note() };
+            (preemption, nominated, note)
         };
-        self.recorder.event(pod.as_ref(), EventType::Warning, "FailedScheduling", message.clone());
-        let nominated = preemption.as_ref().map(|preemption| preemption.node.as_str());
-        if let Err(error) = bind::report(&self.client, &pod, "Unschedulable", &message, nominated).await
-            && !failure::is_not_found(&error)
-        {
-            tracing::warn!(pod = %ObjectKey::of(pod.as_ref()), %error, "failed to update the PodScheduled condition");
+        term.state.nominate(name, &self.pod, nominated.as_deref());
+        let plugins = unfit.plugins();
+        term.state.failed(name, false, plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"));
+        self.finish("unschedulable");
+        let message = format!("{unfit} {note}").trim_end().to_owned();
+        async move {
+            self.event(&self.pod, EventType::Warning, "FailedScheduling", message.clone());
+            if let Err(error) =
+                bind::report(&self.term.client, &self.pod, "Unschedulable", &message, nominated.as_deref()).await
+                && !failure::is_not_found(&error)
+            {
+                tracing::warn!(pod = %self.key, %error, "failed to update the PodScheduled condition");
+            }
+            if let Some(preemption) = preemption {
+                self.evict(&preemption).await;
+            }
         }
-        let Some(preemption) = preemption else { return };
+        .boxed()
+    }
+
+    async fn evict(&self, preemption: &Preemption) {
+        let (term, uid) = (&self.term, self.pod.metadata.uid.as_deref().unwrap_or_default());
+        term.metrics.preemption_victims.observe(preemption.victims.len() as f64);
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
             let key = ObjectKey::new(&victim.namespace, &victim.name);
-            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-            match bind::evict(&self.client, &key, &victim.uid).await {
+            let object = term.pods.get(&key);
+            match bind::evict(&term.client, &key, &victim.uid, self.profile.0.name()).await {
                 Ok(()) => {
-                    tracing::info!(pod = %key, by = %ObjectKey::of(pod.as_ref()), node = preemption.node, "preempted pod");
-                    if let Some(object) = self.pods.get(&key) {
+                    tracing::info!(pod = %key, by = %self.key, node = preemption.node, "preempted pod");
+                    if let Some(object) = object {
                         let message = format!("Preempted by pod {uid} on node {}", preemption.node);
-                        self.recorder.event(object.as_ref(), EventType::Normal, "Preempted", message);
+                        self.event(&object, EventType::Normal, "Preempted", message);
                     }
                 }
                 Err(error) if failure::is_not_found(&error) => {}
-                // The preemptor is tried again with the next change, and then preempts again.
-                Err(error) => return tracing::warn!(pod = %key, %error, "failed to preempt pod"),
+                Err(error) => {
+                    tracing::warn!(pod = %key, %error, "failed to preempt pod");
+                    return term.state.failed(&self.key.to_string(), true, false);
+                }
             }
         }
     }

@@ -1,0 +1,156 @@
+//! `profiles[].pluginConfig`: the arguments of plugins.
+
+use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::{ConfigError, decode, invalid, require};
+use crate::profile::{POD_AFFINITY, Profile, RESOURCES_FIT, TOPOLOGY_SPREAD};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PluginConfig {
+    name: String,
+    #[serde(default)]
+    args: Map<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ResourcesFitArgs {
+    scoring_strategy: Option<ScoringStrategy>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ScoringStrategy {
+    #[serde(rename = "type")]
+    kind: StrategyType,
+    #[serde(default)]
+    resources: Vec<Resource>,
+    requested_to_capacity_ratio: Option<Ratio>,
+}
+
+#[derive(Deserialize)]
+enum StrategyType {
+    LeastAllocated,
+    MostAllocated,
+    RequestedToCapacityRatio,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Resource {
+    name: String,
+    #[serde(default)]
+    weight: u8,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Ratio {
+    shape: Vec<Point>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Point {
+    utilization: u8,
+    score: u8,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct SpreadArgs {
+    #[serde(default)]
+    default_constraints: Vec<Constraint>,
+    defaulting_type: Option<Defaulting>,
+}
+
+#[derive(Deserialize, PartialEq)]
+enum Defaulting {
+    System,
+    List,
+}
+
+/// A default constraint has no selector: that comes from the pod's Services and controller.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Constraint {
+    max_skew: i32,
+    topology_key: String,
+    when_unsatisfiable: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PodAffinityArgs {
+    hard_pod_affinity_weight: Option<u8>,
+}
+
+pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    for (index, config) in configs.iter().enumerate() {
+        let field = &format!("{field}[{index}]");
+        require(configs[..index].iter().all(|other| other.name != config.name), field, "repeats an earlier plugin")?;
+        let mut args = config.args.clone();
+        args.retain(|key, _| key != "apiVersion" && key != "kind");
+        let args = Value::Object(args);
+        match config.name.as_str() {
+            RESOURCES_FIT => resources_fit(decode(&args, field)?, profile, field)?,
+            TOPOLOGY_SPREAD => spread(decode(&args, field)?, profile, field)?,
+            POD_AFFINITY => {
+                let weight = decode::<PodAffinityArgs>(&args, field)?.hard_pod_affinity_weight.unwrap_or(1);
+                require(weight <= 100, field, "hardPodAffinityWeight must be between 0 and 100")?;
+                profile.hard_affinity_weight = weight.into();
+            }
+            other => return Err(invalid(field, format!("arguments for plugin {other:?} are not supported"))),
+        }
+    }
+    Ok(())
+}
+
+fn resources_fit(args: ResourcesFitArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    let Some(strategy) = args.scoring_strategy else { return Ok(()) };
+    require(
+        strategy.resources.iter().all(|resource| resource.weight <= 100),
+        field,
+        "a resource's weight must be at most 100",
+    )?;
+    if !strategy.resources.is_empty() {
+        let weighted =
+            strategy.resources.into_iter().map(|resource| (resource.name, i64::from(resource.weight).max(1)));
+        profile.scored_resources = weighted.collect();
+    }
+    match (strategy.kind, strategy.requested_to_capacity_ratio) {
+        (StrategyType::LeastAllocated, None) => {}
+        (StrategyType::MostAllocated, None) => profile.utilization_shape = vec![(0, 0), (100, 100)],
+        (StrategyType::RequestedToCapacityRatio, Some(Ratio { shape })) => {
+            let is_valid = !shape.is_empty()
+                && shape.is_sorted_by(|a, b| a.utilization < b.utilization)
+                && shape.iter().all(|point| point.utilization <= 100 && point.score <= 10);
+            require(is_valid, field, "shape needs increasing utilizations from 0 to 100, with scores from 0 to 10")?;
+            profile.utilization_shape =
+                shape.iter().map(|point| (point.utilization.into(), i64::from(point.score) * 10)).collect();
+        }
+        _ => return Err(invalid(field, "requestedToCapacityRatio must be set exactly for the type of that name")),
+    }
+    Ok(())
+}
+
+fn spread(args: SpreadArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    if args.defaulting_type != Some(Defaulting::List) {
+        return require(args.default_constraints.is_empty(), field, "defaultConstraints require defaultingType: List");
+    }
+    let constraints = profile.default_spread.insert(Vec::new());
+    for Constraint { max_skew, topology_key, when_unsatisfiable } in args.default_constraints {
+        require(
+            max_skew > 0 && !topology_key.is_empty(),
+            field,
+            "a constraint needs a topologyKey and a maxSkew above 0",
+        )?;
+        let is_known = matches!(when_unsatisfiable.as_str(), "DoNotSchedule" | "ScheduleAnyway");
+        require(is_known, field, "whenUnsatisfiable must be DoNotSchedule or ScheduleAnyway")?;
+        constraints.push(TopologySpreadConstraint { max_skew, topology_key, when_unsatisfiable, ..Default::default() });
+    }
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! `profiles[].plugins`: which plugins are enabled at each extension point, and their weights.
+
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+use super::{ConfigError, invalid, require};
+use crate::profile::{FILTERS, PREEMPTION, Profile, SCORES};
+
+/// Filter plugins that always run.
+const FIXED_FILTERS: [&str; 3] = ["VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding"];
+/// Plugins of other extension points that always run.
+const FIXED_OTHERS: [&str; 3] = ["SchedulingGates", "PrioritySort", "DefaultBinder"];
+/// Default plugins of upstream that do not exist here. Disabling one changes nothing.
+const ABSENT: [&str; 2] = ["VolumeZone", "DynamicResources"];
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Plugins {
+    multi_point: PluginSet,
+    pre_filter: PluginSet,
+    filter: PluginSet,
+    post_filter: PluginSet,
+    pre_score: PluginSet,
+    score: PluginSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PluginSet {
+    enabled: Vec<Plugin>,
+    disabled: Vec<Plugin>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Plugin {
+    name: String,
+    #[serde(default)]
+    weight: u32,
+}
+
+/// Plugins and their weights.
+type Enabled = BTreeMap<&'static str, i64>;
+
+fn unweighted(names: impl IntoIterator<Item = &'static str>) -> Enabled {
+    names.into_iter().map(|name| (name, 1)).collect()
+}
+
+impl PluginSet {
+    /// The plugins that run at an extension point for which `known` exist: the `inherited` ones less the disabled, plus
+    /// the enabled.
+    fn resolve(&self, known: &Enabled, inherited: &Enabled, field: &str) -> Result<Enabled, ConfigError> {
+        let unknown = |name: &str| {
+            let names: Vec<_> = known.keys().copied().collect();
+            invalid(field, format!("plugin {name:?} is not supported here; supported: {}", names.join(", ")))
+        };
+        let mut enabled = inherited.clone();
+        enabled.retain(|name, _| known.contains_key(name));
+        for Plugin { name, .. } in &self.disabled {
+            if name != "*" && !known.contains_key(name.as_str()) && !ABSENT.contains(&name.as_str()) {
+                return Err(unknown(name));
+            }
+            enabled.retain(|other, _| name != "*" && name != other);
+        }
+        for Plugin { name, weight } in &self.enabled {
+            let (name, _) = known.get_key_value(name.as_str()).ok_or_else(|| unknown(name))?;
+            enabled.insert(name, i64::from(*weight).max(1));
+        }
+        Ok(enabled)
+    }
+}
+
+impl Plugins {
+    pub(super) fn apply(&self, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+        let at = |point: &str| format!("{field}.{point}");
+        let (filters, scores) = (unweighted(FILTERS.into_iter().chain(FIXED_FILTERS)), Enabled::from(SCORES));
+        let mut all = unweighted(filters.keys().copied().chain(FIXED_OTHERS).chain([PREEMPTION]));
+        all.extend(scores.clone());
+        let everywhere = self.multi_point.resolve(&all, &all, &at("multiPoint"))?;
+        let filter = self.filter.resolve(&filters, &everywhere, &at("filter"))?;
+        let score = self.score.resolve(&scores, &everywhere, &at("score"))?;
+        // A plugin's two stages are one piece of code here, so the first cannot be disabled alone.
+        for (set, known, second, point) in
+            [(&self.pre_filter, &filters, &filter, "preFilter"), (&self.pre_score, &scores, &score, "preScore")]
+        {
+            let first = set.resolve(known, second, &at(point))?;
+            if let Some(name) = second.keys().find(|name| !first.contains_key(*name)) {
+                return Err(invalid(
+                    &at(point),
+                    format!("plugin {name} cannot be disabled at this extension point alone"),
+                ));
+            }
+        }
+        for (names, enabled) in [(FIXED_FILTERS, &filter), (FIXED_OTHERS, &everywhere)] {
+            for name in names {
+                require(enabled.contains_key(name), field, &format!("plugin {name} cannot be disabled"))?;
+            }
+        }
+        profile.preempts =
+            !self.post_filter.resolve(&unweighted([PREEMPTION]), &everywhere, &at("postFilter"))?.is_empty();
+        profile.filters.retain(|name| filter.contains_key(name));
+        profile.weights = score;
+        Ok(())
+    }
+}
