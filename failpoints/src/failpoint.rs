@@ -31,11 +31,15 @@ pub enum Failpoint {
     ForgetDisruption,
     /// The API server answers consistent reads out of its cache without bringing it up to the store first.
     StaleCacheRead,
+    /// A new leader of the controllers counts a node's grace period from its last heartbeat, not from the start of the term.
+    SkipNodeGraceReset,
+    /// The node lifecycle controller taints all unreachable nodes at once, whatever `--node-eviction-rate` says.
+    IgnoreEvictionRate,
 }
 
 impl Failpoint {
     /// All of them.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::SkipFsync,
         Self::AcknowledgeBeforeQuorum,
         Self::StaleRead,
@@ -50,6 +54,8 @@ impl Failpoint {
         Self::ShareQuota,
         Self::ForgetDisruption,
         Self::StaleCacheRead,
+        Self::SkipNodeGraceReset,
+        Self::IgnoreEvictionRate,
     ];
 
     /// What it is called on command lines.
@@ -70,6 +76,8 @@ impl Failpoint {
             Self::ShareQuota => "share-quota",
             Self::ForgetDisruption => "forget-disruption",
             Self::StaleCacheRead => "stale-cache-read",
+            Self::SkipNodeGraceReset => "skip-node-grace-reset",
+            Self::IgnoreEvictionRate => "ignore-eviction-rate",
         }
     }
 

@@ -1,4 +1,5 @@
-//! Failpoints: known bugs that simulations and chaos runs inject into the store and the API server, to test the checkers.
+//! Failpoints: known bugs that simulations and chaos runs inject into the store, the API server and the controllers,
+//! to test the checkers.
 //!
 //! A crate of its own, since the API server may not depend on the store while both run in one process, which has at most
 //! one failpoint enabled. Without the feature `failpoints`, which no shipped binary may have, [`is_enabled`] is a constant

@@ -18,6 +18,7 @@ mod restore;
 mod rolling;
 
 use rand::{rngs::StdRng, seq::SliceRandom as _};
+use xebec_chaos_core::checks::plane::QUORUM_LOST;
 
 pub use action::{FaultAction, Link};
 pub use certificates::Rotation;
@@ -88,7 +89,7 @@ pub enum Lasts {
 }
 
 /// Every fault there is.
-pub const FAULTS: [Fault; 47] = [
+pub const FAULTS: [Fault; 48] = [
     fault("kill-one", "SIGKILL for a member", Requirement::Processes, kill::one),
     fault("kill-leader", "SIGKILL for the leader", Requirement::Processes, kill::leader),
     fault("kill-minority", "SIGKILL for a minority", Requirement::Processes, kill::minority),
@@ -116,6 +117,13 @@ pub const FAULTS: [Fault; 47] = [
         Requirement::ControlPlane,
         pause::controllers,
     ),
+    fault(
+        QUORUM_LOST,
+        "SIGKILL for a majority, beyond the node monitor grace period",
+        Requirement::ControlPlane,
+        kill::majority,
+    )
+    .lasting(Lasts::UntilMissed),
     fault("agent-killed", "SIGKILL for a node agent", Requirement::Nodes, node::agent),
     fault("runtime-killed", "SIGKILL for a node's container runtime", Requirement::Containers, node::runtime),
     fault(LOST_NODE, "a whole worker host, until its pods run elsewhere", Requirement::Nodes, node::host)

@@ -23,6 +23,7 @@ pub(super) fn facts(object: &Value) -> Facts {
         term: if holder.is_empty() { holder } else { format!("{holder}@{}", text("/spec/acquireTime")) },
         generations: generations(object),
         replicas: replicas(object),
+        tainted: tainted(object),
     }
 }
 
@@ -52,6 +53,15 @@ fn is_ready(object: &Value) -> bool {
 fn is_unschedulable(object: &Value) -> bool {
     let conditions = list(object.pointer("/status/conditions"));
     conditions.iter().any(|condition| condition["type"] == "PodScheduled" && condition["reason"] == "Unschedulable")
+}
+
+fn tainted(object: &Value) -> Option<i64> {
+    let evicts = |taint: &&Value| {
+        let key = taint["key"].as_str().and_then(|key| key.strip_prefix("node.kubernetes.io/"));
+        taint["effect"] == "NoExecute" && matches!(key, Some("unreachable" | "not-ready"))
+    };
+    let added = &list(object.pointer("/spec/taints")).iter().find(evicts)?["timeAdded"];
+    Some(added.as_str().and_then(|time| time.parse().ok()).map_or(0, jiff::Timestamp::as_second))
 }
 
 fn restarts(object: &Value) -> u64 {
@@ -99,5 +109,15 @@ mod tests {
         let deployment = json!({"metadata": {"generation": 2}, "spec": {"replicas": 3, "strategy": {}},
             "status": {"observedGeneration": 1, "availableReplicas": 3, "updatedReplicas": 1}});
         assert_eq!((facts(&deployment).replicas, facts(&deployment).generations), (Some((3, 1)), Some((2, 1))));
+    }
+
+    #[test]
+    fn only_a_no_execute_taint_counts_as_an_eviction() {
+        let node = |effect: &str| {
+            let taint =
+                json!({"key": "node.kubernetes.io/unreachable", "effect": effect, "timeAdded": "1970-01-01T00:01:00Z"});
+            facts(&json!({"spec": {"taints": [taint]}})).tainted
+        };
+        assert_eq!([node("NoSchedule"), node("NoExecute")], [None, Some(60)]);
     }
 }

@@ -9,7 +9,7 @@ pub struct Kind {
     group: &'static str,
     /// Where upstream's API server, and ours, keep it in the store (kubernetes `pkg/registry`).
     stored: &'static str,
-    /// A namespace that is not the run's.
+    /// A namespace that is not the run's; empty for a cluster-scoped kind.
     elsewhere: Option<&'static str>,
 }
 
@@ -18,7 +18,7 @@ const fn kind(resource: &'static str, group: &'static str, stored: &'static str)
 }
 
 /// All of them.
-pub const KINDS: [Kind; 7] = [
+pub const KINDS: [Kind; 8] = [
     kind("configmaps", "/api/v1", "/registry/configmaps"),
     kind("pods", "/api/v1", "/registry/pods"),
     kind("secrets", "/api/v1", "/registry/secrets"),
@@ -27,6 +27,7 @@ pub const KINDS: [Kind; 7] = [
     kind("replicasets", "/apis/apps/v1", "/registry/replicasets"),
     // Who leads the scheduler and the controllers; renewed all the time, so never the same at the end.
     Kind { elsewhere: Some("kube-system"), ..kind("leases", "/apis/coordination.k8s.io/v1", "/registry/leases") },
+    Kind { elsewhere: Some(""), ..kind("nodes", "/api/v1", "/registry/minions") },
 ];
 
 impl Kind {
@@ -42,16 +43,26 @@ impl Kind {
 
     /// The path of the collection in the run's namespace, or where the kind's objects are.
     pub fn collection(&self, namespace: &str) -> String {
-        format!("{}/namespaces/{}/{}", self.group, self.elsewhere.unwrap_or(namespace), self.resource)
+        match self.elsewhere.unwrap_or(namespace) {
+            "" => format!("{}/{}", self.group, self.resource),
+            namespace => format!("{}/namespaces/{namespace}/{}", self.group, self.resource),
+        }
     }
 
     /// What objects' names begin with.
     pub fn prefix(&self, namespace: &str) -> String {
-        format!("{}/{}/", self.resource, self.elsewhere.unwrap_or(namespace))
+        self.below(self.resource, namespace)
     }
 
     /// What their keys in the store begin with.
     pub fn stored(&self, namespace: &str) -> String {
-        format!("{}/{}/", self.stored, self.elsewhere.unwrap_or(namespace))
+        self.below(self.stored, namespace)
+    }
+
+    fn below(&self, root: &str, namespace: &str) -> String {
+        match self.elsewhere.unwrap_or(namespace) {
+            "" => format!("{root}/"),
+            namespace => format!("{root}/{namespace}/"),
+        }
     }
 }

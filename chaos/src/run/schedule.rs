@@ -12,9 +12,9 @@ const LEAD_IN: Duration = Duration::from_secs(4);
 const HOLD_MILLIS: std::ops::Range<u64> = 2_000..6_000;
 /// Milliseconds between a fault's end and the next one's begin.
 const QUIET_MILLIS: std::ops::Range<u64> = 3_000..7_000;
-/// Extra duration that lets the control plane notice a lost node and replace its pods; the reference cluster's grace period
-/// is 8 s.
-const UNTIL_MISSED: Duration = Duration::from_secs(16);
+/// Extra duration that lets the control plane notice a lost host and replace its pods. The reference cluster's grace period
+/// is 8 s, and the second of a host's two hollow nodes is tainted 10 s after the first.
+const UNTIL_MISSED: Duration = Duration::from_secs(22);
 /// Longest partition of a node that stays within the grace period: its last heartbeat was up to 2 s earlier.
 const UNMISSED_MAX: Duration = Duration::from_secs(4);
 /// One in so many faults that may have another around them has one.

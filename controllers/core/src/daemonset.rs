@@ -1,6 +1,9 @@
 //! DaemonSets: one pod on every node that takes it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -195,11 +198,16 @@ fn place(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str
         if run && live.is_empty() && ended.is_empty() {
             creates.push(make(observed, spec, name, hash));
         }
-        let surplus = live.iter().filter(|pod| !meta::is_deleting(&****pod)).skip(1 + surge(spec));
-        deletes.extend(surplus.map(|pod| Action::delete(&***pod)));
+        // The oldest pod stays; while surging, the oldest of the current revision and the oldest of the others.
+        let mut kept = BTreeSet::new();
+        for pod in live.iter().filter(|pod| !meta::is_deleting(&****pod)) {
+            if !kept.insert(surges(spec) && meta::label(&***pod, REVISION_LABEL) == Some(hash)) {
+                deletes.push(Action::delete(&***pod));
+            }
+        }
     }
-    let exists = |name: &str| observed.nodes.iter().any(|node| meta::name(&**node) == name);
-    for (_, strays) in by_node.iter().filter(|(name, _)| !exists(name)) {
+    let names: BTreeSet<&str> = observed.nodes.iter().map(|node| meta::name(&**node)).collect();
+    for (_, strays) in by_node.iter().filter(|(name, _)| !names.contains(name.as_str())) {
         // Bound pods of nodes that are gone are the pod garbage collector's.
         let waiting = strays.iter().filter(|pod| pods::node_name(pod).is_empty());
         deletes.extend(waiting.filter(|p| !meta::is_deleting(&***p)).map(|p| Action::delete(&**p)));
@@ -211,9 +219,9 @@ fn rolling(spec: &DaemonSetSpec) -> Option<&RollingUpdateDaemonSet> {
     spec.update_strategy.as_ref()?.rolling_update.as_ref()
 }
 
-fn surge(spec: &DaemonSetSpec) -> usize {
+fn surges(spec: &DaemonSetSpec) -> bool {
     let surge = rolling(spec).and_then(|rolling| rolling.max_surge.as_ref());
-    usize::from(surge.is_some_and(|surge| resolve_percent(surge, 100, true) > 0))
+    surge.is_some_and(|surge| resolve_percent(surge, 100, true) > 0)
 }
 
 /// Replaces pods of older templates, within `maxUnavailable` and `maxSurge`.
@@ -227,7 +235,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     let allowed = rolling(spec)
         .and_then(|rolling| rolling.max_unavailable.as_ref())
         .map_or(1, |value| resolve_percent(value, total, true))
-        .max(i32::from(surge(spec) == 0));
+        .max(i32::from(!surges(spec)));
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     let is_available = |pod: &Arc<Pod>| {
         !meta::is_deleting(&**pod) && pods::availability(pod, min_ready, observed.now) == Availability::Available
@@ -244,7 +252,9 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
             // Made before its node's old pod was told to go: that one goes once this one serves.
             (Some(old), Some(new)) if is_available(new) => actions.push(Action::delete(&**old)),
             (Some(_), Some(_)) => surging += 1,
-            (Some(old), None) if surge(spec) > 0 && is_available(old) => surge_candidates.push(meta::name(&**node)),
+            (Some(old), None) if surges(spec) && is_available(old) => surge_candidates.push(meta::name(&**node)),
+            // A node whose old pod is unavailable gets its new one whatever `maxSurge` says, as upstream.
+            (Some(_), None) if surges(spec) => actions.push(make(observed, spec, meta::name(&**node), hash)),
             (Some(old), None) if is_available(old) => candidates.push(old),
             // An old pod that does not serve costs nothing to replace.
             (Some(old), None) => {

@@ -8,6 +8,7 @@
 
 pub mod action;
 pub mod autoscaler;
+pub mod bootstrap_signer;
 pub mod claim;
 pub mod cloud;
 pub mod cluster_role;
@@ -21,17 +22,21 @@ pub mod endpoint;
 pub mod ephemeral_volume;
 pub mod garbage;
 pub mod job;
+pub mod legacy_token;
 pub mod meta;
 pub mod namespace;
 pub mod node;
 pub mod node_cidr;
+pub mod node_ttl;
 pub mod pod_gc;
 pub mod pods;
 pub mod protection;
 pub mod quota;
 pub mod replicaset;
 pub mod resource;
+pub mod resource_claim;
 pub mod service_account;
+pub mod service_cidr;
 pub mod set_revision;
 pub mod statefulset;
 pub mod token;
@@ -52,3 +57,5 @@ pub struct Failure {
 
 #[cfg(test)]
 mod sets_tests;
+#[cfg(test)]
+mod testing;

@@ -1,4 +1,4 @@
-//! Nodes that fall silent: conditions, taints, and the pods on them.
+//! Node lifecycle: the conditions and taints of nodes without heartbeats, and taint-based eviction of their pods.
 
 mod zones;
 
@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, 
 use serde_json::json;
 pub use xebec_api::typed::taint::tolerates;
 
-pub use self::zones::allows_eviction;
+pub use self::zones::{EvictionLimiter, EvictionLimits, ZoneStates};
 use crate::{action::Action, meta, pods};
 
 /// Taint of a node that reports it is not ready.
@@ -38,7 +38,7 @@ pub struct Observed {
     pub heard: Timestamp,
     /// Silence after which a node counts as lost.
     pub grace: Duration,
-    /// Whether enough nodes are ready for `NoExecute` taints to be added; see [`allows_eviction`].
+    /// Whether [`reconcile`] may add a `NoExecute` taint. [`reconcile_with`] takes that as an argument.
     pub any_ready: bool,
     /// Pods bound to the node.
     pub pods: Vec<Arc<Pod>>,
@@ -46,14 +46,52 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
+impl Observed {
+    fn deadline(&self) -> Timestamp {
+        self.heard.checked_add(self.grace).unwrap_or(Timestamp::MAX)
+    }
+
+    /// The node's readiness once this reconcile is done; `None` while a new node has time for its first status.
+    fn next_readiness(&self) -> Option<&str> {
+        if self.deadline() <= self.now { Some("Unknown") } else { reported_readiness(&self.node) }
+    }
+
+    /// Whether the node is not ready, or is about to be marked so.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.next_readiness().is_some_and(|readiness| readiness != "True")
+    }
+}
+
+/// What may happen to the `NoExecute` taint of an unhealthy node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction {
+    /// It is added.
+    Start,
+    /// It is not added, but stays if it is there.
+    Hold,
+    /// It is removed.
+    Cancel,
+}
+
+/// Value of the node's `Ready` condition, if it has one.
+#[must_use]
+pub fn reported_readiness(node: &Node) -> Option<&str> {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.find(|condition| condition.type_ == "Ready").map(|ready| ready.status.as_str())
+}
+
 /// Value of the node's `Ready` condition: `True`, `False` or `Unknown`, the last also when it is missing.
 #[must_use]
 pub fn readiness(node: &Node) -> &str {
-    node.status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten())
-        .find(|condition| condition.type_ == "Ready")
-        .map_or("Unknown", |ready| ready.status.as_str())
+    reported_readiness(node).unwrap_or("Unknown")
+}
+
+/// Whether the node has a `NoExecute` taint for being unreachable or not ready.
+#[must_use]
+pub fn is_being_evicted(node: &Node) -> bool {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    taints.any(|taint| taint.effect == NO_EXECUTE && [UNREACHABLE, NOT_READY].contains(&taint.key.as_str()))
 }
 
 /// The latest heartbeat in the node's conditions, by the clock of its agent.
@@ -63,35 +101,28 @@ pub fn posted(node: &Node) -> Option<Timestamp> {
     conditions.filter_map(|condition| condition.last_heartbeat_time.as_ref()).map(|time| time.0).max()
 }
 
-/// Conditions, then taints, then the readiness of the pods.
+/// [`reconcile_with`] for a caller without zone states.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_with(observed, if observed.any_ready { Eviction::Start } else { Eviction::Hold })
+}
+
+/// Updates the node's conditions, then its taints, then the readiness of its pods.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
     let node = &*observed.node;
     let mut actions = Vec::new();
     if meta::is_deleting(node) {
         return actions;
     }
-    let grace = i64::try_from(observed.grace.as_secs()).unwrap_or(i64::MAX);
-    let sub_second = jiff::SignedDuration::new(0, observed.grace.subsec_nanos().cast_signed());
-    let deadline = meta::after_seconds(observed.heard, grace).checked_add(sub_second).unwrap_or(Timestamp::MAX);
-    let silent = deadline <= observed.now;
-    let mut readiness = readiness(node).to_owned();
-    if silent {
-        if let Some(action) = mark_unknown(observed) {
-            actions.push(Action::event(
-                node,
-                false,
-                "NodeNotReady",
-                format!("Node {} status is now: NodeNotReady", meta::name(node)),
-            ));
-            actions.push(action);
-        }
-        "Unknown".clone_into(&mut readiness);
-    } else {
-        actions.extend(meta::until(observed.now, deadline).map(|after| Action::Wake { after }));
+    if let Some(after) = meta::until(observed.now, observed.deadline()) {
+        actions.push(Action::Wake { after });
+    } else if let Some(action) = mark_unknown(observed) {
+        let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
+        actions.extend([Action::event(node, false, "NodeNotReady", message), action]);
     }
-    actions.extend(taint(observed, &readiness));
-    if readiness == "Unknown" {
+    actions.extend(taint(observed, eviction));
+    if observed.next_readiness() == Some("Unknown") {
         let ready = observed.pods.iter().filter(|pod| pods::is_ready(pod));
         actions.extend(ready.map(|pod| mark_not_ready(pod, observed.now)));
     }
@@ -130,7 +161,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
 }
 
 /// The taints this controller answers for, as they should be; all others stay.
-fn taint(observed: &Observed, readiness: &str) -> Option<Action> {
+fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let node = &*observed.node;
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
     let holds = |kind: &str| {
@@ -138,16 +169,20 @@ fn taint(observed: &Observed, readiness: &str) -> Option<Action> {
         conditions.into_iter().any(|c| c.type_ == kind && c.status == "True")
     };
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
-    // A disruption of everything adds no eviction, but neither does it take one back.
-    let execute = |key: &str| observed.any_ready || present.iter().any(|t| t.key == key && t.effect == NO_EXECUTE);
-    let (lost, unready) = (readiness == "Unknown", readiness == "False");
-    let mut wanted = vec![
-        (UNREACHABLE, NO_SCHEDULE, lost),
-        (UNREACHABLE, NO_EXECUTE, lost && execute(UNREACHABLE)),
-        (NOT_READY, NO_SCHEDULE, unready),
-        (NOT_READY, NO_EXECUTE, unready && execute(NOT_READY)),
-        (UNSCHEDULABLE, NO_SCHEDULE, cordoned),
-    ];
+    let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));
+    let readiness = observed.next_readiness();
+    let (lost, unready) = (readiness == Some("Unknown"), readiness == Some("False"));
+    let mut wanted = Vec::new();
+    // Until its first status, a node keeps the `not-ready` taint that admission gave it.
+    if readiness.is_some() {
+        wanted.extend([
+            (UNREACHABLE, NO_SCHEDULE, lost),
+            (UNREACHABLE, NO_EXECUTE, lost && executes),
+            (NOT_READY, NO_SCHEDULE, unready),
+            (NOT_READY, NO_EXECUTE, unready && executes),
+        ]);
+    }
+    wanted.push((UNSCHEDULABLE, NO_SCHEDULE, cordoned));
     if !lost {
         wanted.extend(PRESSURE_TAINTS.map(|(kind, key)| (key, NO_SCHEDULE, holds(kind))));
     }

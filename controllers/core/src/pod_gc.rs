@@ -1,6 +1,6 @@
 //! Pods that nobody will ever finish.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -10,6 +10,9 @@ pub use crate::deprecated::Home;
 use crate::{action::Action, meta, node, pods};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// How long a Node must be missing before its pods are deleted (upstream's `quarantineTime`). A kubelet that registers
+/// again within that time keeps them.
+pub const MISSING_NODE_GRACE: Duration = Duration::from_secs(40);
 
 /// Where a pod's node stands.
 #[derive(Clone, Debug)]

@@ -49,10 +49,13 @@ pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// How long an ended pod still keeps its place: one that cannot run is not to be made anew without end. `None`: it can go.
+/// How long to wait before a terminated pod is replaced; `None` if it can be now. Only a pod that never started a
+/// container waits, so that a kubelet that rejects it does not cause a hot loop.
 #[must_use]
 pub fn stays_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
-    meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN))
+    let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let has_run = containers.any(|container| container.container_id.as_ref().is_some_and(|id| !id.is_empty()));
+    meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN)).filter(|_| !has_run)
 }
 
 /// Since when the pod is ready.

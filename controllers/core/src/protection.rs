@@ -1,9 +1,12 @@
-//! Claims that pods use, and volumes that are bound, outlive their deletion (upstream
-//! `pkg/controller/volume/{pvcprotection,pvprotection}`).
+//! Finalizers that keep claims, volumes and VolumeAttributesClasses while they are in use (upstream
+//! `pkg/controller/volume/{pvcprotection,pvprotection,vacprotection}`).
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::{
+    core::v1::{PersistentVolume, PersistentVolumeClaim, Pod},
+    storage::v1::VolumeAttributesClass,
+};
 use serde_json::json;
 
 use crate::{
@@ -14,6 +17,7 @@ use crate::{
 
 const CLAIM: &str = "kubernetes.io/pvc-protection";
 const VOLUME: &str = "kubernetes.io/pv-protection";
+const ATTRIBUTES_CLASS: &str = "kubernetes.io/vac-protection";
 
 /// Names of the claims that a pod uses.
 #[must_use]
@@ -43,20 +47,52 @@ pub fn keep_volume(volume: &PersistentVolume) -> Option<Action> {
     keep(volume, VOLUME, || phase == Some("Bound"))
 }
 
-fn keep<K: Object>(object: &K, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Action>
+/// The VolumeAttributesClasses that a claim asks for, has, or is being modified to.
+#[must_use]
+pub fn attributes_classes_of_claim(claim: &PersistentVolumeClaim) -> Vec<String> {
+    let status = claim.status.as_ref();
+    let names = [
+        claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.clone()),
+        status.and_then(|status| status.current_volume_attributes_class_name.clone()),
+        status.and_then(|status| status.modify_volume_status.as_ref()?.target_volume_attributes_class_name.clone()),
+    ];
+    names.into_iter().flatten().collect()
+}
+
+/// The VolumeAttributesClass of a volume, if it has one.
+#[must_use]
+pub fn attributes_classes_of_volume(volume: &PersistentVolume) -> Vec<String> {
+    volume.spec.iter().filter_map(|spec| spec.volume_attributes_class_name.clone()).collect()
+}
+
+/// Keeps a VolumeAttributesClass while a claim or a volume names it.
+#[must_use]
+pub fn keep_attributes_class(class: &VolumeAttributesClass, is_used: bool) -> Option<Action> {
+    keep(class, ATTRIBUTES_CLASS, || is_used)
+}
+
+/// Adds `finalizer` to a live object, and removes it from a deleted one that is no longer in use.
+pub(crate) fn keep<K: Object>(object: &K, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Action>
+where
+    K::Scope: 'static,
+{
+    match (meta::is_deleting(object), meta::has_finalizer(object, finalizer)) {
+        (false, false) => Some(set_finalizer(object, finalizer, true)),
+        (true, true) if !is_used() => Some(set_finalizer(object, finalizer, false)),
+        _ => None,
+    }
+}
+
+/// Adds or removes a finalizer. A merge patch replaces the whole list, so the resourceVersion is a precondition.
+pub(crate) fn set_finalizer<K: Object>(object: &K, finalizer: &str, is_present: bool) -> Action
 where
     K::Scope: 'static,
 {
     let metadata = object.metadata();
-    let mut finalizers = metadata.finalizers.clone().unwrap_or_default();
-    match (meta::is_deleting(object), meta::has_finalizer(object, finalizer)) {
-        (false, false) => finalizers.push(finalizer.to_owned()),
-        (true, true) if !is_used() => finalizers.retain(|have| have != finalizer),
-        _ => return None,
-    }
-    // The list is replaced as a whole, so it must be the one that was seen.
+    let others = metadata.finalizers.iter().flatten().map(String::as_str).filter(|have| *have != finalizer);
+    let finalizers: Vec<&str> = others.chain(is_present.then_some(finalizer)).collect();
     let body = json!({ "metadata": { "resourceVersion": metadata.resource_version, "finalizers": finalizers } });
-    Some(Action::patch(object, body))
+    Action::patch(object, body)
 }
 
 #[cfg(test)]
@@ -84,5 +120,18 @@ mod tests {
         let going = claim(kept);
         assert_eq!(finalizers(&going, &[pod("n")]), None);
         assert_eq!(finalizers(&going, &[pod("")]), Some(json!(["x"])));
+    }
+
+    #[test]
+    fn an_attributes_class_is_kept_while_it_is_named() {
+        use crate::testing::{parse, written};
+        let status = json!({ "currentVolumeAttributesClassName": "now",
+            "modifyVolumeStatus": { "status": "Pending", "targetVolumeAttributesClassName": "next" } });
+        let claim = parse(json!({ "spec": { "volumeAttributesClassName": "wanted" }, "status": status }));
+        assert_eq!(attributes_classes_of_claim(&claim), ["wanted", "now", "next"]);
+        let metadata = json!({ "finalizers": [ATTRIBUTES_CLASS], "deletionTimestamp": "2027-01-01T00:00:00Z" });
+        let class = parse(json!({ "metadata": metadata }));
+        assert!(keep_attributes_class(&class, true).is_none());
+        assert_eq!(written(keep_attributes_class(&class, false).as_slice())["metadata"]["finalizers"], json!([]));
     }
 }

@@ -1,17 +1,14 @@
 //! Rolling updates and revision history of DaemonSets and StatefulSets.
 
-use std::sync::Arc;
-
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{action::Action, daemonset, statefulset};
+use crate::{
+    action::Action,
+    daemonset, statefulset,
+    testing::{parse, printed},
+};
 
 const NOW: &str = "2026-01-01T00:00:00Z";
-
-fn parse<K: DeserializeOwned>(body: Value) -> Arc<K> {
-    Arc::new(serde_json::from_value(body).unwrap())
-}
 
 fn set(mut spec: Value) -> Value {
     spec["selector"] = json!({ "matchLabels": { "app": "s" } });
@@ -71,20 +68,74 @@ fn a_revision_keeps_the_change_cause_and_is_adopted_when_orphaned() {
     assert!(actions.iter().any(|action| action.to_string().starts_with("patch controllerrevisions")), "{actions:?}");
 }
 
+fn deleted(actions: &[Action]) -> Vec<String> {
+    printed(actions).iter().filter_map(|text| text.strip_prefix("delete pods a/")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_surged_pod_of_a_superseded_revision_is_deleted() {
+    let mut superseded = old_pod("second", "n1");
+    superseded["metadata"]["labels"]["controller-revision-hash"] = json!("superseded");
+    assert_eq!(deleted(&daemon_set(json!(1), &[superseded], &[])), ["second"]);
+}
+
+#[test]
+fn a_failed_daemon_pod_is_replaced_at_once_if_it_ran() {
+    let failed = |container: Value| {
+        let mut pod = old_pod("failed", "n1");
+        pod["metadata"]["creationTimestamp"] = json!(NOW);
+        pod["status"] = json!({ "phase": "Failed", "containerStatuses": [container] });
+        deleted(&daemon_set(json!(1), &[pod], &[]))
+    };
+    assert_eq!(failed(json!({ "containerID": "containerd://1" })), ["failed"]);
+    assert!(failed(json!({})).is_empty());
+}
+
+fn stateful_set(spec: Value, pods: &[Value]) -> Vec<Action> {
+    statefulset::reconcile(&statefulset::Observed {
+        set: parse(set(spec)),
+        pods: pods.iter().cloned().map(parse).collect(),
+        volume_claims: Vec::new(),
+        revisions: Vec::new(),
+        failure: None,
+        now: NOW.parse().unwrap(),
+    })
+}
+
 #[test]
 fn a_stateful_sets_partition_counts_from_the_first_ordinal() {
-    let deleted = |partition: i32| -> Vec<String> {
+    let rolled = |partition: i32| {
         let strategy = json!({ "rollingUpdate": { "partition": partition } });
-        let actions = statefulset::reconcile(&statefulset::Observed {
-            set: parse(set(json!({ "replicas": 3, "ordinals": { "start": 5 }, "updateStrategy": strategy }))),
-            pods: ["s-5", "s-6", "s-7"].map(|name| parse(old_pod(name, "n1"))).into(),
-            volume_claims: Vec::new(),
-            revisions: Vec::new(),
-            failure: None,
-            now: NOW.parse().unwrap(),
-        });
-        actions.iter().map(ToString::to_string).filter(|text| text.starts_with("delete")).collect()
+        let spec = json!({ "replicas": 3, "ordinals": { "start": 5 }, "updateStrategy": strategy });
+        deleted(&stateful_set(spec, &["s-5", "s-6", "s-7"].map(|name| old_pod(name, "n1"))))
     };
-    assert_eq!(deleted(2), ["delete pods a/s-7"]);
-    assert!(deleted(3).is_empty());
+    assert_eq!(rolled(2), ["s-7"]);
+    assert!(rolled(3).is_empty());
+}
+
+#[test]
+fn a_stateful_set_replaces_up_to_max_unavailable_pods() {
+    let rolled = |policy: &str, max_unavailable: Value, unready: &[usize]| {
+        let mut pods = ["s-0", "s-1", "s-2", "s-3", "s-4"].map(|name| old_pod(name, "n1"));
+        unready.iter().for_each(|ordinal| pods[*ordinal]["status"]["conditions"] = json!([]));
+        let strategy = json!({ "rollingUpdate": { "maxUnavailable": max_unavailable } });
+        deleted(&stateful_set(
+            json!({ "replicas": 5, "podManagementPolicy": policy, "updateStrategy": strategy }),
+            &pods,
+        ))
+    };
+    assert_eq!(rolled("OrderedReady", json!(2), &[]), ["s-4", "s-3"]);
+    assert_eq!(rolled("OrderedReady", json!("70%"), &[]), ["s-4", "s-3", "s-2"]);
+    assert!(rolled("OrderedReady", json!(2), &[0]).is_empty());
+    assert_eq!(rolled("Parallel", json!(2), &[0]), ["s-4"]);
+    assert_eq!(rolled("Parallel", json!(2), &[0, 1, 2, 3, 4]), ["s-4", "s-3"], "a broken revision can be replaced");
+    assert_eq!(rolled("Parallel", Value::Null, &[0]), ["s-4"]);
+}
+
+#[test]
+fn a_pending_stateful_pod_gets_its_deleted_claim_back() {
+    let mut pod = old_pod("s-0", "");
+    pod["status"] = json!({ "phase": "Pending" });
+    let spec = json!({ "replicas": 1, "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] });
+    assert_eq!(created(&stateful_set(spec, &[pod]), "PersistentVolumeClaim")[0]["metadata"]["name"], "data-s-0");
 }

@@ -14,8 +14,10 @@ use crate::{
     Failure,
     action::Action,
     claim::claim,
+    deployment::resolve_percent,
     meta,
     pods::{self, Availability},
+    replicaset::count,
     selector,
     set_revision::{self, REVISION_LABEL},
 };
@@ -136,7 +138,13 @@ impl Plan<'_> {
                     actions.push(stays.map_or_else(|| Action::delete(&**pod), |after| Action::Wake { after }));
                     true
                 }
-                Some(pod) => !self.is_healthy(pod),
+                Some(pod) => {
+                    // A pod whose claim was deleted before it was scheduled would stay pending for ever.
+                    if pods::phase(pod) == "Pending" && !meta::is_deleting(&**pod) {
+                        actions.extend(self.missing_claims(meta::name(&**pod)));
+                    }
+                    !self.is_healthy(pod)
+                }
             };
             if waits && !self.is_parallel() {
                 // A pod of an old template that never becomes healthy must not hold up its own replacement
@@ -186,20 +194,33 @@ impl Plan<'_> {
         stuck.then(|| Action::delete(&**pod))
     }
 
-    /// Replaces the highest pod of an old template, once all above it serve.
-    fn roll(&self) -> Option<Action> {
+    /// Deletes pods of an old revision, highest first, with at most `maxUnavailable` replacements in flight.
+    fn roll(&self) -> Vec<Action> {
+        let mut actions = Vec::new();
         if !self.rolls() {
-            return None;
+            return actions;
         }
-        for (ordinal, pod) in self.pods.range(self.start..self.end).rev() {
-            if self.is_old(*ordinal, pod) && !meta::is_deleting(&**pod) {
-                return Some(Action::delete(&**pod));
+        let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
+        let given = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
+        let limit = given.map_or(1, |value| resolve_percent(value, self.end - self.start, false)).max(1);
+        let pods = self.pods.range(self.start..self.end);
+        // Without the field, upstream does not wait for unavailable pods of lower ordinals.
+        let mut unavailable = count(pods.clone().filter(|(_, pod)| given.is_some() && !self.is_healthy(pod)).count());
+        let mut in_flight = 0;
+        for (ordinal, pod) in pods.rev() {
+            let is_healthy = self.is_healthy(pod);
+            if !self.is_old(*ordinal, pod) || meta::is_deleting(&**pod) {
+                in_flight += i32::from(!is_healthy);
+                continue;
             }
-            if !self.is_healthy(pod) {
-                return None;
+            if in_flight >= limit || (is_healthy && unavailable >= limit) {
+                break;
             }
+            actions.push(Action::delete(&**pod));
+            in_flight += 1;
+            unavailable += i32::from(is_healthy);
         }
-        None
+        actions
     }
 
     /// The template of a revision, when that is not the present one and still known.
@@ -227,13 +248,10 @@ impl Plan<'_> {
         let spec = pod.spec.get_or_insert_default();
         spec.hostname = Some(name.clone());
         spec.subdomain = self.spec.service_name.clone().filter(|service| !service.is_empty());
-        let mut actions = Vec::new();
+        let mut actions = self.missing_claims(&name);
         for template in self.spec.volume_claim_templates.iter().flatten() {
             let volume = meta::name(template).to_owned();
             let wanted = format!("{volume}-{name}");
-            if !self.observed.volume_claims.iter().any(|claim| meta::name(&**claim) == wanted) {
-                actions.push(Action::create(&self.volume_claim(template, &wanted)));
-            }
             let volumes = spec.volumes.get_or_insert_default();
             volumes.retain(|have| have.name != volume);
             volumes.push(Volume {
@@ -247,6 +265,15 @@ impl Plan<'_> {
         }
         actions.push(Action::create(&pod));
         actions
+    }
+
+    fn missing_claims(&self, pod: &str) -> Vec<Action> {
+        let create = |template: &PersistentVolumeClaim| {
+            let name = format!("{}-{pod}", meta::name(template));
+            let exists = self.observed.volume_claims.iter().any(|claim| meta::name(&**claim) == name);
+            (!exists).then(|| Action::create(&self.volume_claim(template, &name)))
+        };
+        self.spec.volume_claim_templates.iter().flatten().filter_map(create).collect()
     }
 
     fn volume_claim(&self, template: &PersistentVolumeClaim, name: &str) -> PersistentVolumeClaim {

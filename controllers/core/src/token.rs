@@ -36,7 +36,7 @@ pub struct Observed {
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     match observed.secret.type_.as_deref() {
-        Some(BOOTSTRAP) if meta::namespace(&*observed.secret) == "kube-system" => expire(observed),
+        _ if is_bootstrap(&observed.secret) => expire(observed),
         Some(SERVICE_ACCOUNT) => fill(observed),
         _ => Vec::new(),
     }
@@ -48,14 +48,25 @@ pub fn account_name(secret: &Secret) -> Option<&str> {
     meta::annotation(secret, ACCOUNT_NAME)
 }
 
+/// Whether the Secret is a bootstrap token. They count in `kube-system` only.
+#[must_use]
+pub fn is_bootstrap(secret: &Secret) -> bool {
+    secret.type_.as_deref() == Some(BOOTSTRAP) && meta::namespace(secret) == "kube-system"
+}
+
+/// A value of the Secret, if it is text and not empty.
+pub(crate) fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
+    std::str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok().filter(|text| !text.is_empty())
+}
+
+/// When a bootstrap token expires. An invalid time counts as past, as upstream.
+pub(crate) fn expiration(secret: &Secret) -> Option<Timestamp> {
+    text(secret, "expiration").map(|text| text.parse().unwrap_or(Timestamp::MIN))
+}
+
 fn expire(observed: &Observed) -> Vec<Action> {
     let secret = &*observed.secret;
-    let data = secret.data.as_ref().and_then(|data| data.get("expiration"));
-    let Some(end) =
-        data.and_then(|bytes| std::str::from_utf8(&bytes.0).ok()).and_then(|text| text.parse::<Timestamp>().ok())
-    else {
-        return Vec::new();
-    };
+    let Some(end) = expiration(secret) else { return Vec::new() };
     match meta::until(observed.now, end) {
         Some(after) => vec![Action::Wake { after }],
         None => vec![Action::delete(secret)],

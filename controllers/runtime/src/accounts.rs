@@ -35,6 +35,12 @@ pub(crate) fn account(controller: &str) -> Option<&str> {
         "persistentvolumeclaim-protection-controller" => "pvc-protection-controller",
         "persistentvolume-protection-controller" => "pv-protection-controller",
         "service-lb-controller" => "service-controller",
+        "job-tracking-controller" => "job-controller",
+        "bootstrap-signer-controller" => "bootstrap-signer",
+        "token-cleaner-controller" => "token-cleaner",
+        "legacy-serviceaccount-token-cleaner-controller" => "legacy-service-account-token-cleaner",
+        "service-cidr-controller" => "service-cidrs-controller",
+        "resourceclaim-controller" => "resource-claim-controller",
         same => same,
     })
 }
@@ -72,6 +78,7 @@ pub(crate) fn update_only(controller: &str) -> &'static [&'static str] {
     match controller {
         "deployment-controller" => &["deployments"],
         "serviceaccount-token-controller" => &["secrets"],
+        "volumeattributesclass-protection-controller" => &["volumeattributesclasses"],
         "statefulset-controller"
         | "persistentvolume-binder-controller"
         | "persistentvolumeclaim-protection-controller"

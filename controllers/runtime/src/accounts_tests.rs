@@ -12,6 +12,7 @@ use crate::{
 
 const CONTROLLER_ROLES: &str = include_str!("../../../apiserver/core/src/rbac/policy/controller-roles.txt");
 const CLUSTER_ROLES: &str = include_str!("../../../apiserver/core/src/rbac/policy/cluster-roles.txt");
+const NAMESPACED_ROLES: &str = include_str!("../../../apiserver/core/src/rbac/policy/namespaced.txt");
 const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
 /// The requests that the objects of [`populate`] must lead to, so that the test cannot pass by doing nothing.
@@ -31,7 +32,14 @@ const EXPECTED: &str = "
     pod-garbage-collector: delete pods
     service-account-controller: create serviceaccounts
     root-ca-cert-publisher: create configmaps, update configmaps
-    kube-controller-manager: create serviceaccounts/token, update secrets, delete secrets
+    kube-controller-manager: create serviceaccounts/token, update secrets
+    token-cleaner: delete secrets
+    bootstrap-signer: update configmaps
+    legacy-service-account-token-cleaner: patch secrets
+    ttl-controller: patch nodes
+    service-cidrs-controller: patch servicecidrs
+    volumeattributesclass-protection-controller: update volumeattributesclasses
+    resource-claim-controller: create resourceclaims, patch pods/status
     namespace-controller: deletecollection configmaps, update namespaces/status, update namespaces/finalize
     generic-garbage-collector: get configmaps, delete configmaps
     certificate-controller: create subjectaccessreviews, update certificatesigningrequests/approval
@@ -49,10 +57,11 @@ const EXPECTED: &str = "
 
 /// The rules of an account's role, as the columns of their lines.
 fn rules(account: &str) -> Vec<Vec<&'static str>> {
-    let (text, role) = if account == PROCESS {
-        (CLUSTER_ROLES, format!("role system:{account}"))
-    } else {
-        (CONTROLLER_ROLES, format!("role {account}"))
+    let (text, role) = match account {
+        PROCESS => (CLUSTER_ROLES, format!("role system:{account}")),
+        "bootstrap-signer" => (NAMESPACED_ROLES, format!("role kube-public/system:controller:{account}")),
+        "token-cleaner" => (NAMESPACED_ROLES, format!("role kube-system/system:controller:{account}")),
+        _ => (CONTROLLER_ROLES, format!("role {account}")),
     };
     let lines = text.lines().skip_while(|line| *line != role).skip(1).take_while(|line| !line.starts_with("role "));
     let lines = lines.map(|line| if line.trim() == "events" { "core | events | create patch update" } else { line });
@@ -66,7 +75,7 @@ fn is_allowed(request: &str) -> bool {
         |column: &str, wanted: &[&str]| column.split([' ', ',']).any(|word| word == "*" || wanted.contains(&word));
     let read = if matches!(verb, "get" | "list" | "watch") { "READ" } else { verb };
     rules(account).iter().any(|rule| {
-        matches!(rule[..], [groups, resources, verbs]
+        matches!(rule[..], [groups, resources, verbs] | [groups, resources, verbs, "cluster-info"]
             if has(groups, &[group]) && has(resources, &[resource, &any_resource]) && has(verbs, &[verb, read]))
     })
 }
@@ -112,8 +121,25 @@ fn populate_workloads(fake: &Fake) {
     put(fake, "pods", "a/unbound", json!({ "metadata": { "deletionTimestamp": LONG_AGO } }));
 }
 
+fn populate_tokens_and_devices(fake: &Fake) {
+    let config = json!({ "data": { "kubeconfig": "config", "jws-kubeconfig-stale0": "x" } });
+    put(fake, "configmaps", "kube-public/cluster-info", config);
+    let tracking = "kube-system/kube-apiserver-legacy-service-account-token-tracking";
+    put(fake, "configmaps", tracking, json!({ "data": { "since": "2020-01-01" } }));
+    put(fake, "serviceaccounts", "a/old", json!({ "secrets": [{ "name": "unused" }] }));
+    let metadata =
+        json!({ "creationTimestamp": LONG_AGO, "annotations": { "kubernetes.io/service-account.name": "old" } });
+    put(fake, "secrets", "a/unused", json!({ "type": "kubernetes.io/service-account-token", "metadata": metadata }));
+    put(fake, "servicecidrs", "range", json!({}));
+    put(fake, "volumeattributesclasses", "gold", json!({ "driverName": "disk" }));
+    put(fake, "resourceclaimtemplates", "a/gpu", json!({ "spec": { "spec": {} } }));
+    let claims = json!([{ "name": "gpu", "resourceClaimTemplateName": "gpu" }]);
+    put(fake, "pods", "a/devices", json!({ "spec": { "containers": [], "resourceClaims": claims } }));
+}
+
 fn populate(fake: &Fake) {
     populate_workloads(fake);
+    populate_tokens_and_devices(fake);
     let deleted = json!({ "metadata": { "deletionTimestamp": LONG_AGO }, "spec": { "finalizers": ["kubernetes"] } });
     let owner = json!({ "apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "gone" });
     let taint = |key: &str, effect: &str| json!({ "taints": [{ "key": key, "effect": effect }] });

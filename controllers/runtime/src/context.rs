@@ -1,27 +1,70 @@
+//! The state and the settings that all controllers share.
+
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{autoscaler::ScaleHistory, csr};
+use xebec_controllers_core::{
+    autoscaler::ScaleHistory,
+    csr,
+    node::{EvictionLimiter, EvictionLimits, ZoneStates},
+};
 
-use crate::{discovery::Discovery, garbage::GraphBuilder, informers::Informers, pod_metrics::PodMetricsClient};
+use crate::{
+    discovery::Discovery, garbage::GraphBuilder, informers::Informers, metrics::Metrics, pod_metrics::PodMetricsClient,
+};
 
-/// What every controller may look at.
+/// What every controller may read.
 pub(crate) struct Context {
     pub(crate) informers: Arc<Informers>,
     pub(crate) garbage: Arc<GraphBuilder>,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) pod_metrics: PodMetricsClient,
-    /// What autoscalers did lately.
-    pub(crate) scale_history: Mutex<HashMap<ObjectKey, ScaleHistory>>,
-    /// When this process last became the leader.
-    pub(crate) leading_since: Mutex<Option<Instant>>,
+    pub(crate) metrics: Metrics,
+    pub(crate) term: Mutex<Term>,
     pub(crate) settings: Settings,
 }
 
-/// The flags, read.
+impl Context {
+    pub(crate) fn new(informers: Arc<Informers>, settings: Settings) -> Arc<Self> {
+        Arc::new(Self {
+            informers,
+            garbage: Arc::default(),
+            discovery: Arc::default(),
+            pod_metrics: PodMetricsClient::default(),
+            metrics: Metrics::default(),
+            term: Mutex::new(Term::starting_now()),
+            settings,
+        })
+    }
+}
+
+/// State that is valid for one leadership term: between two terms, another leader may have acted.
+pub(crate) struct Term {
+    pub(crate) started: Instant,
+    pub(crate) scale_history: HashMap<ObjectKey, ScaleHistory>,
+    pub(crate) evictions: EvictionLimiter,
+    /// The zone states, and when they were computed.
+    pub(crate) zones: Option<(Instant, ZoneStates)>,
+    /// For each pod whose Node does not exist: the pod's UID, and when that was first seen.
+    pub(crate) without_node: HashMap<ObjectKey, (String, Instant)>,
+}
+
+impl Term {
+    pub(crate) fn starting_now() -> Self {
+        Self {
+            started: Instant::now(),
+            scale_history: HashMap::new(),
+            evictions: EvictionLimiter::default(),
+            zones: None,
+            without_node: HashMap::new(),
+        }
+    }
+}
+
+/// The validated flags.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) root_ca: Option<Arc<str>>,
@@ -31,6 +74,10 @@ pub(crate) struct Settings {
     /// What a kubelet serving certificate must not name, as far as the flags tell.
     pub(crate) reserved: csr::Reserved,
     pub(crate) node_grace: Duration,
+    pub(crate) node_startup_grace: Duration,
+    pub(crate) node_monitor_period: Duration,
+    pub(crate) eviction_limits: EvictionLimits,
+    pub(crate) legacy_token_clean_up_period: Duration,
     pub(crate) cluster_cidr: Option<IpNet>,
     pub(crate) service_cidr: Option<IpNet>,
     pub(crate) node_mask: u8,

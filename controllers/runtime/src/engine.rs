@@ -9,18 +9,21 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{ObjectKey, Queue};
+use xebec_client::ObjectKey;
 use xebec_controllers_core::{Action, Failure};
 
 use crate::{
     context::Context,
     execute::{Error, Executor, PendingWrite},
+    work_queue::WorkQueue,
 };
 
 /// How long one attempt waits for the caches to show this process's own writes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// After this long a write that no cache shows is forgotten: it was undone before a relist could show it.
 const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
+/// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
+const STALL_MAX: Duration = Duration::from_secs(300);
 
 /// A decision that needs the API server's answers.
 pub(crate) type Observing<'a> = BoxFuture<'a, Result<Vec<Action>, kube::Error>>;
@@ -42,7 +45,7 @@ pub(crate) struct Controller {
     /// Caches that must be complete before it decides anything.
     pub(crate) synced: for<'a> fn(&'a Context) -> BoxFuture<'a, ()>,
     /// Which changes wake which keys.
-    pub(crate) wake: fn(&Arc<Context>, &Queue<ObjectKey>),
+    pub(crate) wake: fn(&Arc<Context>, &WorkQueue),
     /// Every key there is, for the start of a leadership.
     pub(crate) keys: fn(&Context) -> Vec<ObjectKey>,
     /// Observe and reconcile.
@@ -64,25 +67,49 @@ struct KeyState {
 pub(crate) struct ControllerLoop {
     controller: &'static Controller,
     context: Arc<Context>,
-    queue: Queue<ObjectKey>,
+    queue: WorkQueue,
     state: Mutex<KeyState>,
+    /// Since when it has been waiting for its caches in this term.
+    syncing_since: Mutex<Option<tokio::time::Instant>>,
 }
 
 impl ControllerLoop {
     pub(crate) fn new(controller: &'static Controller, context: &Arc<Context>) -> Arc<Self> {
-        let queue = Queue::new();
+        let queue = WorkQueue::new(context.metrics.queue(controller.name));
         (controller.wake)(context, &queue);
-        Arc::new(Self { controller, context: Arc::clone(context), queue, state: Mutex::default() })
+        Arc::new(Self {
+            controller,
+            context: Arc::clone(context),
+            queue,
+            state: Mutex::default(),
+            syncing_since: Mutex::default(),
+        })
     }
 
     pub(crate) fn name(&self) -> &'static str {
         self.controller.name
     }
 
-    /// Works until `stop`. Work under way is dropped then; the fence has fallen already.
+    pub(crate) fn queue(&self) -> &WorkQueue {
+        &self.queue
+    }
+
+    /// Why the controller makes no progress, if it is stalled. Meaningful only while this process leads.
+    pub(crate) fn stall(&self) -> Option<String> {
+        if self.syncing_since.lock().is_some_and(|since| since.elapsed() > STALL_MAX) {
+            return Some(format!("its caches have not synced for more than {STALL_MAX:?}"));
+        }
+        let (key, _) = self.queue.longest_running().filter(|(_, time)| *time > STALL_MAX)?;
+        Some(format!("reconciling {key} has taken more than {STALL_MAX:?}"))
+    }
+
+    /// Reconciles until `stop`. Work in flight is then dropped; the fence already rejects its writes.
     pub(crate) async fn lead(self: Arc<Self>, executor: Executor, workers: usize, stop: CancellationToken) {
         let work = async {
+            *self.syncing_since.lock() = Some(tokio::time::Instant::now());
             (self.controller.synced)(&self.context).await;
+            *self.syncing_since.lock() = None;
+            self.queue.begin_term();
             // An earlier leadership of this process may have ended in the middle of a key. What it wrote is still
             // waited for.
             self.state.lock().failures.clear();
@@ -98,24 +125,13 @@ impl ControllerLoop {
         }
     }
 
-    /// Wakes a key.
-    #[cfg(test)]
-    pub(crate) fn poke(&self, key: ObjectKey) {
-        self.queue.add(key);
-    }
-
     async fn work(&self, executor: &Executor) {
-        while let Some(item) = self.queue.next().await {
-            let key = (*item).clone();
+        while let Some(work) = self.queue.next().await {
+            let key = (*work.key).clone();
             match self.attempt(executor, &key).await {
-                Ok(wake) => {
-                    self.queue.forget(&key);
-                    if let Some(after) = wake {
-                        self.queue.add_after(key, after);
-                    }
-                }
+                Ok(wake) => self.queue.succeeded(key, wake),
                 Err(error) => {
-                    let pause = self.queue.add_rate_limited(key.clone());
+                    let pause = self.queue.failed(key.clone());
                     if error.is_expected() {
                         tracing::debug!(controller = self.controller.name, %key, %error, ?pause, "cache is stale; retrying");
                     } else {
@@ -123,6 +139,9 @@ impl ControllerLoop {
                     }
                 }
             }
+            drop(work);
+            // A reconcile that writes nothing never waits: a long queue would starve the leader election's heartbeats.
+            tokio::task::yield_now().await;
         }
     }
 

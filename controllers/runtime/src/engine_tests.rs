@@ -1,6 +1,7 @@
-use std::sync::Arc;
+//! The controllers on their engine, against the in-memory API server.
 
-use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{ObjectKey, Recorder};
@@ -12,13 +13,13 @@ use crate::{
     execute::Executor,
     fake::{Fake, PROCESS},
     informers::Informers,
-    pod_metrics::PodMetricsClient,
 };
 
 pub(crate) struct Cluster {
     fake: Fake,
     stop: CancellationToken,
-    loops: Vec<Arc<ControllerLoop>>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) loops: Vec<Arc<ControllerLoop>>,
 }
 
 impl Drop for Cluster {
@@ -31,20 +32,19 @@ impl Drop for Cluster {
 pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
     let stop = CancellationToken::new();
     let client = fake.client();
-    let context = Arc::new(Context {
-        informers: Informers::open(&client, &stop),
-        garbage: Arc::default(),
-        discovery: Arc::default(),
-        pod_metrics: PodMetricsClient::default(),
-        scale_history: Mutex::default(),
-        leading_since: Mutex::default(),
-        settings: Settings {
+    let context = Context::new(
+        Informers::open(&client, &stop),
+        Settings {
             root_ca: Some("PEM".into()),
             fills_tokens: true,
             signs: true,
-            signing_validity_max: std::time::Duration::from_secs(3600),
+            signing_validity_max: Duration::from_secs(3600),
             reserved: Default::default(),
-            node_grace: std::time::Duration::from_secs(40),
+            node_grace: Duration::from_secs(40),
+            node_startup_grace: Duration::from_secs(60),
+            node_monitor_period: Duration::from_secs(5),
+            eviction_limits: Default::default(),
+            legacy_token_clean_up_period: Duration::from_secs(24 * 3600),
             cluster_cidr: Some("10.244.0.0/16".parse().unwrap()),
             service_cidr: None,
             node_mask: 24,
@@ -52,7 +52,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
             load_balancer_cidr: Some("192.0.2.0/24".parse().unwrap()),
             cloud: true,
         },
-    });
+    );
     let recorder = Recorder::start(client.clone(), "test", "test", stop.clone());
     let authority = Arc::new(xebec_pki::Authority::create("test").unwrap());
     if names.contains(&"garbage-collector-controller") {
@@ -69,7 +69,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
         let executor = Executor::new(each.name(), client_as, recorder.clone(), Some(Arc::clone(&authority))).unwrap();
         tokio::spawn(Arc::clone(each).lead(executor, 4, stop.clone()));
     }
-    Cluster { fake: fake.clone(), stop, loops }
+    Cluster { fake: fake.clone(), stop, context, loops }
 }
 
 fn template() -> Value {
@@ -89,7 +89,7 @@ fn creations(fake: &Fake, plural: &str) -> usize {
 }
 
 /// Lets every task that can run do so.
-async fn run_dry() {
+pub(crate) async fn run_dry() {
     for _ in 0..2_000 {
         tokio::task::yield_now().await;
     }
@@ -110,7 +110,7 @@ async fn a_cache_that_lags_creates_nothing_twice() {
     }
     assert_eq!(creations(&fake, "pods"), 3);
     for _ in 0..3 {
-        cluster.loops[0].poke(ObjectKey::new("a", "web"));
+        cluster.loops[0].queue().add(ObjectKey::new("a", "web"));
         run_dry().await;
     }
     assert_eq!(creations(&fake, "pods"), 3, "own creations are waited for");
@@ -211,4 +211,55 @@ async fn endpoints_are_deleted_with_their_service_and_standalone_ones_stay() {
     services.delete("web", &kube::api::DeleteParams::default()).await.unwrap();
     fake.wait_for("its Endpoints are gone", |fake| fake.of("endpoints").len() == 1).await;
     assert_eq!(fake.of("endpoints")[0]["metadata"]["name"], "standalone");
+}
+
+#[tokio::test]
+async fn slices_follow_a_nodes_change_of_zone() {
+    let fake = Fake::new();
+    let node = |zone: &str| json!({ "metadata": { "name": "n", "uid": "n", "labels": { "topology.kubernetes.io/zone": zone } } });
+    fake.put("nodes", "", node("east"));
+    let spec = json!({ "selector": { "app": "web" }, "trafficDistribution": "PreferClose" });
+    fake.put("services", "a", json!({ "metadata": { "name": "web" }, "spec": spec }));
+    let status = json!({ "podIP": "10.0.0.1", "conditions": [{ "type": "Ready", "status": "True" }] });
+    let metadata = json!({ "name": "p", "labels": { "app": "web" } });
+    fake.put(
+        "pods",
+        "a",
+        json!({ "metadata": metadata, "spec": { "nodeName": "n", "containers": [] }, "status": status }),
+    );
+    let _cluster = start(&fake, &["endpointslice-controller"]);
+    let is_in = |fake: &Fake, zone: &str| {
+        let endpoints = fake.of("endpointslices").into_iter().map(|slice| slice["endpoints"][0].clone());
+        endpoints
+            .into_iter()
+            .any(|endpoint| endpoint["zone"] == zone && endpoint["hints"]["forZones"][0]["name"] == zone)
+    };
+    fake.wait_for("an endpoint in the node's zone", |fake| is_in(fake, "east")).await;
+    run_dry().await;
+    fake.put("nodes", "", node("west"));
+    fake.wait_for("the endpoint in the new zone", |fake| is_in(fake, "west")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stuck_reconcile_fails_the_health_check_and_shows_in_the_metrics() {
+    let cluster = start(&Fake::new(), &[]);
+    let stuck = ControllerLoop::new(controllers::ALL_CONTROLLERS[0], &cluster.context);
+    let health = crate::health::Health { context: Arc::clone(&cluster.context), loops: vec![Arc::clone(&stuck)] };
+    cluster.context.metrics.leading.set(1);
+    ["x", "x", "y"].into_iter().for_each(|name| stuck.queue().add(ObjectKey::new("a", name)));
+    let work = stuck.queue().next().await;
+    assert_eq!(health.check(true).1, "[+]replicaset-controller ok\nhealthz check passed\n");
+    tokio::time::advance(Duration::from_secs(301)).await;
+    let (status, text) = health.check(false);
+    assert!(status == 500 && text.starts_with("[-]replicaset-controller failed: reconciling a/x"), "{text}");
+    let metrics = health.metrics().1;
+    for (family, value) in [("adds_total", "2"), ("depth", "1"), ("longest_running_processor_seconds", "301")] {
+        assert!(
+            metrics.contains(&format!("workqueue_{family}{{name=\"replicaset-controller\"}} {value}")),
+            "{metrics}"
+        );
+    }
+    assert!(metrics.contains("leader_election_master_status{name=\"kube-controller-manager\"} 1"), "{metrics}");
+    drop(work);
+    assert_eq!(health.check(false).1, "ok");
 }

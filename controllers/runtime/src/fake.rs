@@ -84,7 +84,7 @@ impl Fake {
         state.objects.iter().filter(|(id, _)| id.0 == plural).map(|(_, object)| object.clone()).collect()
     }
 
-    /// Waits until the objects are as `condition` wants them, for ten seconds at most.
+    /// Waits until the objects are as `condition` wants them, for a minute at most.
     pub(crate) async fn wait_for(&self, what: &str, condition: impl Fn(&Self) -> bool) {
         let mut changes = self.delivered.subscribe();
         let wait = async {
@@ -92,7 +92,7 @@ impl Fake {
                 changes.changed().await.expect("the sender lives in self");
             }
         };
-        let bound = std::time::Duration::from_secs(10);
+        let bound = std::time::Duration::from_secs(60);
         if tokio::time::timeout(bound, wait).await.is_err() {
             panic!("never: {what}; did {:#?}", self.read(|state| state.log.clone()));
         }

@@ -48,19 +48,37 @@ pub struct Flags {
     /// Maximum validity of a signed certificate, such as 8760h.
     #[arg(long, default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,
-    /// Time without a heartbeat after which a node is marked unreachable, such as 40s.
-    #[arg(long, default_value = "40s", value_parser = parse_duration)]
+    /// Time without a heartbeat after which a node is marked unreachable, such as 50s.
+    #[arg(long, default_value = "50s", value_parser = parse_duration)]
     pub node_monitor_grace_period: Duration,
-    /// Accepted for compatibility and unused: nodes are watched, with one timer each, never polled.
+    /// Time that a new node has to post its first status before it is marked unreachable, such as 1m.
+    #[arg(long, default_value = "1m", value_parser = parse_duration)]
+    pub node_startup_grace_period: Duration,
+    /// Time between two checks of whether an unhealthy node's pods may be evicted, such as 5s.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     pub node_monitor_period: Duration,
+    /// Unhealthy nodes per second, in each zone, whose pods begin to be evicted; 0 evicts none.
+    #[arg(long, default_value_t = 0.1, value_parser = parse_non_negative)]
+    pub node_eviction_rate: f64,
+    /// Replaces --node-eviction-rate in an unhealthy zone with more nodes than --large-cluster-size-threshold.
+    #[arg(long, default_value_t = 0.01, value_parser = parse_non_negative)]
+    pub secondary_node_eviction_rate: f64,
+    /// Number of nodes up to which an unhealthy zone has no evictions at all.
+    #[arg(long, default_value_t = 50)]
+    pub large_cluster_size_threshold: u32,
+    /// Fraction of a zone's nodes (at least 3) that must be unhealthy for the zone to count as unhealthy.
+    #[arg(long, default_value_t = 0.55, value_parser = parse_non_negative)]
+    pub unhealthy_zone_threshold: f64,
+    /// Time without use after which legacy-serviceaccount-token-cleaner-controller invalidates a token, such as 8760h.
+    #[arg(long, default_value = "8760h", value_parser = parse_duration)]
+    pub legacy_service_account_token_clean_up_period: Duration,
     /// Number of terminated pods kept before the oldest are deleted; 0 keeps all.
     #[arg(long, default_value_t = 12_500)]
     pub terminated_pod_gc_threshold: usize,
     /// Number of objects that each controller reconciles concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_syncs: usize,
-    /// Controllers to run: `*` for all, `name` to add, `-name` to leave out.
+    /// Controllers to run: `*` for all that are on by default, `name` to add, `-name` to leave out.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     pub controllers: Vec<String>,
     /// Cloud provider: `none`, or `bare` for bare-metal machines.
@@ -72,6 +90,11 @@ pub struct Flags {
     /// Address of `/healthz`, `/livez`, `/readyz` and `/metrics`, plain HTTP on the loopback by default.
     #[arg(long, default_value = "127.0.0.1:10257")]
     pub health_address: std::net::SocketAddr,
+}
+
+fn parse_non_negative(text: &str) -> Result<f64, String> {
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
+    number.ok_or_else(|| format!("{text:?} is not a number of at least 0"))
 }
 
 /// Reads a duration as Go's command lines write it: `40s`, `1h30m`, `500ms`.
@@ -106,5 +129,13 @@ mod tests {
         assert_eq!(parse_duration("1h30m"), Ok(Duration::from_secs(5400)));
         assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
         assert!(parse_duration("8").is_err() && parse_duration("soon").is_err());
+    }
+
+    #[test]
+    fn rates_are_finite_and_not_negative() {
+        assert_eq!(
+            ["0", "0.5", "-1", "NaN", "inf"].map(|text| parse_non_negative(text).ok()),
+            [Some(0.0), Some(0.5), None, None, None]
+        );
     }
 }

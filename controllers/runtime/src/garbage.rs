@@ -20,14 +20,14 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_client::{ObjectKey, Queue, failure};
+use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource,
     garbage::{self, Graph, Item},
     meta,
 };
 
-use crate::{context::Context, discovery::Discovery, execute::Executor};
+use crate::{context::Context, discovery::Discovery, execute::Executor, work_queue::WorkQueue};
 
 /// Absent owners remembered; a UID that is gone never comes back.
 const ABSENT_OWNERS_MAX: usize = 1_000;
@@ -70,7 +70,7 @@ type ListListener = Box<dyn Fn() + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct GraphBuilder {
     graph: Mutex<Graph>,
-    queue: Mutex<Option<Queue<ObjectKey>>>,
+    queue: Mutex<Option<WorkQueue>>,
     /// Kinds whose first list is not complete; `None` before the first discovery.
     unsynced: watch::Sender<Option<usize>>,
     /// Told the namespace of every object that is gone.
@@ -247,12 +247,12 @@ impl GraphBuilder {
     }
 
     /// Sends every suspect to `queue` from now on.
-    pub(crate) fn wake(&self, queue: &Queue<ObjectKey>) {
+    pub(crate) fn wake(&self, queue: &WorkQueue) {
         *self.queue.lock() = Some(queue.clone());
     }
 
     /// Sends to `queue` the name of a namespace that ends whenever an object in it is gone.
-    pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &Queue<ObjectKey>) {
+    pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &WorkQueue) {
         let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
         self.on_gone(move |namespace| {
             let key = ObjectKey::cluster(namespace);

@@ -1,11 +1,6 @@
-use std::{
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+//! `/healthz`, `/livez`, `/readyz` and `/metrics`.
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc};
 
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
@@ -14,13 +9,41 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// What the health endpoints tell.
-#[derive(Debug, Default)]
+use crate::{context::Context, engine::ControllerLoop};
+
+/// What the endpoints report on.
 pub(crate) struct Health {
-    /// Connected and campaigning, or leading.
-    pub(crate) ready: AtomicBool,
-    /// Leading now.
-    pub(crate) leading: AtomicBool,
+    pub(crate) context: Arc<Context>,
+    pub(crate) loops: Vec<Arc<ControllerLoop>>,
+}
+
+impl Health {
+    /// One check for each controller, in the format of upstream's `/healthz`.
+    pub(crate) fn check(&self, is_verbose: bool) -> (StatusCode, String) {
+        let is_leading = self.context.metrics.leading.get() == 1;
+        let (mut lines, mut is_healthy) = (String::new(), true);
+        for each in &self.loops {
+            let stall = each.stall().filter(|_| is_leading);
+            is_healthy &= stall.is_none();
+            lines += &match stall {
+                Some(reason) => format!("[-]{} failed: {reason}\n", each.name()),
+                None => format!("[+]{} ok\n", each.name()),
+            };
+        }
+        match (is_healthy, is_verbose) {
+            (true, false) => (StatusCode::OK, "ok".to_owned()),
+            (true, true) => (StatusCode::OK, lines + "healthz check passed\n"),
+            (false, _) => (StatusCode::INTERNAL_SERVER_ERROR, lines + "healthz check failed\n"),
+        }
+    }
+
+    pub(crate) fn metrics(&self) -> (StatusCode, String) {
+        self.loops.iter().for_each(|each| each.queue().update_gauges());
+        match self.context.metrics.encode() {
+            Ok(text) => (StatusCode::OK, text),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    }
 }
 
 /// Answers `/healthz`, `/livez`, `/readyz` and `/metrics` until `stop`.
@@ -56,21 +79,15 @@ pub(crate) async fn serve(address: SocketAddr, health: Arc<Health>, stop: Cancel
 
 fn answer<B>(request: &Request<B>, health: &Health) -> Response<Full<Bytes>> {
     let (status, body) = match request.uri().path() {
-        "/healthz" | "/livez" => (StatusCode::OK, "ok".to_owned()),
-        "/readyz" if health.ready.load(Ordering::Relaxed) => (StatusCode::OK, "ok".to_owned()),
-        "/readyz" => (StatusCode::SERVICE_UNAVAILABLE, "not connected".to_owned()),
-        "/metrics" => {
-            let leading = u8::from(health.leading.load(Ordering::Relaxed));
-            let text = format!(
-                "# HELP leader_election_master_status Whether this instance leads.\n\
-                 # TYPE leader_election_master_status gauge\n\
-                 leader_election_master_status{{name=\"kube-controller-manager\"}} {leading}\n"
-            );
-            (StatusCode::OK, text)
+        "/healthz" | "/livez" | "/readyz" => {
+            health.check(request.uri().query().is_some_and(|query| query.contains("verbose")))
         }
+        "/metrics" => health.metrics(),
         _ => (StatusCode::NOT_FOUND, "not found".to_owned()),
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
+    let content_type = http::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(http::header::CONTENT_TYPE, content_type);
     response
 }

@@ -1,5 +1,7 @@
+//! The caches that all controllers share, and what is derived from their events.
+
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -20,9 +22,11 @@ use k8s_openapi::{
             ResourceQuota, Secret, Service, ServiceAccount, Taint,
         },
         discovery::v1::EndpointSlice,
+        networking::v1::ServiceCIDR,
         policy::v1::PodDisruptionBudget,
         rbac::v1::ClusterRole,
-        storage::v1::StorageClass,
+        resource::v1::{ResourceClaim, ResourceClaimTemplate},
+        storage::v1::{StorageClass, VolumeAttributesClass},
     },
 };
 use kube::Api;
@@ -34,13 +38,19 @@ use xebec_client::{
     cache::{CacheBuilder, Cached},
 };
 use xebec_controllers_core::{
-    Resource, disruption,
-    endpoint::{MANAGED_BY, SERVICE_NAME},
+    Resource, bootstrap_signer, disruption,
+    endpoint::MANAGED_BY,
+    legacy_token,
     meta::{self, Object},
-    node, service_account, token,
+    node, protection, selector, service_account, token,
 };
 
-use crate::{execute::PendingWrite, first_seen::FirstSeen};
+use crate::{
+    execute::PendingWrite,
+    first_seen::FirstSeen,
+    indexes::{self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, SERVICE, TERMINATED, USER},
+    work_queue::WorkQueue,
+};
 
 /// Namespace of the nodes' Leases.
 const NODE_LEASES: &str = "kube-node-lease";
@@ -48,12 +58,6 @@ const NODE_LEASES: &str = "kube-node-lease";
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
 const API_SERVERS_MAX: usize = 256;
-/// Index of pods and the like by the UIDs of their owners.
-pub(crate) const OWNER: &str = "owner";
-/// Index of pods by node.
-pub(crate) const NODE: &str = "node";
-/// Index of slices by Service.
-pub(crate) const SERVICE: &str = "service";
 
 /// A cache that knows how far it has come.
 pub(crate) struct Informer<K> {
@@ -83,6 +87,37 @@ impl<K: Cached + Object> Informer<K> {
             seen.send_modify(|highest| *highest = version.unwrap_or(0).max(*highest));
         });
         kind
+    }
+
+    /// Enqueues the key of every object that exists or changes.
+    pub(crate) fn feed(&self, queue: &WorkQueue) {
+        let queue = queue.clone();
+        self.on_change(move |change| queue.add(change.key.clone()));
+    }
+
+    /// Enqueues the keys that `keys` derives from the old and the new object of every change.
+    pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
+        let queue = queue.clone();
+        self.on_change(move |change| {
+            change.old.iter().chain(&change.new).flat_map(|object| keys(object)).for_each(|key| queue.add(key));
+        });
+    }
+
+    /// The objects that `owner` controls.
+    pub(crate) fn controlled_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
+        let mut objects = self.indexed(CONTROLLER, meta::uid(owner));
+        // An owner reference cannot cross namespaces, whatever UID it has.
+        objects.retain(|object| meta::namespace(&**object) == meta::namespace(owner));
+        objects
+    }
+
+    /// The objects that `owner` controls, and those in its namespace that have no controller.
+    pub(crate) fn claimable_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
+        // In this order, an object that is adopted between the two reads is found twice instead of never.
+        let orphans = self.indexed(CONTROLLER, &indexes::orphans_of(meta::namespace(owner)));
+        let all = orphans.into_iter().chain(self.controlled_by(owner));
+        let by_name: BTreeMap<_, _> = all.map(|object| (meta::name(&*object).to_owned(), object)).collect();
+        by_name.into_values().collect()
     }
 
     fn shows(&self, written: &PendingWrite) -> bool {
@@ -142,7 +177,13 @@ pub(crate) struct Informers {
     pub(crate) budgets: Arc<Informer<PodDisruptionBudget>>,
     pub(crate) requests: Arc<Informer<CertificateSigningRequest>>,
     pub(crate) cluster_roles: Arc<Informer<ClusterRole>>,
-    kinds: HashMap<Resource, Arc<dyn ObservesWrites>>,
+    pub(crate) cluster_info: Arc<Informer<ConfigMap>>,
+    pub(crate) token_tracking: Arc<Informer<ConfigMap>>,
+    pub(crate) service_cidrs: Arc<Informer<ServiceCIDR>>,
+    pub(crate) attributes_classes: Arc<Informer<VolumeAttributesClass>>,
+    pub(crate) resource_claims: Arc<Informer<ResourceClaim>>,
+    pub(crate) claim_templates: Arc<Informer<ResourceClaimTemplate>>,
+    kinds: Vec<Watched>,
     /// The time in each node's Lease: a new one is a sign of life.
     renewed: Arc<FirstSeen<Option<Timestamp>>>,
     /// The latest heartbeat in each node's conditions: so is this.
@@ -158,10 +199,18 @@ pub(crate) struct Informers {
     api_servers: Arc<Mutex<HashSet<IpAddr>>>,
 }
 
+/// A cache and the objects that it holds.
+struct Watched {
+    resource: Resource,
+    /// Set if it holds only the objects of this name.
+    name: Option<&'static str>,
+    cache: Arc<dyn ObservesWrites>,
+}
+
 struct InformerFactory<'a> {
     client: &'a kube::Client,
     stop: &'a CancellationToken,
-    kinds: HashMap<Resource, Arc<dyn ObservesWrites>>,
+    kinds: Vec<Watched>,
 }
 
 impl InformerFactory<'_> {
@@ -170,7 +219,7 @@ impl InformerFactory<'_> {
         K: Cached + Object,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        self.of(Api::all(self.client.clone()), build)
+        self.of(Api::all(self.client.clone()), None, build)
     }
 
     fn all<K>(&mut self) -> Arc<Informer<K>>
@@ -181,13 +230,22 @@ impl InformerFactory<'_> {
         self.with(|builder| builder)
     }
 
-    fn of<K>(&mut self, api: Api<K>, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Informer<K>>
+    fn config_maps(&mut self, name: &'static str) -> Arc<Informer<ConfigMap>> {
+        self.of(Api::all(self.client.clone()), Some(name), |builder| builder.fields(&format!("metadata.name={name}")))
+    }
+
+    fn of<K>(
+        &mut self,
+        api: Api<K>,
+        name: Option<&'static str>,
+        build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>,
+    ) -> Arc<Informer<K>>
     where
         K: Cached + Object,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
         let kind = Informer::new(build(Cache::builder(api)).start(self.stop.clone()));
-        self.kinds.insert(Resource::of::<K>(), kind.clone());
+        self.kinds.push(Watched { resource: Resource::of::<K>(), name, cache: kind.clone() });
         kind
     }
 }
@@ -195,38 +253,48 @@ impl InformerFactory<'_> {
 impl Informers {
     /// Starts every cache. They run until `stop`.
     pub(crate) fn open(client: &kube::Client, stop: &CancellationToken) -> Arc<Self> {
-        let mut open = InformerFactory { client, stop, kinds: HashMap::new() };
+        let mut open = InformerFactory { client, stop, kinds: Vec::new() };
         let leases = Api::namespaced(client.clone(), NODE_LEASES);
-        let root_ca = format!("metadata.name={}", service_account::ROOT_CA_CONFIG_MAP);
         let informers = Self {
             pods: open.with(|builder| {
-                builder.index(OWNER, xebec_client::cache::by_owner_uid).index(NODE, xebec_client::cache::by_node)
+                builder
+                    .index(CONTROLLER, indexes::by_controller)
+                    .index(NODE, xebec_client::cache::by_node)
+                    .index(LABEL, indexes::by_label)
+                    .index(CLAIM, indexes::by_claim)
+                    .index(TERMINATED, indexes::if_terminated)
             }),
             nodes: open.all(),
-            leases: open.of(leases, |builder| builder),
+            leases: open.of(leases, None, |builder| builder),
             namespaces: open.all(),
             accounts: open.all(),
-            root_cas: open.with(|builder| builder.fields(&root_ca)),
+            root_cas: open.config_maps(service_account::ROOT_CA_CONFIG_MAP),
             secrets: open.with(|builder| builder.transform(strip_secret)),
-            services: open.all(),
+            services: open.with(|builder| builder.index(LABEL, indexes::by_selector)),
             endpoints: open.all(),
-            slices: open.with(|builder| builder.index(SERVICE, by_service)),
+            slices: open.with(|builder| builder.index(SERVICE, indexes::by_service)),
             replica_sets: owned(&mut open),
             replication_controllers: open.all(),
             deployments: open.all(),
             daemon_sets: open.all(),
             stateful_sets: open.all(),
-            revisions: open.all(),
-            claims: open.all(),
-            volumes: open.all(),
+            revisions: owned(&mut open),
+            claims: open.with(|builder| builder.index(ATTRIBUTES_CLASS, protection::attributes_classes_of_claim)),
+            volumes: open.with(|builder| builder.index(ATTRIBUTES_CLASS, protection::attributes_classes_of_volume)),
             classes: open.all(),
             jobs: owned(&mut open),
             cron_jobs: open.all(),
             autoscalers: open.all(),
             quotas: open.all(),
             budgets: open.all(),
-            requests: open.all(),
+            requests: open.with(|builder| builder.index(USER, indexes::by_user)),
             cluster_roles: open.all(),
+            cluster_info: open.config_maps(bootstrap_signer::CONFIG_MAP),
+            token_tracking: open.config_maps(legacy_token::TRACKING_CONFIG_MAP),
+            service_cidrs: open.all(),
+            attributes_classes: open.all(),
+            resource_claims: owned(&mut open),
+            claim_templates: open.all(),
             kinds: open.kinds,
             renewed: Arc::default(),
             posted: Arc::default(),
@@ -246,8 +314,11 @@ impl Informers {
     pub(crate) async fn catch_up(&self, written: &[PendingWrite], bound: Duration) -> bool {
         let wait = async {
             for write in written {
-                if let Some(kind) = self.kinds.get(&write.resource) {
-                    kind.catches_up(write).await;
+                let holds_it = |kind: &&Watched| {
+                    kind.resource == write.resource && kind.name.is_none_or(|name| name == write.key.name)
+                };
+                if let Some(kind) = self.kinds.iter().find(holds_it) {
+                    kind.cache.catches_up(write).await;
                 }
             }
         };
@@ -363,6 +434,14 @@ impl Informers {
         self.taints.of(&ObjectKey::cluster(node), now)
     }
 
+    /// The pods of a namespace that have all of these labels.
+    pub(crate) fn pods_with(&self, namespace: &str, labels: Option<&BTreeMap<String, String>>) -> Vec<Arc<Pod>> {
+        let Some(first) = indexes::label_keys(namespace, labels).next() else { return self.pods.namespace(namespace) };
+        let mut pods = self.pods.indexed(LABEL, &first);
+        pods.retain(|pod| labels.is_none_or(|labels| selector::contains(labels, pod.metadata.labels.as_ref())));
+        pods
+    }
+
     /// The slices of a Service that this writer made.
     pub(crate) fn slices_by(&self, service: &ObjectKey, writer: &str) -> Vec<Arc<EndpointSlice>> {
         let mut slices = self.slices.indexed(SERVICE, &service.to_string());
@@ -391,22 +470,13 @@ fn owned<K>(open: &mut InformerFactory<'_>) -> Arc<Informer<K>>
 where
     K: Cached + Object + k8s_openapi::Resource<Scope = NamespaceResourceScope>,
 {
-    open.with(|builder| builder.index(OWNER, xebec_client::cache::by_owner_uid))
+    open.with(|builder| builder.index(CONTROLLER, indexes::by_controller))
 }
 
-fn by_service(slice: &EndpointSlice) -> Vec<String> {
-    let service = meta::label(slice, SERVICE_NAME);
-    service.map(|name| format!("{}/{name}", meta::namespace(slice))).into_iter().collect()
-}
-
-/// Only tokens are of interest, and of those only which keys are filled and when they end.
+/// Drops all Secret data that no controller reads. The bootstrap signer needs the bootstrap tokens themselves.
 fn strip_secret(secret: &mut Secret) {
     match secret.type_.as_deref() {
-        Some(token::BOOTSTRAP) => {
-            if let Some(data) = &mut secret.data {
-                data.retain(|key, _| key == "expiration");
-            }
-        }
+        _ if token::is_bootstrap(secret) => {}
         Some(token::SERVICE_ACCOUNT) => {
             for (key, value) in secret.data.iter_mut().flatten() {
                 if key == "token" && !value.0.is_empty() {

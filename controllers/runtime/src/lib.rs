@@ -22,9 +22,15 @@ mod first_seen;
 mod flags;
 mod garbage;
 mod health;
+mod indexes;
 mod informers;
+mod metrics;
+#[cfg(test)]
+mod node_tests;
 mod pod_metrics;
 mod run;
+mod selection;
+mod work_queue;
 
 pub use flags::Flags;
 pub use run::{Error, run};

@@ -1,31 +1,31 @@
+//! Startup, leader election, and one leadership term.
+
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, run_while_leading};
-use xebec_controllers_core::csr;
+use xebec_controllers_core::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
 
 use crate::{
     accounts::Credentials,
-    context::{Context, Settings},
+    context::{Context, Settings, Term},
     controllers,
-    discovery::Discovery,
     engine::ControllerLoop,
     execute::Executor,
     flags::Flags,
-    garbage::GraphBuilder,
     health::{self, Health},
     informers::Informers,
-    pod_metrics::PodMetricsClient,
+    selection,
 };
 
 /// Name of the leadership, and of the Lease that mirrors it.
-const LEADERSHIP: &str = "kube-controller-manager";
+pub(crate) const LEADERSHIP: &str = "kube-controller-manager";
 
 /// Why the controllers did not start. Nothing here happens later: once running they retry.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let settings = settings(&flags)?;
     let authority = authority(&flags)?;
-    let table = chosen(&flags.controllers)?;
+    let table = selection::select(&flags.controllers).map_err(Error::Flags)?;
     let connection = Connection::open(ConnectOptions {
         kubeconfig: Some(flags.kubeconfig.clone()),
         component: "controllers".to_owned(),
@@ -82,22 +82,11 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     // Whatever ends first ends everything that was started here.
     let stop = stop.child_token();
     let guard = stop.clone().drop_guard();
-    let context = Arc::new(Context {
-        informers: Informers::open(&client, &stop),
-        garbage: Arc::default(),
-        discovery: Arc::default(),
-        pod_metrics: PodMetricsClient::default(),
-        scale_history: Mutex::default(),
-        leading_since: Mutex::default(),
-        settings,
-    });
-    let (garbage, discovery): (Arc<GraphBuilder>, Arc<Discovery>) =
-        (context.garbage.clone(), context.discovery.clone());
-    tokio::spawn(garbage.watch(client.clone(), discovery, stop.clone()));
+    let context = Context::new(Informers::open(&client, &stop), settings);
+    tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));
     let loops: Vec<Arc<ControllerLoop>> =
         table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();
-    let health = Arc::new(Health::default());
-    health.ready.store(true, Ordering::Relaxed);
+    let health = Arc::new(Health { context: Arc::clone(&context), loops: loops.clone() });
 
     let work = LeaderTask {
         credentials: Arc::new(Credentials::new(
@@ -109,7 +98,6 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         authority,
         workers: flags.concurrent_syncs,
         host: identity(&flags),
-        health: health.clone(),
     };
     let leading = lead(&flags, connection, work, stop.clone());
     let serving = health::serve(flags.health_address, health, stop.clone());
@@ -138,16 +126,15 @@ struct LeaderTask {
     authority: Option<Arc<Authority>>,
     workers: usize,
     host: String,
-    health: Arc<Health>,
 }
 
 impl LeaderTask {
     async fn lead(self, fence: Fence, stop: CancellationToken) {
-        self.health.leading.store(true, Ordering::Relaxed);
+        self.context.metrics.leading.set(1);
         if let Some(Err(error)) = stop.run_until_cancelled(self.run_controllers(&fence, &stop)).await {
             tracing::error!(%error, "failed to create a fenced client");
         }
-        self.health.leading.store(false, Ordering::Relaxed);
+        self.context.metrics.leading.set(0);
     }
 
     async fn run_controllers(&self, fence: &Fence, stop: &CancellationToken) -> Result<(), ConnectError> {
@@ -155,14 +142,20 @@ impl LeaderTask {
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
         // The previous leader's last writes must be in the caches before anything is decided.
         self.context.informers.catch_up_with_store(&client).await;
-        *self.context.leading_since.lock() = Some(tokio::time::Instant::now());
-        let mut runs = Vec::new();
+        *self.context.term.lock() = Term::starting_now();
+        let (mut tasks, mut inline) = (JoinSet::new(), Vec::new());
         for each in &self.loops {
             let client_as = |account: Option<&str>| self.credentials.client(account, fence);
             let executor = Executor::new(each.name(), client_as, recorder.clone(), self.authority.clone())?;
-            runs.push(Arc::clone(each).lead(executor, self.workers, stop.clone()));
+            let run = Arc::clone(each).lead(executor, self.workers, stop.clone());
+            if controllers::IN_ELECTION_TASK.iter().any(|controller| controller.name == each.name()) {
+                inline.push(run);
+            } else {
+                tasks.spawn(run);
+            }
         }
-        futures::future::join_all(runs).await;
+        // `join_all` passes a controller's panic on, which ends the process.
+        tokio::join!(futures::future::join_all(inline), tasks.join_all());
         Ok(())
     }
 }
@@ -174,26 +167,10 @@ fn identity(flags: &Flags) -> String {
     })
 }
 
-fn chosen(wanted: &[String]) -> Result<Vec<&'static crate::engine::Controller>, Error> {
-    let bare = |name: &str| name.trim_start_matches('-').to_owned();
-    if let Some(unknown) = wanted.iter().find(|name| {
-        *name != "*" && !controllers::ALL_CONTROLLERS.iter().any(|controller| controller.name == bare(name))
-    }) {
-        let known: Vec<_> = controllers::ALL_CONTROLLERS.iter().map(|controller| controller.name).collect();
-        return Err(Error::Flags(format!(
-            "--controllers: unknown controller {unknown:?}; known controllers: {}",
-            known.join(", ")
-        )));
-    }
-    let is_chosen = |name: &str| {
-        let named = wanted.iter().any(|want| want == name);
-        let dropped = wanted.iter().any(|want| want.strip_prefix('-') == Some(name));
-        named || (!dropped && wanted.iter().any(|want| want == "*"))
-    };
-    Ok(controllers::ALL_CONTROLLERS.iter().copied().filter(|controller| is_chosen(controller.name)).collect())
-}
-
 fn settings(flags: &Flags) -> Result<Settings, Error> {
+    if flags.node_monitor_period.is_zero() {
+        return Err(Error::Flags("--node-monitor-period must be greater than 0".to_owned()));
+    }
     if flags.allocate_node_cidrs && flags.cluster_cidr.is_none() {
         return Err(Error::Flags("--allocate-node-cidrs requires --cluster-cidr".to_owned()));
     }
@@ -220,6 +197,15 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         signing_validity_max: flags.cluster_signing_duration,
         reserved: reserved(flags)?,
         node_grace: flags.node_monitor_grace_period,
+        node_startup_grace: flags.node_startup_grace_period,
+        node_monitor_period: flags.node_monitor_period,
+        eviction_limits: EvictionLimits {
+            rate: flags.node_eviction_rate,
+            secondary_rate: flags.secondary_node_eviction_rate,
+            large_zone_nodes: flags.large_cluster_size_threshold,
+            unhealthy_fraction: flags.unhealthy_zone_threshold,
+        },
+        legacy_token_clean_up_period: flags.legacy_service_account_token_clean_up_period,
         cluster_cidr: flags.cluster_cidr.filter(|_| flags.allocate_node_cidrs),
         service_cidr: flags.service_cluster_ip_range,
         node_mask: flags.node_cidr_mask_size_ipv4,

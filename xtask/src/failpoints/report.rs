@@ -36,8 +36,8 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
     ensure!(!chosen.is_empty(), "unknown bug; the bugs are {names}");
     let detector = Detector::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
     if only.is_none() {
-        for clean in if extent == Extent::All { CLEAN } else { CLEAN_QUICK } {
-            let found = timed(&format!("no bug, {}", clean.workloads), || detector.run(None, &clean, 1))?;
+        for clean in if extent == Extent::All { &CLEAN[..] } else { &CLEAN_QUICK[..] } {
+            let found = timed(&format!("no bug, {}", clean.workloads), || detector.run(None, clean, 1))?;
             ensure!(found.is_none(), "without any bug, {} is violated", found.map_or(String::new(), |found| found.by));
         }
     }

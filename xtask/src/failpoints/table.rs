@@ -49,9 +49,10 @@ const fn plane(workloads: &'static str, seconds: u64) -> Run {
 
 /// Runs without a bug: nothing injected, nothing found. Otherwise what is found in the others would say nothing. Tests run all
 /// faults there are elsewhere (`chaos/tests/chaos_run.rs`), so that these are short there.
-pub const CLEAN: [Run; 2] = [
+pub const CLEAN: [Run; 3] = [
     store("register,set,append,lock,election,watch,lease", "kill-leader,leader-alone,power-loss-all", 45),
     plane("api-register,objects,leadership,bindings,quotas,evictions", 30),
+    Run { faults: "quorum-lost,node-lost", ..plane("deployments", 80) },
 ];
 
 /// As [`CLEAN`], for the tests.
@@ -61,7 +62,7 @@ pub const CLEAN_QUICK: [Run; 2] = [
 ];
 
 /// All of them.
-pub const CASES: [Case; 14] = [
+pub const CASES: [Case; 16] = [
     Case {
         bug: Failpoint::AcknowledgeBeforeQuorum,
         about: "acknowledges a write before a quorum has it on disk",
@@ -158,6 +159,20 @@ pub const CASES: [Case; 14] = [
         about: "consistent reads come from a cache that may be behind",
         run: plane("api-register,objects", 20),
         is_quick: true,
+        is_simulated: false,
+    },
+    Case {
+        bug: Failpoint::SkipNodeGraceReset,
+        about: "a new leader of the controllers counts the masters' outage against the nodes",
+        run: Run { faults: "quorum-lost", ..plane("deployments", 80) },
+        is_quick: false,
+        is_simulated: false,
+    },
+    Case {
+        bug: Failpoint::IgnoreEvictionRate,
+        about: "all unreachable nodes are tainted for eviction at once",
+        run: Run { faults: "node-lost", ..plane("deployments", 40) },
+        is_quick: false,
         is_simulated: false,
     },
 ];

@@ -30,6 +30,8 @@ pub fn check_all(history: &History) -> Vec<Verdict> {
         plane::limits(history),
         plane::loops(history),
         plane::path(history),
+        plane::healthy_nodes(history),
+        plane::eviction_rate(history),
     ];
     verdicts.into_iter().filter(|verdict| verdict.outcome != Judgement::Empty).collect()
 }

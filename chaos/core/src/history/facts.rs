@@ -27,7 +27,7 @@ pub struct Facts {
     /// A pod's `status.phase`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub phase: String,
-    /// Whether a pod's condition `Ready` holds.
+    /// Whether a pod's or a node's condition `Ready` holds.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ready: bool,
     /// Restarts of a pod's containers, added up.
@@ -45,6 +45,9 @@ pub struct Facts {
     /// Replicas that a Deployment wants, and those that are up to date and available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<(u64, u64)>,
+    /// The `timeAdded`, in Unix seconds, of a node's `NoExecute` taint for being unreachable or not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tainted: Option<i64>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]

@@ -19,7 +19,7 @@ enum Way {
     Down,
 }
 
-/// What was recommended and done lately. It may be lost: then the next steps are a bit hastier.
+/// Recent recommendations and scale events. It is kept in memory, for one leadership term.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScaleHistory {
     recommendations: Vec<(Timestamp, i32)>,

@@ -227,7 +227,7 @@ fn of_metric(
         }
     };
     let sample = ratio::sample(observed, resource, container);
-    let found = ratio::replicas(&sample, target, current)
+    let found = ratio::replicas(&sample, target, current, &ratio::tolerated(&observed.autoscaler))
         .map_err(|why| ("FailedGetResourceMetric", format!("failed to get {resource} usage: {why}")))?;
     let current = json!({ "averageUtilization": found.utilization, "averageValue": found.average });
     let mut status = json!({ "name": resource, "current": current });

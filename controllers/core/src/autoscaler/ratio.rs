@@ -1,9 +1,12 @@
 //! From what pods use to how many there should be (upstream `replica_calculator.go`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use jiff::Timestamp;
-use k8s_openapi::api::{autoscaling::v2::MetricTarget, core::v1::Pod};
+use k8s_openapi::api::{
+    autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
+    core::v1::Pod,
+};
 use xebec_api::{
     Quantity, meta as fields,
     pod_resources::{amounts, of_pod},
@@ -13,7 +16,7 @@ use xebec_api::{
 use super::Observed;
 use crate::{meta, pods};
 
-/// Part of the target by which use may differ without consequence (`--horizontal-pod-autoscaler-tolerance`).
+/// Fraction by which usage may differ from the target without scaling, unless `behavior` sets a `tolerance`.
 const TOLERANCE: f64 = 0.1;
 /// While a pod starts, its processor time tells nothing (`--horizontal-pod-autoscaler-cpu-initialization-period`).
 const CPU_SETTLES_SECONDS: i64 = 300;
@@ -94,7 +97,24 @@ pub(super) struct Found {
     pub(super) words: &'static str,
 }
 
-pub(super) fn replicas(sample: &Sample, target: &MetricTarget, current: i32) -> Result<Found, String> {
+/// The ratios of usage to target at which nothing is scaled.
+pub(super) fn tolerated(autoscaler: &HorizontalPodAutoscaler) -> RangeInclusive<f64> {
+    let behavior = autoscaler.spec.as_ref().and_then(|spec| spec.behavior.as_ref());
+    let tolerance = |rules: Option<&HPAScalingRules>| {
+        let given = rules.and_then(|rules| rules.tolerance.as_ref()?.0.parse::<Quantity>().ok());
+        given.map_or(TOLERANCE, |tolerance| tolerance.as_f64())
+    };
+    let down = tolerance(behavior.and_then(|behavior| behavior.scale_down.as_ref()));
+    let up = tolerance(behavior.and_then(|behavior| behavior.scale_up.as_ref()));
+    1.0 - down..=1.0 + up
+}
+
+pub(super) fn replicas(
+    sample: &Sample,
+    target: &MetricTarget,
+    current: i32,
+    tolerated: &RangeInclusive<f64>,
+) -> Result<Found, String> {
     if sample.ready.is_empty() {
         return Err("did not receive metrics for any ready pods".to_owned());
     }
@@ -117,7 +137,7 @@ pub(super) fn replicas(sample: &Sample, target: &MetricTarget, current: i32) -> 
         average: Quantity::from_milli(average as i64, Format::DecimalSi).to_string(),
         words: if matches!(goal, Goal::Utilization(_)) { " utilization (percentage of request)" } else { "" },
     };
-    let is_near = |ratio: f64| (1.0 - ratio).abs() <= TOLERANCE;
+    let is_near = |ratio: f64| tolerated.contains(&ratio);
     let rounded = |ratio: f64, pods: usize| (ratio * pods as f64).ceil() as i32;
     let starts_count = !sample.starting.is_empty() && first > 1.0;
     if !starts_count && sample.missing.is_empty() {

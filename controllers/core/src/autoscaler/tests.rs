@@ -150,3 +150,21 @@ fn bounds_come_before_metrics() {
     let (replicas, status) = outcome(&observed(json!({}), &[]));
     assert_eq!((replicas, reason(&status, "ScalingActive")), (None, "ScalingDisabled"));
 }
+
+#[test]
+fn each_direction_has_its_own_tolerance() {
+    let behavior = json!({"behavior": {"scaleUp": {"tolerance": "0.02"}, "scaleDown": {"tolerance": "600m"}}});
+    assert_eq!(outcome(&observed(behavior.clone(), &[Some(105.0); 2])).0, Some(3));
+    assert_eq!(outcome(&observed(behavior, &[Some(50.0); 2])).0, None);
+    assert_eq!(outcome(&observed(json!({}), &[Some(50.0); 2])).0, Some(1));
+}
+
+#[test]
+fn a_new_leader_waits_for_the_stabilization_window() {
+    let idle = |seconds| Observed {
+        past: ScaleHistory::starting_at(at(0), 2),
+        now: at(seconds),
+        ..observed(json!({}), &[Some(10.0); 2])
+    };
+    assert_eq!([outcome(&idle(0)).0, outcome(&idle(301)).0], [None, Some(1)]);
+}

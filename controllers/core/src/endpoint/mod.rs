@@ -1,5 +1,6 @@
 //! Which pods stand behind a Service: EndpointSlices, and the older Endpoints.
 
+mod hints;
 mod legacy;
 mod mirror;
 mod slice;
@@ -8,6 +9,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServiceSpec};
 
+pub use hints::{ZONE, is_topology_aware, zone_capacity};
 pub use legacy::{Observed as LegacyObserved, is_managed, reconcile as reconcile_legacy};
 pub use mirror::{MIRROR, Observed as MirrorObserved, reconcile as mirror};
 pub use slice::{MANAGED_BY, MANAGER, Observed, SERVICE_NAME, reconcile};

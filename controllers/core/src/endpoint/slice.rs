@@ -8,7 +8,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 
-use super::{Port, addresses, hostname, is_endpoint, labels, ports, reference, selects_pods};
+use super::{Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods};
 use crate::{action::Action, meta, pods, selector};
 
 /// Label that names who writes a slice.
@@ -29,7 +29,7 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// Its slices that are ours.
     pub slices: Vec<Arc<EndpointSlice>>,
-    /// Nodes, by name, for their zones.
+    /// The pods' nodes by name, for their zones; all nodes if the Service is topology aware.
     pub nodes: BTreeMap<String, Arc<Node>>,
 }
 
@@ -144,6 +144,14 @@ fn wanted(observed: &Observed, spec: &ServiceSpec) -> BTreeMap<Group, BTreeMap<(
             groups.entry((*family, ports.clone())).or_default().insert(identity(&endpoint), endpoint);
         }
     }
+    for family in families {
+        let of_family = groups.iter_mut().filter(|((have, _), _)| *have == family);
+        hints::assign(
+            &observed.service,
+            &observed.nodes,
+            of_family.flat_map(|(_, group)| group.values_mut()).collect(),
+        );
+    }
     groups
 }
 
@@ -164,7 +172,7 @@ fn endpoint(observed: &Observed, spec: &ServiceSpec, pod: &Pod, addresses: Vec<S
         target_ref: Some(reference(pod)),
         zone: node
             .and_then(|node| observed.nodes.get(node))
-            .and_then(|node| meta::label(&**node, "topology.kubernetes.io/zone"))
+            .and_then(|node| meta::label(&**node, ZONE))
             .map(str::to_owned),
         ..Endpoint::default()
     }

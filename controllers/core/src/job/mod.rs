@@ -22,7 +22,7 @@ use crate::{
     Failure,
     action::{Action, DeleteOptions, Propagation, Target},
     claim::claim,
-    meta, pods,
+    meta, pods, protection,
 };
 use counts::PodCounts;
 
@@ -48,8 +48,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let job = &*observed.job;
     let Some(spec) = &job.spec else { return Vec::new() };
     let Some(selector) = &spec.selector else { return Vec::new() };
-    if spec.managed_by.as_deref().is_some_and(|by| by != "kubernetes.io/job-controller") {
-        return Vec::new();
+    if is_managed_elsewhere(job) {
+        // The TTL applies whichever controller ran the Job.
+        return time_to_live(observed, spec).filter(|_| !meta::is_deleting(job)).into_iter().collect();
     }
     let claimed = claim(job, selector, observed.pods.iter().cloned());
     let owned = claimed.owned;
@@ -61,6 +62,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     }
     let counts = PodCounts::of(job, spec, &owned);
     let active: Vec<Arc<Pod>> = owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
+    // An adopted pod has no finalizer, and would never be counted.
+    actions.extend(active.iter().filter(|pod| !is_tracked(pod)).map(|pod| set_tracking(pod, true)));
     let end = counts.end(observed, &active);
     let status = counts.status(observed, end.as_ref(), &active);
     if job.status.as_ref() != Some(&status) {
@@ -87,15 +90,27 @@ pub fn ended(job: &Job) -> Option<&JobCondition> {
     conditions.into_iter().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed") && c.status == "True")
 }
 
-/// Takes the finalizer off pods whose Job is gone, or was another of the same name: nobody will count them any more.
+fn is_managed_elsewhere(job: &Job) -> bool {
+    let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
+    manager.is_some_and(|manager| manager != "kubernetes.io/job-controller")
+}
+
+/// Whether the pod has the finalizer that keeps it until its Job has counted it.
+#[must_use]
+pub fn is_tracked(pod: &Pod) -> bool {
+    meta::has_finalizer(pod, TRACKING)
+}
+
+/// Removes the finalizer from pods that no Job will count: they were orphaned or released, or their Job is gone. `job`
+/// is the Job with the name in their owner reference.
 #[must_use]
 pub fn release<'p>(job: Option<&Job>, pods: impl IntoIterator<Item = &'p Arc<Pod>>) -> Vec<Action> {
-    let orphaned = |pod: &&Arc<Pod>| {
-        let owner = meta::controller_of(&pod.metadata).filter(|owner| owner.kind == "Job");
-        let gone = owner.is_none_or(|owner| job.is_none_or(|job| owner.uid != meta::uid(job)));
-        gone && meta::has_finalizer(&***pod, TRACKING)
-    };
-    pods.into_iter().filter(orphaned).map(untrack).collect()
+    let is_orphan = |pod: &&Arc<Pod>| is_tracked(pod) && job.is_none_or(|job| !meta::is_controlled_by(&***pod, job));
+    pods.into_iter().filter(is_orphan).map(|pod| set_tracking(pod, false)).collect()
+}
+
+fn set_tracking(pod: &Pod, is_tracked: bool) -> Action {
+    protection::set_finalizer(pod, TRACKING, is_tracked)
 }
 
 fn untrack(pod: &Arc<Pod>) -> Action {
@@ -257,5 +272,38 @@ mod tests {
         let deleted: Vec<_> =
             actions.iter().map(ToString::to_string).filter(|text| text.starts_with("delete")).collect();
         assert_eq!(deleted, ["delete pods a/1"]);
+    }
+
+    #[test]
+    fn a_pod_has_the_finalizer_exactly_while_a_job_controls_it() {
+        use crate::testing::{parse, written};
+        let job: Arc<Job> = parse(json!({ "metadata": { "name": "j", "namespace": "a", "uid": "j" },
+            "spec": { "selector": { "matchLabels": { "job": "j" } }, "template": {} } }));
+        let pod = |owners: &[&Job], finalizers: &[&str]| -> Arc<Pod> {
+            let owners: Vec<_> = owners.iter().map(|job| meta::controller_reference(*job)).collect();
+            parse(
+                json!({ "metadata": { "labels": { "job": "j" }, "ownerReferences": owners, "finalizers": finalizers } }),
+            )
+        };
+        assert!(release(Some(&job), [&pod(&[&job], &[TRACKING])]).is_empty());
+        let released = release(None, [&pod(&[], &[TRACKING, "other"])]);
+        assert_eq!(written(&released)["metadata"]["finalizers"], json!(["other"]));
+        let pods = vec![pod(&[&job], &[])];
+        let actions = reconcile(&Observed { job, pods, failure: None, now: Timestamp::UNIX_EPOCH });
+        assert_eq!(written(&actions[..1])["metadata"]["finalizers"], json!([TRACKING]));
+    }
+
+    #[test]
+    fn a_job_of_another_controller_is_left_alone_until_its_ttl_expires() {
+        let actions = |conditions: serde_json::Value| {
+            let spec =
+                json!({ "selector": {}, "template": {}, "managedBy": "example.com/x", "ttlSecondsAfterFinished": 0 });
+            let job = json!({ "metadata": { "name": "j" }, "spec": spec, "status": { "conditions": conditions } });
+            let job = crate::testing::parse(job);
+            crate::testing::printed(&reconcile(&Observed { job, pods: Vec::new(), failure: None, now: Timestamp::MAX }))
+        };
+        assert!(actions(json!([])).is_empty());
+        let complete = json!([{ "type": "Complete", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z" }]);
+        assert_eq!(actions(complete), ["delete jobs.batch j"]);
     }
 }

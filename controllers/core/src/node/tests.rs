@@ -99,3 +99,24 @@ fn tolerations_decide_when_a_pod_goes() {
     assert!(eviction(tolerate(None), NO_EXECUTE).is_empty());
     assert!(eviction(json!([]), NO_SCHEDULE).is_empty());
 }
+
+fn taints_with(node: Arc<Node>, heard: &str, eviction: Eviction) -> Vec<String> {
+    let grace = Duration::from_secs(40);
+    let observed = Observed { node, heard: at(heard), grace, any_ready: true, pods: Vec::new(), now: at(NOW) };
+    taints(&reconcile_with(&observed, eviction))
+}
+
+#[test]
+fn an_eviction_that_has_begun_follows_the_condition_until_it_is_cancelled() {
+    let tainted = || node("False", json!([{ "key": NOT_READY, "effect": NO_EXECUTE }]));
+    let silent = "2026-01-01T00:00:00Z";
+    assert_eq!(taints_with(tainted(), silent, Eviction::Hold), ["unreachable:NoSchedule", "unreachable:NoExecute"]);
+    assert_eq!(taints_with(tainted(), silent, Eviction::Cancel), ["unreachable:NoSchedule"]);
+}
+
+#[test]
+fn a_node_without_a_status_is_not_tainted_within_its_grace_period() {
+    let new = || crate::testing::parse(json!({ "metadata": { "name": "n1" } }));
+    assert_eq!(taints_with(new(), "2026-01-01T00:00:50Z", Eviction::Start), [""; 0]);
+    assert_eq!(taints_with(new(), "2026-01-01T00:00:00Z", Eviction::Hold), ["unreachable:NoSchedule"]);
+}

@@ -1,8 +1,10 @@
-use std::{collections::BTreeSet, sync::Arc};
+//! ReplicaSets, ReplicationControllers and Deployments.
+
+use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use xebec_client::{ObjectKey, Queue, cache::Cached};
+use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::LabelSelector};
+use xebec_client::{ObjectKey, cache::Cached};
 use xebec_controllers_core::{
     Failure, deployment,
     meta::{self, Object},
@@ -14,7 +16,9 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
-    informers::{Informer, Informers, OWNER, owner_key},
+    indexes::CONTROLLER,
+    informers::{Informer, Informers, owner_key},
+    work_queue::WorkQueue,
 };
 
 /// ReplicaSets.
@@ -23,7 +27,7 @@ pub(crate) static REPLICA_SET: Controller = Controller {
     synced: synced!(replica_sets, pods),
     wake: |context, queue| {
         context.informers.replica_sets.feed(queue);
-        wake_by_pods(context, queue, "ReplicaSet", |informers| &informers.replica_sets);
+        wake_by_pods(context, queue, |informers| &informers.replica_sets, |set| Some(set.selector()));
     },
     keys: |context| context.informers.replica_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
@@ -41,7 +45,7 @@ pub(crate) static REPLICATION_CONTROLLER: Controller = Controller {
     synced: synced!(replication_controllers, pods),
     wake: |context, queue| {
         context.informers.replication_controllers.feed(queue);
-        wake_by_pods(context, queue, "ReplicationController", |informers| &informers.replication_controllers);
+        wake_by_pods(context, queue, |informers| &informers.replication_controllers, |set| Some(set.selector()));
     },
     keys: |context| context.informers.replication_controllers.keys(),
     decide: Decide::Cached(|context, key, failure| {
@@ -89,21 +93,12 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(deployment) = informers.deployments.get(key) else { return Vec::new() };
-        let replica_sets = owned_or_free(&informers.replica_sets, &*deployment);
-        let pods = replica_sets.iter().flat_map(|set| informers.pods.indexed(OWNER, meta::uid(&**set))).collect();
+        let replica_sets = informers.replica_sets.claimable_by(&*deployment);
+        let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
         deployment::reconcile(&deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() })
     }),
     concurrent: true,
 };
-
-/// What an owner controls, and what nobody does in its namespace.
-pub(super) fn owned_or_free<K: Cached + Object, O: Object>(kind: &Informer<K>, owner: &O) -> Vec<Arc<K>> {
-    let wanted = meta::uid(owner);
-    let objects = kind.namespace(meta::namespace(owner));
-    let mine =
-        |object: &Arc<K>| meta::controller_of(object.metadata()).is_none_or(|controller| controller.uid == wanted);
-    objects.into_iter().filter(mine).collect()
-}
 
 fn observe_pods<O: Replicating>(
     informers: &Informers,
@@ -111,42 +106,38 @@ fn observe_pods<O: Replicating>(
     related: Vec<Arc<Pod>>,
     failure: Option<Failure>,
 ) -> replicaset::Observed<O> {
-    let pods = owned_or_free(&informers.pods, &*owner);
+    let pods = informers.pods.claimable_by(&*owner);
     replicaset::Observed { owner, pods, related, failure, now: Timestamp::now() }
 }
 
 /// Pods of the other ReplicaSets of the same Deployment.
 fn siblings(informers: &Informers, set: &k8s_openapi::api::apps::v1::ReplicaSet) -> Vec<Arc<Pod>> {
     let Some(owner) = meta::controller_of(&set.metadata) else { return Vec::new() };
-    let sets = informers.replica_sets.indexed(OWNER, &owner.uid);
+    let sets = informers.replica_sets.indexed(CONTROLLER, &owner.uid);
     let others = sets.iter().filter(|other| meta::uid(&***other) != meta::uid(set));
-    others.flat_map(|other| informers.pods.indexed(OWNER, meta::uid(&**other))).collect()
+    others.flat_map(|other| informers.pods.controlled_by(&**other)).collect()
 }
 
-/// A pod wakes its controller; a pod without one wakes whoever may adopt it.
-pub(super) fn wake_by_pods<K: Cached + Replicating>(
+/// Enqueues a changed pod's controller; for a pod without one, the owners that may adopt it.
+pub(super) fn wake_by_pods<K: Cached + Object>(
     context: &Arc<Context>,
-    queue: &Queue<ObjectKey>,
-    kind: &'static str,
+    queue: &WorkQueue,
     owners: fn(&Informers) -> &Arc<Informer<K>>,
+    selector_of: fn(&K) -> Option<LabelSelector>,
 ) {
     let informers = Arc::downgrade(&context.informers);
     context.informers.pods.feed_with(queue, move |pod| {
         if meta::controller_of(&pod.metadata).is_some() {
-            return owner_key(pod, kind).into_iter().collect();
+            return owner_key(pod, K::KIND).into_iter().collect();
         }
         let Some(informers) = informers.upgrade() else { return Vec::new() };
-        let adopts = |owner: &Arc<K>| {
-            let wanted = owner.selector();
+        let adopts = |wanted: LabelSelector| {
             !selector::is_empty(&wanted) && selector::matches(&wanted, pod.metadata.labels.as_ref())
         };
         let here = owners(&informers).namespace(meta::namespace(pod));
-        let keys: BTreeSet<ObjectKey> =
-            here.iter().filter(|owner| adopts(owner)).map(|owner| key_of(&**owner)).collect();
-        keys.into_iter().collect()
+        here.iter()
+            .filter(|owner| selector_of(owner).is_some_and(adopts))
+            .map(|owner| ObjectKey::of(&**owner))
+            .collect()
     });
-}
-
-pub(super) fn key_of<K: Object>(object: &K) -> ObjectKey {
-    ObjectKey::new(meta::namespace(object), meta::name(object))
 }

@@ -48,7 +48,7 @@ pub(crate) static AUTOSCALER: Controller = Controller {
 
 async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
     let Some(autoscaler) = context.informers.autoscalers.get(key) else {
-        context.scale_history.lock().remove(key);
+        context.term.lock().scale_history.remove(key);
         return Ok(Vec::new());
     };
     let reference = autoscaler.spec.as_ref().map(|spec| spec.scale_target_ref.clone()).unwrap_or_default();
@@ -65,14 +65,14 @@ async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     let readings =
         stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
     let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;
-    let mut past = context.scale_history.lock().get(key).cloned().unwrap_or_default();
+    let mut past = context.term.lock().scale_history.get(key).cloned().unwrap_or_default();
     let replicas = scale.as_ref().ok().and_then(|scale| i32::try_from(scale.body["spec"]["replicas"].as_i64()?).ok());
     if let Some(replicas) = replicas.filter(|_| past == autoscaler::ScaleHistory::default()) {
         past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
     }
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
     let (actions, past) = autoscaler::reconcile(&observed);
-    context.scale_history.lock().insert(key.clone(), past);
+    context.term.lock().scale_history.insert(key.clone(), past);
     Ok(actions)
 }
 

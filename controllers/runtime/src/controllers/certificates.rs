@@ -23,6 +23,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
+    indexes::USER,
 };
 
 /// CertificateSigningRequests.
@@ -36,9 +37,7 @@ pub(crate) static CERTIFICATES: Controller = Controller {
         context.informers.nodes.feed_with(queue, move |node| {
             let user = format!("system:node:{}", meta::name(node));
             let Some(informers) = informers.upgrade() else { return Vec::new() };
-            let all = informers.requests.list();
-            let theirs = all.iter().filter(|request| request.spec.username.as_deref() == Some(&user));
-            theirs.map(|request| ObjectKey::of(&**request)).collect()
+            informers.requests.indexed(USER, &user).iter().map(|request| ObjectKey::of(&**request)).collect()
         });
     },
     keys: |context| context.informers.requests.keys(),

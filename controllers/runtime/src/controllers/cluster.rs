@@ -3,7 +3,7 @@ use std::sync::Arc;
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, Failure, cluster_role, meta, namespace, service_account, token};
+use xebec_controllers_core::{Action, Failure, cluster_role, meta, namespace, service_account};
 
 use super::synced;
 use crate::{
@@ -35,47 +35,6 @@ pub(crate) static SERVICE_ACCOUNT: Controller = Controller {
             account: informers.accounts.get(&named(service_account::DEFAULT_ACCOUNT)),
             root_ca: informers.root_cas.get(&named(service_account::ROOT_CA_CONFIG_MAP)),
             wanted_root_ca: context.settings.root_ca.clone(),
-        })
-    }),
-    concurrent: true,
-};
-
-/// Bootstrap tokens, and ServiceAccount tokens in Secrets.
-pub(crate) static TOKENS: Controller = Controller {
-    name: "serviceaccount-token-controller",
-    synced: synced!(secrets, accounts),
-    wake: |context, queue| {
-        context.informers.secrets.feed_with(queue, |secret| {
-            let tokens = [token::BOOTSTRAP, token::SERVICE_ACCOUNT];
-            let ours = secret.type_.as_deref().is_some_and(|kind| tokens.contains(&kind));
-            ours.then(|| ObjectKey::of(secret)).into_iter().collect()
-        });
-        let informers = Arc::downgrade(&context.informers);
-        context.informers.accounts.feed_with(queue, move |account| {
-            let Some(informers) = informers.upgrade() else { return Vec::new() };
-            let here = informers.secrets.namespace(meta::namespace(account));
-            let tokens = here.iter().filter(|secret| {
-                secret.type_.as_deref() == Some(token::SERVICE_ACCOUNT)
-                    && token::account_name(secret) == Some(meta::name(account))
-            });
-            tokens.map(|secret| ObjectKey::of(&**secret)).collect()
-        });
-    },
-    keys: |context| context.informers.secrets.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(secret) = informers.secrets.get(key) else { return Vec::new() };
-        let legacy = secret.type_.as_deref() == Some(token::SERVICE_ACCOUNT);
-        if legacy && !context.settings.fills_tokens {
-            return Vec::new();
-        }
-        let account =
-            token::account_name(&secret).and_then(|name| informers.accounts.get(&ObjectKey::new(&key.namespace, name)));
-        token::reconcile(&token::Observed {
-            secret,
-            account,
-            root_ca: context.settings.root_ca.clone(),
-            now: Timestamp::now(),
         })
     }),
     concurrent: true,

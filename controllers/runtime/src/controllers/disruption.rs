@@ -70,7 +70,8 @@ fn count<'a>(
         let informers = &context.informers;
         let Some(budget) = informers.budgets.get(key) else { return Ok(Vec::new()) };
         let mut pods = Vec::new();
-        for pod in informers.pods.namespace(&key.namespace) {
+        let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
+        for pod in informers.pods_with(&key.namespace, labels) {
             if disruption::selects(&budget, &pod) {
                 let needed = disruption::needs_owners(&budget);
                 let owner = if needed { owner(context, executor, &pod).await? } else { Owner::None };

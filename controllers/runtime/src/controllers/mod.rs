@@ -6,11 +6,13 @@ mod autoscaler;
 pub(crate) mod certificates;
 mod cloud;
 mod cluster;
+mod devices;
 mod disruption;
 mod network;
 mod nodes;
 mod quota;
 mod sets;
+mod tokens;
 mod volumes;
 
 use crate::engine::Controller;
@@ -23,7 +25,11 @@ macro_rules! synced {
 }
 pub(crate) use synced;
 
-/// Every controller there is.
+/// The controllers that act when a timer expires, and so run in the leader election's task instead of their own. After
+/// the process was paused, that task ends the term before it polls them.
+pub(crate) const IN_ELECTION_TASK: [&Controller; 2] = [&nodes::LIFECYCLE, &nodes::EVICTION];
+
+/// All controllers.
 pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &apps::REPLICA_SET,
     &apps::REPLICATION_CONTROLLER,
@@ -31,13 +37,18 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &network::ENDPOINT,
     &network::ENDPOINT_SLICE,
     &network::ENDPOINT_SLICE_MIRROR,
+    &network::SERVICE_CIDR,
     &nodes::LIFECYCLE,
     &nodes::EVICTION,
     &nodes::NODE_IPAM,
+    &nodes::TTL,
     &nodes::POD_GC,
     &nodes::TERMINATED_PODS,
     &cluster::SERVICE_ACCOUNT,
-    &cluster::TOKENS,
+    &tokens::TOKENS,
+    &tokens::LEGACY_TOKEN_CLEANER,
+    &tokens::TOKEN_CLEANER,
+    &tokens::BOOTSTRAP_SIGNER,
     &cluster::NAMESPACE,
     &cluster::GARBAGE,
     &certificates::CERTIFICATES,
@@ -45,6 +56,7 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &sets::DAEMON_SET,
     &sets::STATEFUL_SET,
     &sets::JOB,
+    &sets::JOB_TRACKING,
     &sets::CRON_JOB,
     &autoscaler::AUTOSCALER,
     &quota::RESOURCE_QUOTA,
@@ -54,6 +66,8 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &volumes::EPHEMERAL,
     &volumes::CLAIM_PROTECTION,
     &volumes::VOLUME_PROTECTION,
+    &volumes::ATTRIBUTES_CLASS_PROTECTION,
+    &devices::RESOURCE_CLAIM,
     &cloud::NODES,
     &cloud::SERVICES,
 ];

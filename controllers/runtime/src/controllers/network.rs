@@ -1,13 +1,16 @@
+//! Endpoints, EndpointSlices and ServiceCIDRs.
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::Api;
-use xebec_client::{ObjectKey, Queue};
+use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action,
     endpoint::{self, SERVICE_NAME},
-    meta, pods, selector,
+    meta, pods, selector, service_cidr,
 };
 
 use super::synced;
@@ -15,7 +18,9 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
+    indexes::{self, LABEL, NODE},
     informers::Informers,
+    work_queue::WorkQueue,
 };
 
 /// EndpointSlices of Services.
@@ -25,6 +30,7 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     wake: |context, queue| {
         context.informers.services.feed(queue);
         wake_by_pods(context, queue);
+        wake_by_nodes(context, queue);
         context.informers.slices.feed_with(queue, |slice| {
             let service = meta::label(slice, SERVICE_NAME);
             service.map(|name| ObjectKey::new(meta::namespace(slice), name)).into_iter().collect()
@@ -35,13 +41,12 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
         let informers = &context.informers;
         let Some(service) = informers.services.get(key) else { return Vec::new() };
         let pods = selected(informers, &service);
-        let nodes: BTreeMap<_, _> = pods
-            .iter()
-            .filter_map(|pod| {
-                let name = pods::node_name(pod).to_owned();
-                Some((name.clone(), informers.nodes.get(&ObjectKey::cluster(name))?))
-            })
-            .collect();
+        let nodes = if endpoint::is_topology_aware(&service) {
+            informers.nodes.list()
+        } else {
+            pods.iter().filter_map(|pod| informers.nodes.get(&ObjectKey::cluster(pods::node_name(pod)))).collect()
+        };
+        let nodes = nodes.into_iter().map(|node| (meta::name(&*node).to_owned(), node)).collect();
         let slices = informers.slices_by(key, endpoint::MANAGER);
         endpoint::reconcile(&endpoint::Observed { service, pods, slices, nodes })
     }),
@@ -105,21 +110,70 @@ fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {
 }
 
 fn selected(informers: &Informers, service: &Service) -> Vec<Arc<Pod>> {
-    let Some(wanted) = selector_of(service) else { return Vec::new() };
-    let mut pods = informers.pods.namespace(meta::namespace(service));
-    pods.retain(|pod| selector::contains(wanted, pod.metadata.labels.as_ref()));
-    pods
+    selector_of(service).map(|wanted| informers.pods_with(meta::namespace(service), Some(wanted))).unwrap_or_default()
 }
 
-/// A pod wakes the Services that select it, or did before it changed.
-fn wake_by_pods(context: &Arc<Context>, queue: &Queue<ObjectKey>) {
+/// The Services that select a pod.
+fn services_of(informers: &Informers, pod: &Pod) -> Vec<ObjectKey> {
+    let labels = pod.metadata.labels.as_ref();
+    let candidates =
+        indexes::label_keys(meta::namespace(pod), labels).flat_map(|key| informers.services.indexed(LABEL, &key));
+    let selects =
+        |service: &Arc<Service>| selector_of(service).is_some_and(|wanted| selector::contains(wanted, labels));
+    candidates.filter(selects).map(|service| ObjectKey::of(&*service)).collect()
+}
+
+/// Enqueues the Services that select a changed pod, or did before the change.
+fn wake_by_pods(context: &Arc<Context>, queue: &WorkQueue) {
     let informers = Arc::downgrade(&context.informers);
     context.informers.pods.feed_with(queue, move |pod| {
-        let Some(informers) = informers.upgrade() else { return Vec::new() };
-        let here = informers.services.namespace(meta::namespace(pod));
-        let selects = |service: &&Arc<Service>| {
-            selector_of(service).is_some_and(|wanted| selector::contains(wanted, pod.metadata.labels.as_ref()))
-        };
-        here.iter().filter(selects).map(|service| ObjectKey::of(&**service)).collect()
+        informers.upgrade().map(|informers| services_of(&informers, pod)).unwrap_or_default()
     });
 }
+
+/// Enqueues the Services whose zones or hints depend on what changed in a node.
+fn wake_by_nodes(context: &Arc<Context>, queue: &WorkQueue) {
+    fn zone(node: &Node) -> Option<&str> {
+        meta::label(node, endpoint::ZONE)
+    }
+    let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+    context.informers.nodes.on_change(move |change| {
+        let Some(informers) = informers.upgrade() else { return };
+        let (old, new) = (change.old.as_deref(), change.new.as_deref());
+        if old.and_then(zone) != new.and_then(zone) {
+            let pods = informers.pods.indexed(NODE, &change.key.name);
+            pods.iter().flat_map(|pod| services_of(&informers, pod)).for_each(|service| queue.add(service));
+        }
+        // Until the nodes are synced the controller has not started, and its start enqueues every Service.
+        if informers.nodes.is_synced() && old.and_then(endpoint::zone_capacity) != new.and_then(endpoint::zone_capacity)
+        {
+            let aware = informers.services.list().into_iter().filter(|service| endpoint::is_topology_aware(service));
+            aware.for_each(|service| queue.add(ObjectKey::of(&*service)));
+        }
+    });
+}
+
+/// The finalizers of ServiceCIDRs.
+pub(crate) static SERVICE_CIDR: Controller = Controller {
+    name: "service-cidr-controller",
+    synced: synced!(service_cidrs, services),
+    wake: |context, queue| {
+        // A deleted range may be released by a change of any other range, or of any Service.
+        let informers = Arc::downgrade(&context.informers);
+        let deleted = move || -> Vec<ObjectKey> {
+            let all = informers.upgrade().map(|informers| informers.service_cidrs.list()).unwrap_or_default();
+            all.iter().filter(|cidr| meta::is_deleting(&***cidr)).map(|cidr| ObjectKey::of(&**cidr)).collect()
+        };
+        let also_deleted = deleted.clone();
+        context.informers.service_cidrs.feed(queue);
+        context.informers.service_cidrs.feed_with(queue, move |_| deleted());
+        context.informers.services.feed_with(queue, move |_| also_deleted());
+    },
+    keys: |context| context.informers.service_cidrs.keys(),
+    decide: Decide::Cached(|context, key, _| {
+        let informers = &context.informers;
+        let Some(cidr) = informers.service_cidrs.get(key) else { return Vec::new() };
+        service_cidr::reconcile(&cidr, &informers.service_cidrs.list(), &informers.services.list(), Timestamp::now())
+    }),
+    concurrent: true,
+};

@@ -1,40 +1,41 @@
+//! Node lifecycle, taint-based eviction, pod CIDRs, cache TTLs, and pod garbage collection.
+
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
+use tokio::time::Instant;
 use xebec_client::{ObjectKey, failure};
-use xebec_controllers_core::{Action, meta, node, node_cidr, pod_gc, pods};
+use xebec_controllers_core::{
+    Action, meta,
+    node::{self, Eviction, ZoneStates},
+    node_cidr, node_ttl, pod_gc, pods,
+};
+use xebec_failpoints::{Failpoint, is_enabled};
 
 use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    informers::NODE,
+    indexes::{NODE, TERMINATED},
 };
 
+/// How long computed zone states are reused, so that many unhealthy nodes do not each count all nodes.
+const ZONE_STATES_AGE_MAX: Duration = Duration::from_millis(250);
 /// The key of a controller that looks at everything at once.
 const ALL: &str = "all";
 
-/// Nodes that fall silent.
+/// Nodes that are not ready, or whose heartbeats stop.
 pub(crate) static LIFECYCLE: Controller = Controller {
     name: "node-lifecycle-controller",
     synced: synced!(nodes, leases, pods),
     wake: |context, queue| {
-        let informers = Arc::downgrade(&context.informers);
-        context.informers.nodes.feed_with(queue, move |changed| {
-            let Some(informers) = informers.upgrade() else { return Vec::new() };
-            // Whether any node is ready decides on the evictions of those that are not.
-            let mut keys = vec![ObjectKey::of(changed)];
-            let unready = informers.nodes.list();
-            let unready = unready.iter().filter(|node| node::readiness(node) != "True");
-            keys.extend(unready.map(|node| ObjectKey::of(&**node)));
-            keys
-        });
-        // A heartbeat in time wakes nobody: the timer set for its absence looks when it was. Pods that become ready
-        // again on a lost node are looked at.
+        context.informers.nodes.feed(queue);
+        // A lease renewal enqueues nothing: the node's timer reads it. A pod that becomes ready on an unreachable node
+        // is marked not ready again.
         let informers = Arc::downgrade(&context.informers);
         context.informers.pods.feed_with(queue, move |pod| {
             let key = ObjectKey::cluster(pods::node_name(pod));
@@ -51,25 +52,48 @@ pub(crate) static LIFECYCLE: Controller = Controller {
 };
 
 fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
-    let informers = &context.informers;
-    let Some(node) = informers.nodes.get(key) else { return Vec::new() };
-    let (now, grace) = (Timestamp::now(), context.settings.node_grace);
-    let before = |duration: Duration| now.checked_sub(duration).unwrap_or(Timestamp::MIN);
+    let (informers, settings) = (&context.informers, &context.settings);
+    let Some(node) = informers.nodes.get(key).filter(|node| !meta::is_deleting(&**node)) else { return Vec::new() };
+    let now = Timestamp::now();
     let mut heard = informers.last_heartbeat(&key.name, now);
-    // A new term may follow an outage in which no node could report, so each gets half a grace period from its start.
-    // A whole one would delay failover when the previous leader was lost together with a node.
-    if let Some(since) = *context.leading_since.lock() {
-        heard = heard.max(before(since.elapsed() + grace / 2));
+    // A term may follow an outage in which no node could report, so every node gets a whole grace period from its start.
+    if !is_enabled(Failpoint::SkipNodeGraceReset) {
+        heard = heard.max(now.checked_sub(context.term.lock().started.elapsed()).unwrap_or(Timestamp::MIN));
     }
-    let is_healthy = node::readiness(&node) == "True" && heard > before(grace);
-    let may_evict = is_healthy || node::allows_eviction(&node, &informers.heartbeats(now), grace, now);
+    let grace =
+        if node::reported_readiness(&node).is_some() { settings.node_grace } else { settings.node_startup_grace };
     let pods = informers.pods.indexed(NODE, &key.name);
-    let mut actions = node::reconcile(&node::Observed { heard, any_ready: may_evict, pods, node, grace, now });
-    if !may_evict {
-        // Other nodes' heartbeats can end the disruption, and they trigger no reconcile.
-        actions.push(Action::Wake { after: grace / 4 });
+    let observed = node::Observed { heard, any_ready: false, pods, node, grace, now };
+    if !observed.is_unhealthy() {
+        return node::reconcile_with(&observed, Eviction::Hold);
     }
+    let (eviction, wait) = eviction(context, &observed.node, now);
+    let mut actions = node::reconcile_with(&observed, eviction);
+    // Zone states change with other nodes' heartbeats, which enqueue nothing.
+    actions.push(Action::Wake { after: wait.min(settings.node_monitor_period) });
     actions
+}
+
+/// What happens to an unhealthy node's `NoExecute` taint, and after what time the rate limit would allow more.
+fn eviction(context: &Context, node: &Node, now: Timestamp) -> (Eviction, Duration) {
+    let settings = &context.settings;
+    let mut term = context.term.lock();
+    term.zones.take_if(|(computed, _)| computed.elapsed() > ZONE_STATES_AGE_MAX);
+    let (_, zones) = term.zones.get_or_insert_with(|| {
+        (Instant::now(), ZoneStates::new(&context.informers.heartbeats(now), settings.node_grace, now))
+    });
+    if zones.is_full_disruption() {
+        return (Eviction::Cancel, Duration::MAX);
+    }
+    if node::is_being_evicted(node) {
+        return (Eviction::Hold, Duration::MAX);
+    }
+    let rate = zones.eviction_rate(node, &settings.eviction_limits);
+    let elapsed = term.started.elapsed();
+    match term.evictions.acquire(node, rate, elapsed) {
+        Err(wait) if !is_enabled(Failpoint::IgnoreEvictionRate) => (Eviction::Hold, wait),
+        _ => (Eviction::Start, Duration::MAX),
+    }
 }
 
 /// Pods on nodes with `NoExecute` taints.
@@ -156,14 +180,17 @@ fn collect_pod<'a>(
 ) -> BoxFuture<'a, Result<Vec<Action>, kube::Error>> {
     async move {
         let informers = &context.informers;
+        let missing_since = context.term.lock().without_node.remove(key);
         let Some(pod) = informers.pods.get(key) else { return Ok(Vec::new()) };
         let name = pods::node_name(&pod).to_owned();
         let home = if name.is_empty() {
             pod_gc::NodeState::None
         } else if let Some(node) = informers.nodes.get(&ObjectKey::cluster(&name)) {
             pod_gc::NodeState::Present(node)
+        } else if let Some(after) = missing_node_grace(context, &pod, missing_since) {
+            return Ok(vec![Action::Wake { after }]);
         } else {
-            // The cache may only be late: ask before anything is deleted.
+            // The cache may lag, so the API server is asked before anything is deleted.
             match Api::<Node>::all(executor.client.clone()).get(&name).await {
                 Ok(node) => pod_gc::NodeState::Present(Arc::new(node)),
                 Err(error) if failure::is_not_found(&error) => pod_gc::NodeState::Absent,
@@ -174,6 +201,38 @@ fn collect_pod<'a>(
     }
     .boxed()
 }
+
+/// Records that a pod's Node is missing, and returns how much of its grace period is left.
+fn missing_node_grace(context: &Context, pod: &Pod, recorded: Option<(String, Instant)>) -> Option<Duration> {
+    let uid = meta::uid(pod);
+    let since = recorded.filter(|(recorded, _)| recorded == uid).map_or_else(Instant::now, |(_, since)| since);
+    context.term.lock().without_node.insert(ObjectKey::of(pod), (uid.to_owned(), since));
+    pod_gc::MISSING_NODE_GRACE.checked_sub(since.elapsed()).filter(|left| !left.is_zero())
+}
+
+/// The annotation with the kubelets' cache TTL.
+pub(crate) static TTL: Controller = Controller {
+    name: "ttl-controller",
+    synced: synced!(nodes),
+    wake: |context, queue| {
+        context.informers.nodes.feed(queue);
+        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        context.informers.nodes.on_change(move |change| {
+            let Some(informers) = informers.upgrade() else { return };
+            let after = informers.nodes.len();
+            let before = (after + usize::from(change.old.is_some())).saturating_sub(usize::from(change.new.is_some()));
+            if node_ttl::crosses_boundary(before, after) {
+                informers.nodes.keys().into_iter().for_each(|key| queue.add(key));
+            }
+        });
+    },
+    keys: |context| context.informers.nodes.keys(),
+    decide: Decide::Cached(|context, key, _| {
+        let nodes = &context.informers.nodes;
+        nodes.get(key).and_then(|node| node_ttl::reconcile(&node, nodes.len())).into_iter().collect()
+    }),
+    concurrent: true,
+};
 
 /// Terminated pods beyond the threshold.
 pub(crate) static TERMINATED_PODS: Controller = Controller {
@@ -187,7 +246,7 @@ pub(crate) static TERMINATED_PODS: Controller = Controller {
     },
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
-        let pods = context.informers.pods.list();
+        let pods = context.informers.pods.indexed(TERMINATED, TERMINATED);
         pod_gc::reconcile_terminated(&pods, context.settings.terminated_pods_max)
     }),
     concurrent: false,

@@ -5,7 +5,7 @@ use http::Request;
 use jiff::Timestamp;
 use serde_json::Value;
 use xebec_api::GroupResource;
-use xebec_client::{ObjectKey, Queue, cache::Cached, failure};
+use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action, Resource,
     meta::Object,
@@ -19,6 +19,7 @@ use crate::{
     engine::{Controller, Decide},
     execute::Executor,
     informers::{Informer, Informers},
+    work_queue::WorkQueue,
 };
 
 /// ResourceQuotas.
@@ -62,14 +63,14 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
     concurrent: true,
 };
 
-fn wake_namespace(informers: &Informers, queue: &Queue<ObjectKey>, namespace: &str) {
+fn wake_namespace(informers: &Informers, queue: &WorkQueue, namespace: &str) {
     informers.quotas.namespace(namespace).iter().for_each(|quota| queue.add(ObjectKey::of(&**quota)));
 }
 
 /// Wakes the quotas of a namespace when an object there may use less than before.
 fn wake_by<K: Cached + Object>(
     context: &Arc<Context>,
-    queue: &Queue<ObjectKey>,
+    queue: &WorkQueue,
     kind: fn(&Informers) -> &Arc<Informer<K>>,
     matters: fn(&K, &K) -> bool,
 ) {

@@ -1,14 +1,16 @@
+//! DaemonSets, StatefulSets, Jobs and CronJobs.
+
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use xebec_client::{ObjectKey, Queue};
+use xebec_client::ObjectKey;
 use xebec_controllers_core::{cron_job, daemonset, job, meta, node, statefulset};
 
-use super::{apps::owned_or_free, synced};
+use super::{apps::wake_by_pods, synced};
 use crate::{
-    context::Context,
     engine::{Controller, Decide},
-    informers::{OWNER, owner_key},
+    indexes::CLAIM,
+    informers::owner_key,
 };
 
 /// DaemonSets.
@@ -17,7 +19,12 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     synced: synced!(daemon_sets, pods, nodes, revisions),
     wake: |context, queue| {
         context.informers.daemon_sets.feed(queue);
-        wake_by_pods(context, queue, "DaemonSet");
+        wake_by_pods(
+            context,
+            queue,
+            |informers| &informers.daemon_sets,
+            |set| Some(set.spec.as_ref()?.selector.clone()),
+        );
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
         context.informers.nodes.on_change(move |change| {
@@ -39,9 +46,9 @@ pub(crate) static DAEMON_SET: Controller = Controller {
         let informers = &context.informers;
         let Some(set) = informers.daemon_sets.get(key) else { return Vec::new() };
         daemonset::reconcile(&daemonset::Observed {
-            pods: owned_or_free(&informers.pods, &*set),
+            pods: informers.pods.claimable_by(&*set),
             nodes: informers.nodes.list(),
-            revisions: owned_or_free(&informers.revisions, &*set),
+            revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
             now: Timestamp::now(),
@@ -56,16 +63,28 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
     synced: synced!(stateful_sets, pods, revisions, claims),
     wake: |context, queue| {
         context.informers.stateful_sets.feed(queue);
-        wake_by_pods(context, queue, "StatefulSet");
+        wake_by_pods(
+            context,
+            queue,
+            |informers| &informers.stateful_sets,
+            |set| Some(set.spec.as_ref()?.selector.clone()),
+        );
+        // A pending pod's deleted claim is created again.
+        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        context.informers.claims.on_change(move |change| {
+            let (None, Some(informers)) = (&change.new, informers.upgrade()) else { return };
+            let users = informers.pods.indexed(CLAIM, &change.key.to_string());
+            users.iter().filter_map(|pod| owner_key(&**pod, "StatefulSet")).for_each(|set| queue.add(set));
+        });
     },
     keys: |context| context.informers.stateful_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(set) = informers.stateful_sets.get(key) else { return Vec::new() };
         statefulset::reconcile(&statefulset::Observed {
-            pods: owned_or_free(&informers.pods, &*set),
+            pods: informers.pods.claimable_by(&*set),
             volume_claims: informers.claims.namespace(&key.namespace),
-            revisions: owned_or_free(&informers.revisions, &*set),
+            revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
             now: Timestamp::now(),
@@ -80,20 +99,40 @@ pub(crate) static JOB: Controller = Controller {
     synced: synced!(jobs, pods),
     wake: |context, queue| {
         context.informers.jobs.feed(queue);
-        wake_by_pods(context, queue, "Job");
+        wake_by_pods(context, queue, |informers| &informers.jobs, |job| job.spec.as_ref()?.selector.clone());
     },
     keys: |context| context.informers.jobs.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
-        let job = informers.jobs.get(key);
-        let here = informers.pods.namespace(&key.namespace);
-        let named = here.iter().filter(|pod| owner_key(&***pod, "Job").as_ref() == Some(key));
-        let mut actions = job::release(job.as_deref(), named);
-        if let Some(job) = job {
-            let pods = owned_or_free(&informers.pods, &*job);
-            actions.extend(job::reconcile(&job::Observed { pods, job, failure, now: Timestamp::now() }));
-        }
-        actions
+        let Some(job) = informers.jobs.get(key) else { return Vec::new() };
+        job::reconcile(&job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() })
+    }),
+    concurrent: true,
+};
+
+/// Pods that have the Job tracking finalizer but no Job.
+pub(crate) static JOB_TRACKING: Controller = Controller {
+    name: "job-tracking-controller",
+    synced: synced!(jobs, pods),
+    wake: |context, queue| {
+        context
+            .informers
+            .pods
+            .feed_with(queue, |pod| job::is_tracked(pod).then(|| ObjectKey::of(pod)).into_iter().collect());
+        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        context.informers.jobs.on_change(move |change| {
+            let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
+            if change.new.as_ref().is_none_or(|new| meta::uid(&**new) != meta::uid(&**old)) {
+                informers.pods.controlled_by(&**old).iter().for_each(|pod| queue.add(ObjectKey::of(&**pod)));
+            }
+        });
+    },
+    keys: |context| context.informers.pods.keys(),
+    decide: Decide::Cached(|context, key, _| {
+        let informers = &context.informers;
+        let pod = informers.pods.get(key);
+        let job = pod.as_ref().and_then(|pod| informers.jobs.get(&owner_key(&**pod, "Job")?));
+        job::release(job.as_deref(), &pod)
     }),
     concurrent: true,
 };
@@ -110,13 +149,8 @@ pub(crate) static CRON_JOB: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(cron_job) = informers.cron_jobs.get(key) else { return Vec::new() };
-        let jobs = informers.jobs.indexed(OWNER, meta::uid(&*cron_job));
+        let jobs = informers.jobs.controlled_by(&*cron_job);
         cron_job::reconcile(&cron_job::Observed { cron_job, jobs, now: Timestamp::now() })
     }),
     concurrent: true,
 };
-
-/// A pod wakes its owner. One that nobody owns is found when its adopter is looked at next.
-fn wake_by_pods(context: &Arc<Context>, queue: &Queue<ObjectKey>, kind: &'static str) {
-    context.informers.pods.feed_with(queue, move |pod| owner_key(pod, kind).into_iter().collect());
-}

@@ -8,7 +8,10 @@ use xebec_controllers_core::{
 };
 
 use super::synced;
-use crate::engine::{Controller, Decide};
+use crate::{
+    engine::{Controller, Decide},
+    indexes::{ATTRIBUTES_CLASS, CLAIM},
+};
 
 /// PersistentVolumes and their claims. Keys without a namespace are volumes.
 pub(crate) static BINDER: Controller = Controller {
@@ -85,7 +88,7 @@ pub(crate) static EPHEMERAL: Controller = Controller {
     keys: |context| context.informers.pods.keys(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
-        let Some(pod) = informers.pods.get(key) else { return Vec::new() };
+        let Some(pod) = informers.pods.get(key).filter(|pod| ephemeral_volume::has_any(pod)) else { return Vec::new() };
         let claims = informers.claims.namespace(&key.namespace);
         let known = claims.iter().map(|claim| meta::name(&**claim).to_owned()).collect();
         ephemeral_volume::reconcile(&pod, &known)
@@ -107,7 +110,7 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
     keys: |context| context.informers.claims.keys(),
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
-        let pods = informers.pods.namespace(&key.namespace);
+        let pods = informers.pods.indexed(CLAIM, &key.to_string());
         informers.claims.get(key).and_then(|claim| protection::keep_claim(&claim, &pods)).into_iter().collect()
     }),
     concurrent: true,
@@ -121,6 +124,30 @@ pub(crate) static VOLUME_PROTECTION: Controller = Controller {
     keys: |context| context.informers.volumes.keys(),
     decide: Decide::Cached(|context, key, _| {
         context.informers.volumes.get(key).and_then(|volume| protection::keep_volume(&volume)).into_iter().collect()
+    }),
+    concurrent: true,
+};
+
+/// VolumeAttributesClasses that claims or volumes name.
+pub(crate) static ATTRIBUTES_CLASS_PROTECTION: Controller = Controller {
+    name: "volumeattributesclass-protection-controller",
+    synced: synced!(attributes_classes, claims, volumes),
+    wake: |context, queue| {
+        let keys = |names: Vec<String>| -> Vec<ObjectKey> { names.into_iter().map(ObjectKey::cluster).collect() };
+        context.informers.attributes_classes.feed(queue);
+        context.informers.claims.feed_with(queue, move |claim| keys(protection::attributes_classes_of_claim(claim)));
+        context
+            .informers
+            .volumes
+            .feed_with(queue, move |volume| keys(protection::attributes_classes_of_volume(volume)));
+    },
+    keys: |context| context.informers.attributes_classes.keys(),
+    decide: Decide::Cached(|context, key, _| {
+        let informers = &context.informers;
+        let Some(class) = informers.attributes_classes.get(key) else { return Vec::new() };
+        let is_used = !informers.claims.indexed(ATTRIBUTES_CLASS, &key.name).is_empty()
+            || !informers.volumes.indexed(ATTRIBUTES_CLASS, &key.name).is_empty();
+        protection::keep_attributes_class(&class, is_used).into_iter().collect()
     }),
     concurrent: true,
 };

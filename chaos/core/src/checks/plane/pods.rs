@@ -79,10 +79,15 @@ fn restarted(history: &History, object: &str, life: &[&Version<'_>]) -> Option<V
     Some(violation("restarted", explanation, &[], seen))
 }
 
-/// Whether the host of this node (`n2`, or `n2-0` for one that a host only plays) was lost at some time from one moment to
-/// another.
+/// Whether the host of this node was lost at some time between `from` and `to`.
 pub(super) fn lost(history: &History, node: &str, from: u64, to: u64) -> bool {
-    let detail = format!("{} host", node.split('-').next().unwrap_or(node));
+    had_fault(history, node, "host", from, to)
+}
+
+/// Whether a fault affected `part` of this node's host at some time between `from` and `to`. The host of a hollow node
+/// `n2-0` is `n2`.
+pub(super) fn had_fault(history: &History, node: &str, part: &str, from: u64, to: u64) -> bool {
+    let detail = format!("{} {part}", node.split('-').next().unwrap_or(node));
     let of_host = || history.faults.iter().filter(|fault| fault.detail == detail);
     let ends = |begin: &Fault| {
         let end = of_host().find(|end| end.id == begin.id && end.phase == FaultPhase::End);

@@ -1,0 +1,101 @@
+//! Creates a pod's ResourceClaims from their templates (upstream `pkg/controller/resourceclaim`).
+
+use std::sync::Arc;
+
+use k8s_openapi::{
+    api::{
+        core::v1::{Pod, PodResourceClaimStatus},
+        resource::v1::{ResourceClaim, ResourceClaimTemplate},
+    },
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
+use serde_json::json;
+
+use crate::{Action, meta, pods};
+
+/// The annotation that names the entry of `spec.resourceClaims` for which a claim was created.
+const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
+
+/// The entries of `spec.resourceClaims` that name a template, each with that name.
+pub fn templates_of(pod: &Pod) -> impl Iterator<Item = (&str, &str)> {
+    let entries = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+    entries.filter_map(|entry| Some((entry.name.as_str(), entry.resource_claim_template_name.as_deref()?)))
+}
+
+/// Creates the missing claims and records them in the pod's status; deletes them once the pod has terminated. `claims`
+/// are those that the pod owns, and `templates` those of its namespace.
+#[must_use]
+pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<ResourceClaimTemplate>]) -> Vec<Action> {
+    let generated =
+        |entry: &str| claims.iter().find(|claim| meta::annotation(&***claim, POD_CLAIM_NAME) == Some(entry));
+    if !pods::is_active(pod) {
+        let live =
+            templates_of(pod).filter_map(|(entry, _)| generated(entry)).filter(|claim| !meta::is_deleting(&***claim));
+        return live.filter(|_| pods::is_terminated(pod)).map(|claim| Action::delete(&**claim)).collect();
+    }
+    let before = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
+    let (mut statuses, mut actions) = (before.clone(), Vec::new());
+    for (entry, template_name) in templates_of(pod) {
+        if let Some(claim) = generated(entry) {
+            let status =
+                PodResourceClaimStatus { name: entry.to_owned(), resource_claim_name: claim.metadata.name.clone() };
+            if !statuses.contains(&status) {
+                statuses.retain(|other| other.name != entry);
+                statuses.push(status);
+            }
+        } else if let Some(template) = templates.iter().find(|template| meta::name(&***template) == template_name) {
+            actions.push(Action::create(&from_template(pod, entry, template)));
+        } else {
+            let message = format!("PodResourceClaim {entry}: resource claim template {template_name:?} not found");
+            actions.push(Action::event(pod, true, "FailedResourceClaimCreation", message));
+        }
+    }
+    if statuses != before {
+        actions.push(Action::patch_status(pod, json!({ "resourceClaimStatuses": statuses })));
+    }
+    actions
+}
+
+fn from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
+    let given = template.spec.metadata.clone().unwrap_or_default();
+    let mut annotations = given.annotations.unwrap_or_default();
+    annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
+    let metadata = ObjectMeta {
+        generate_name: Some(format!("{}-{entry}-", meta::name(pod))),
+        namespace: pod.metadata.namespace.clone(),
+        labels: given.labels,
+        annotations: Some(annotations),
+        owner_references: Some(vec![meta::controller_reference(pod)]),
+        ..ObjectMeta::default()
+    };
+    ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::testing::{parse, printed, written};
+
+    fn pod(status: &Value) -> Arc<Pod> {
+        let spec = json!({ "containers": [], "resourceClaims": [{ "name": "gpu", "resourceClaimTemplateName": "t" }] });
+        parse(json!({ "metadata": { "name": "p", "uid": "p" }, "spec": spec, "status": status }))
+    }
+
+    #[test]
+    fn a_claim_is_created_once_recorded_and_deleted_when_its_pod_terminates() {
+        let templates = [parse(json!({ "metadata": { "name": "t" }, "spec": { "spec": {} } }))];
+        let new = pod(&json!({}));
+        assert!(printed(&reconcile(&new, &[], &[]))[0].starts_with("event FailedResourceClaimCreation"));
+        let mut claim = written(&reconcile(&new, &[], &templates)).clone();
+        assert_eq!(claim["metadata"]["generateName"], "p-gpu-");
+        claim["metadata"]["name"] = json!("p-gpu-x");
+        let claims = [parse(claim)];
+        let status = written(&reconcile(&new, &claims, &templates))["status"].clone();
+        assert_eq!(status["resourceClaimStatuses"], json!([{ "name": "gpu", "resourceClaimName": "p-gpu-x" }]));
+        assert!(reconcile(&pod(&status), &claims, &templates).is_empty());
+        let done = reconcile(&pod(&json!({ "phase": "Succeeded" })), &claims, &templates);
+        assert_eq!(printed(&done), ["delete resourceclaims.resource.k8s.io p-gpu-x"]);
+    }
+}

@@ -1,0 +1,72 @@
+//! The caches' indexes, which keep a reconcile's cost independent of the size of its namespace.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::{
+    certificates::v1::CertificateSigningRequest,
+    core::v1::{Pod, Service},
+    discovery::v1::EndpointSlice,
+};
+use xebec_controllers_core::{
+    endpoint::SERVICE_NAME,
+    meta::{self, Object},
+    pods, protection,
+};
+
+/// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
+pub(crate) const CONTROLLER: &str = "controller";
+/// Pods by node.
+pub(crate) const NODE: &str = "node";
+/// EndpointSlices by the key of their Service.
+pub(crate) const SERVICE: &str = "service";
+/// Pods by each of their labels, and Services by the first label of their selector; see [`label_keys`].
+pub(crate) const LABEL: &str = "label";
+/// Pods by the keys of the claims that they use.
+pub(crate) const CLAIM: &str = "claim";
+/// Terminated pods, under this same word.
+pub(crate) const TERMINATED: &str = "terminated";
+/// CertificateSigningRequests by their user.
+pub(crate) const USER: &str = "user";
+/// Claims and volumes by the VolumeAttributesClasses that they name.
+pub(crate) const ATTRIBUTES_CLASS: &str = "attributes-class";
+
+pub(crate) fn orphans_of(namespace: &str) -> String {
+    format!("orphans/{namespace}")
+}
+
+pub(crate) fn by_controller<K: Object>(object: &K) -> Vec<String> {
+    let controller = meta::controller_of(object.metadata());
+    vec![controller.map_or_else(|| orphans_of(meta::namespace(object)), |controller| controller.uid.clone())]
+}
+
+/// The values of the [`LABEL`] index for these labels.
+pub(crate) fn label_keys(namespace: &str, labels: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = String> {
+    labels.into_iter().flatten().map(move |(key, value)| format!("{namespace}/{key}={value}"))
+}
+
+pub(crate) fn by_label(pod: &Pod) -> Vec<String> {
+    label_keys(meta::namespace(pod), pod.metadata.labels.as_ref()).collect()
+}
+
+pub(crate) fn by_selector(service: &Service) -> Vec<String> {
+    label_keys(meta::namespace(service), service.spec.as_ref().and_then(|spec| spec.selector.as_ref()))
+        .take(1)
+        .collect()
+}
+
+pub(crate) fn by_service(slice: &EndpointSlice) -> Vec<String> {
+    let service = meta::label(slice, SERVICE_NAME);
+    service.map(|name| format!("{}/{name}", meta::namespace(slice))).into_iter().collect()
+}
+
+pub(crate) fn by_claim(pod: &Pod) -> Vec<String> {
+    protection::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
+}
+
+pub(crate) fn if_terminated(pod: &Pod) -> Vec<String> {
+    pods::is_terminated(pod).then(|| TERMINATED.to_owned()).into_iter().collect()
+}
+
+pub(crate) fn by_user(request: &CertificateSigningRequest) -> Vec<String> {
+    request.spec.username.iter().cloned().collect()
+}

@@ -1,0 +1,83 @@
+//! The timing of the node controllers, on a paused clock.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::{
+    context::Term,
+    engine_tests::{run_dry, start},
+    fake::Fake,
+};
+
+fn put_nodes(fake: &Fake, names: &[&str]) {
+    let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+    for name in names {
+        fake.put("nodes", "", json!({ "metadata": { "name": name }, "status": status }));
+    }
+}
+
+/// Lets `seconds` pass, during which the `alive` nodes renew their leases.
+async fn pass(fake: &Fake, seconds: u64, alive: &[&str]) {
+    for _ in 0..seconds {
+        for name in alive {
+            let renewed = format!("{:.6}", jiff::Timestamp::now());
+            fake.put(
+                "leases",
+                "kube-node-lease",
+                json!({ "metadata": { "name": name }, "spec": { "renewTime": renewed } }),
+            );
+        }
+        run_dry().await;
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    run_dry().await;
+}
+
+fn tainted(fake: &Fake, effect: &str) -> usize {
+    let has_it =
+        |node: &Value| node["spec"]["taints"].as_array().into_iter().flatten().any(|taint| taint["effect"] == effect);
+    fake.of("nodes").into_iter().filter(has_it).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_nodes_are_evicted_at_the_rate_until_all_nodes_are_unreachable() {
+    let (fake, alive) = (Fake::new(), ["a1", "a2", "a3"]);
+    put_nodes(&fake, &[alive, ["d1", "d2", "d3"]].concat());
+    let _cluster = start(&fake, &["node-lifecycle-controller"]);
+    pass(&fake, 45, &alive).await;
+    assert_eq!((tainted(&fake, "NoSchedule"), tainted(&fake, "NoExecute")), (3, 1));
+    pass(&fake, 10, &alive).await;
+    assert_eq!(tainted(&fake, "NoExecute"), 2);
+    pass(&fake, 10, &alive).await;
+    assert_eq!(tainted(&fake, "NoExecute"), 3);
+    pass(&fake, 55, &[]).await;
+    assert_eq!((tainted(&fake, "NoSchedule"), tainted(&fake, "NoExecute")), (6, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_term_gives_every_node_a_whole_grace_period() {
+    let fake = Fake::new();
+    put_nodes(&fake, &["n"]);
+    let cluster = start(&fake, &["node-lifecycle-controller"]);
+    pass(&fake, 30, &[]).await;
+    *cluster.context.term.lock() = Term::starting_now();
+    pass(&fake, 38, &[]).await;
+    assert_eq!(tainted(&fake, "NoSchedule"), 0);
+    pass(&fake, 6, &[]).await;
+    assert_eq!(tainted(&fake, "NoSchedule"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_outlive_their_node_by_forty_seconds() {
+    let fake = Fake::new();
+    for node in ["gone", "returns"] {
+        fake.put("pods", "a", json!({ "metadata": { "name": node }, "spec": { "nodeName": node, "containers": [] } }));
+    }
+    let _cluster = start(&fake, &["pod-garbage-collector-controller"]);
+    pass(&fake, 38, &[]).await;
+    assert_eq!(fake.of("pods").len(), 2);
+    put_nodes(&fake, &["returns"]);
+    pass(&fake, 5, &[]).await;
+    assert_eq!(fake.of("pods").iter().map(|pod| pod["metadata"]["name"].clone()).collect::<Vec<_>>(), ["returns"]);
+}

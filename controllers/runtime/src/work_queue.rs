@@ -1,0 +1,98 @@
+//! A controller's work queue, with the timings behind its metrics and its health check.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use xebec_client::{ObjectKey, Queue, queue::Item};
+
+use crate::metrics::QueueMetrics;
+
+/// The queue. Clones share it.
+#[derive(Clone)]
+pub(crate) struct WorkQueue(Arc<Shared>);
+
+struct Shared {
+    queue: Queue<ObjectKey>,
+    /// When each waiting key was added. Like the queue, it has at most one entry for a key.
+    added: Mutex<HashMap<ObjectKey, Instant>>,
+    /// When each reconcile in flight began.
+    started: Mutex<HashMap<ObjectKey, Instant>>,
+    metrics: QueueMetrics,
+}
+
+/// A key that is being reconciled until this is dropped.
+pub(crate) struct Work {
+    pub(crate) key: Item<ObjectKey>,
+    queue: WorkQueue,
+}
+
+impl WorkQueue {
+    pub(crate) fn new(metrics: QueueMetrics) -> Self {
+        Self(Arc::new(Shared { queue: Queue::new(), added: Mutex::default(), started: Mutex::default(), metrics }))
+    }
+
+    pub(crate) fn add(&self, key: ObjectKey) {
+        self.0.added.lock().entry(key.clone()).or_insert_with(|| {
+            self.0.metrics.adds.inc();
+            Instant::now()
+        });
+        self.0.queue.add(key);
+    }
+
+    /// Restarts the waiting times, which would otherwise include the time as a standby.
+    pub(crate) fn begin_term(&self) {
+        let now = Instant::now();
+        self.0.added.lock().values_mut().for_each(|added| *added = now);
+    }
+
+    pub(crate) async fn next(&self) -> Option<Work> {
+        let key = self.0.queue.next().await?;
+        if let Some(added) = self.0.added.lock().remove(&*key) {
+            self.0.metrics.queue_duration.observe(added.elapsed().as_secs_f64());
+        } else {
+            // A delayed key is counted when it is due.
+            self.0.metrics.adds.inc();
+        }
+        self.0.started.lock().insert((*key).clone(), Instant::now());
+        Some(Work { key, queue: self.clone() })
+    }
+
+    /// Resets the key's back-off, and adds it again after `requeue_after` if that is given.
+    pub(crate) fn succeeded(&self, key: ObjectKey, requeue_after: Option<Duration>) {
+        self.0.queue.forget(&key);
+        if let Some(after) = requeue_after {
+            self.0.queue.add_after(key, after);
+        }
+    }
+
+    /// Adds the key again after its back-off, which is returned.
+    pub(crate) fn failed(&self, key: ObjectKey) -> Duration {
+        self.0.metrics.retries.inc();
+        self.0.queue.add_rate_limited(key)
+    }
+
+    /// The reconcile in flight that began first, and how long it has run.
+    pub(crate) fn longest_running(&self) -> Option<(ObjectKey, Duration)> {
+        let started = self.0.started.lock();
+        started.iter().min_by_key(|(_, at)| **at).map(|(key, at)| (key.clone(), at.elapsed()))
+    }
+
+    /// Brings the gauges up to date, before a scrape.
+    pub(crate) fn update_gauges(&self) {
+        let metrics = &self.0.metrics;
+        metrics.depth.set(i64::try_from(self.0.queue.len()).unwrap_or(i64::MAX));
+        metrics.longest_running.set(self.longest_running().map_or(0.0, |(_, time)| time.as_secs_f64()));
+        let unfinished: Duration = self.0.started.lock().values().map(Instant::elapsed).sum();
+        metrics.unfinished_work.set(unfinished.as_secs_f64());
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        let shared = &self.queue.0;
+        if let Some(started) = shared.started.lock().remove(&*self.key) {
+            shared.metrics.work_duration.observe(started.elapsed().as_secs_f64());
+        }
+    }
+}
