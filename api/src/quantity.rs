@@ -1,7 +1,7 @@
 //! `resource.Quantity`: exact amounts with suffixes, printed canonically.
 //!
 //! Parsing, rounding and printing follow apimachinery `pkg/api/resource/{quantity,amount,suffix}.go`: nothing below a
-//! nano exists (it is rounded away from zero), nothing above 2^63-1 either (it is capped), and a canonical quantity has no
+//! nano exists (it is rounded away from zero), a binary one is capped at 2^63-1, and a canonical quantity has no
 //! fraction, the largest suffix that allows that, and the family of suffixes it was written with.
 
 use std::cmp::Ordering;
@@ -12,8 +12,11 @@ use std::str::FromStr;
 
 /// Units of the representation in one.
 const NANOS: i128 = 1_000_000_000;
-/// Largest amount, in nanos.
-const NANOS_MAX: i128 = i64::MAX as i128 * NANOS;
+/// Largest amount with a binary suffix, in nanos.
+const BINARY_NANOS_MAX: i128 = i64::MAX as i128 * NANOS;
+/// Digits of the largest decimal amount. Upstream has no bound; this one fits the representation.
+const WHOLE_DIGITS_MAX: u32 = 27;
+const NANOS_MAX: i128 = 10_i128.pow(WHOLE_DIGITS_MAX) * NANOS;
 /// Digits of a fraction that are looked at one by one; what follows only rounds up.
 const FRACTION_DIGITS: usize = 18;
 /// Decimal exponents beyond this say zero or the maximum, whatever the digits.
@@ -73,6 +76,11 @@ impl Quantity {
     /// Whether this is 0.
     pub fn is_zero(self) -> bool {
         self.nanos == 0
+    }
+
+    /// Whether this has no fraction.
+    pub fn is_whole(self) -> bool {
+        self.nanos % NANOS == 0
     }
 
     /// -1, 0 or 1.
@@ -200,7 +208,7 @@ impl FromStr for Quantity {
         let (scale, mut format) = suffix(tail).ok_or(ParseError::Suffix)?;
         let magnitude = match scale {
             Scale::Ten(exponent) => decimal(whole, fraction, exponent, 1),
-            Scale::Kibi(power) => decimal(whole, fraction, 0, 1024_i128.pow(power)),
+            Scale::Kibi(power) => decimal(whole, fraction, 0, 1024_i128.pow(power)).min(BINARY_NANOS_MAX),
         };
         // Fractions of a byte are no bytes.
         if format == Format::BinarySi && magnitude > 0 && magnitude < NANOS {
@@ -220,7 +228,7 @@ fn decimal(whole: &str, fraction: &str, exponent: i64, factor: i128) -> i128 {
     }
     // Where the point stands in `digits`; it may be outside.
     let point = whole.len() as i64 - zeros as i64 + exponent;
-    if point > 19 {
+    if point > WHOLE_DIGITS_MAX.into() {
         return NANOS_MAX;
     }
     let digit = |index: i64| {
@@ -238,7 +246,7 @@ fn decimal(whole: &str, fraction: &str, exponent: i64, factor: i128) -> i128 {
     };
     let product = below * factor;
     let rest = round_away(product, NANOS) + i128::from(more && product % NANOS == 0);
-    (integer + rest).min(NANOS_MAX)
+    integer.saturating_add(rest).min(NANOS_MAX)
 }
 
 impl fmt::Display for Quantity {
@@ -246,9 +254,8 @@ impl fmt::Display for Quantity {
         if self.nanos == 0 {
             return f.write_str("0");
         }
-        let whole = self.nanos % NANOS == 0;
         let small = self.nanos.abs() < 1024 * NANOS;
-        if self.format == Format::BinarySi && whole && !small {
+        if self.format == Format::BinarySi && self.is_whole() && !small {
             let mut value = self.nanos / NANOS;
             let mut power = 0;
             while value % 1024 == 0 && power < 6 {
@@ -259,7 +266,7 @@ impl fmt::Display for Quantity {
         }
         let mut value = self.nanos;
         let mut exponent = -9;
-        while value % 1000 == 0 && exponent < 18 {
+        while value % 1000 == 0 && (exponent < 18 || self.format == Format::DecimalExponent) {
             value /= 1000;
             exponent += 3;
         }
@@ -304,8 +311,9 @@ mod tests {
             ("-0.0000000001", "-1n"),
             ("1.0000000001", "1000000001n"),
             ("9223372036854775807", "9223372036854775807"),
-            ("99999999999999999999", "9223372036854775807"),
-            ("100E", "9223372036854775807"),
+            ("99999999999999999999", "99999999999999999999"),
+            ("100E", "100E"),
+            ("100Ei", "9223372036854775807"),
             ("-1Ki", "-1Ki"),
             ("+2", "2"),
         ] {

@@ -89,9 +89,10 @@ impl Requirement {
                 );
             }
             Operator::GreaterThan | Operator::LessThan if values.len() != 1 || values[0].parse::<i64>().is_err() => {
-                return error(
-                    "values[0]: Invalid value: for 'Gt', 'Lt' operators, the value must be an integer".to_owned(),
-                );
+                let shown = values.join(",");
+                return error(format!(
+                    "values[0]: Invalid value: {shown:?}: for 'Gt', 'Lt' operators, the value must be an integer"
+                ));
             }
             _ => {}
         }
@@ -103,6 +104,21 @@ impl Requirement {
         values.sort();
         values.dedup();
         Ok(Self { key: key.to_owned(), operator, values })
+    }
+
+    fn text(&self, as_set: bool) -> String {
+        let (key, joined) = (&self.key, self.values.join(","));
+        let is_single = !as_set && self.values.len() == 1;
+        match self.operator {
+            Operator::In if is_single => format!("{key}={joined}"),
+            Operator::NotIn if is_single => format!("{key}!={joined}"),
+            Operator::In => format!("{key} in ({joined})"),
+            Operator::NotIn => format!("{key} notin ({joined})"),
+            Operator::Exists => key.clone(),
+            Operator::DoesNotExist => format!("!{key}"),
+            Operator::GreaterThan => format!("{key}>{joined}"),
+            Operator::LessThan => format!("{key}<{joined}"),
+        }
     }
 
     /// Whether the condition holds for a label's value.
@@ -218,6 +234,16 @@ impl LabelSelector {
         Self { requirements, nothing: false }
     }
 
+    /// A `metav1.LabelSelector` as text. Unlike `Display`, it keeps the set form of an expression with one value.
+    pub fn format_object(selector: &Value) -> Result<String, Error> {
+        let part = |field: &str| Self::from_object(&serde_json::json!({field: selector[field]}));
+        let labels = part("matchLabels")?.requirements.into_iter().map(|one| (one, false));
+        let mut all: Vec<_> =
+            labels.chain(part("matchExpressions")?.requirements.into_iter().map(|one| (one, true))).collect();
+        all.sort_by(|(a, _), (b, _)| a.key.cmp(&b.key));
+        Ok(all.iter().map(|(requirement, as_set)| requirement.text(*as_set)).collect::<Vec<_>>().join(","))
+    }
+
     /// Whether an object with these labels is selected.
     pub fn matches(&self, labels: Option<&Map<String, Value>>) -> bool {
         !self.nothing
@@ -244,24 +270,7 @@ impl LabelSelector {
 
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, requirement) in self.requirements.iter().enumerate() {
-            if index > 0 {
-                f.write_str(",")?;
-            }
-            let Requirement { key, operator, values } = requirement;
-            let joined = values.join(",");
-            match operator {
-                Operator::In if values.len() == 1 => write!(f, "{key}={joined}")?,
-                Operator::NotIn if values.len() == 1 => write!(f, "{key}!={joined}")?,
-                Operator::In => write!(f, "{key} in ({joined})")?,
-                Operator::NotIn => write!(f, "{key} notin ({joined})")?,
-                Operator::Exists => f.write_str(key)?,
-                Operator::DoesNotExist => write!(f, "!{key}")?,
-                Operator::GreaterThan => write!(f, "{key}>{joined}")?,
-                Operator::LessThan => write!(f, "{key}<{joined}")?,
-            }
-        }
-        Ok(())
+        f.write_str(&self.requirements.iter().map(|requirement| requirement.text(false)).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -318,6 +327,7 @@ impl<'a> Parser<'a> {
         if absent || matches!(self.peek(), Token::End | Token::Symbol(",")) {
             return Requirement::new(key, if absent { Operator::DoesNotExist } else { Operator::Exists }, Vec::new());
         }
+        let takes_set = matches!(self.peek(), Token::Word(_));
         let operator = match self.next() {
             Token::Symbol("=" | "==") | Token::Word("in") => Operator::In,
             Token::Symbol("!=") | Token::Word("notin") => Operator::NotIn,
@@ -325,7 +335,7 @@ impl<'a> Parser<'a> {
             Token::Symbol("<") => Operator::LessThan,
             other => return Err(expected(other, "in, notin, =, ==, !=, gt, lt")),
         };
-        let values = if self.peek() == Token::Symbol("(") { self.values()? } else { vec![self.value()?] };
+        let values = if takes_set { self.values()? } else { vec![self.value()?] };
         Requirement::new(key, operator, values)
     }
 
@@ -343,7 +353,13 @@ impl<'a> Parser<'a> {
 
     /// `(a, b, )`: values in parentheses, possibly empty ones.
     fn values(&mut self) -> Result<Vec<String>, Error> {
-        self.next();
+        match self.next() {
+            Token::Symbol("(") => {}
+            Token::End => return Err(Error::Requirement("found '' expected: '('".to_owned())),
+            Token::Symbol(text) | Token::Word(text) => {
+                return Err(Error::Requirement(format!("found '{text}' expected: '('")));
+            }
+        }
         let mut values = vec![String::new()];
         loop {
             match self.next() {

@@ -118,6 +118,12 @@ impl Status {
         Self::conflict(resource, name, why)
     }
 
+    /// 409: the name is taken by an object that is being deleted.
+    pub fn being_deleted(resource: &GroupResource, name: &str) -> Self {
+        let status = Self::already_exists(resource, name);
+        Self { message: format!("object is being deleted: {}", status.message), ..status }
+    }
+
     /// 409 of server-side apply: fields owned by others.
     pub fn apply_conflict(causes: Vec<Cause>, message: impl Into<String>) -> Self {
         let mut status = Self::new(409, "Conflict", message);

@@ -9,7 +9,7 @@ use jiff::tz::Offset;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not a time of the layout Go expects there.
-    #[error("parsing time {text:?} as {layout:?}: cannot parse {text:?} as \"2006\"")]
+    #[error("parsing time {text:?} as {layout:?}: {}", mismatch(text, layout))]
     Time {
         /// What was given.
         text: String,
@@ -25,6 +25,21 @@ const RFC3339: &str = "2006-01-02T15:04:05Z07:00";
 const RFC3339_MICRO: &str = "2006-01-02T15:04:05.000000Z07:00";
 /// 0001-01-01T00:00:00Z in Unix seconds: Go's zero time, which JSON prints as null.
 const GO_ZERO_UNIX_SECONDS: i64 = -62_135_596_800;
+
+/// The first element of the layout that the text does not have, as Go names it.
+fn mismatch(text: &str, layout: &str) -> String {
+    let fraction = layout.contains('.').then_some(".000000");
+    let elements = ["2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05"].into_iter().chain(fraction);
+    let fits = |(is, wanted): (u8, u8)| if wanted.is_ascii_digit() { is.is_ascii_digit() } else { is == wanted };
+    let mut rest = text;
+    for element in elements {
+        match rest.split_at_checked(element.len()).filter(|(head, _)| head.bytes().zip(element.bytes()).all(fits)) {
+            Some((_, tail)) => rest = tail,
+            None => return format!("cannot parse {rest:?} as {element:?}"),
+        }
+    }
+    if rest == "Z" { "a field is out of range".to_owned() } else { format!("cannot parse {rest:?} as \"Z07:00\"") }
+}
 
 fn parse(text: &str, layout: &'static str) -> Result<Timestamp, Error> {
     let error = || Error::Time { text: text.to_owned(), layout };

@@ -11,9 +11,10 @@ pub(super) fn encode(bytes: &[u8]) -> String {
     ENGINE.encode(bytes)
 }
 
-pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
-    if text.contains(['\n', '\r']) {
-        return ENGINE.decode(text.replace(['\n', '\r'], "")).ok();
-    }
-    ENGINE.decode(text).ok()
+/// The error is the offset of the first byte that is wrong.
+pub(super) fn decode(text: &str) -> Result<Vec<u8>, usize> {
+    let decoded =
+        if text.contains(['\n', '\r']) { ENGINE.decode(text.replace(['\n', '\r'], "")) } else { ENGINE.decode(text) };
+    let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !"+/=\n\r".contains(c);
+    decoded.map_err(|_| text.find(is_foreign).unwrap_or(text.len() / 4 * 4))
 }

@@ -176,6 +176,7 @@ impl Expected {
                 match field.container {
                     Container::One | Container::Pointer => element,
                     Container::List => format!("[]{element}"),
+                    Container::Map if element == "resource.Quantity" => "v1.ResourceList".to_owned(),
                     Container::Map => format!("map[string]{element}"),
                 }
             }
@@ -292,9 +293,9 @@ impl Node<'_> {
         match self.single() {
             Some(Element::Scalar(Scalar::String | Scalar::Any)) => Value::String(text),
             Some(Element::Scalar(Scalar::Bytes)) => match base64::decode(&text) {
-                Some(bytes) => Value::String(base64::encode(&bytes)),
-                None => {
-                    self.context.fail("illegal base64 data at input byte 0".to_owned());
+                Ok(bytes) => Value::String(base64::encode(&bytes)),
+                Err(offset) => {
+                    self.context.fail(format!("illegal base64 data at input byte {offset}"));
                     Value::Null
                 }
             },
@@ -436,7 +437,11 @@ impl<'de> Visitor<'de> for Node<'_> {
                     Some(Special::Raw) => return entries(self.context, Expected::Anything, map),
                     Some(Special::SchemaOrBool | Special::SchemaOrArray | Special::SchemaOrStrings) => {
                         if let Some(schema) = ty.field("schema").and_then(Field::element_type) {
-                            return structure(self.context, schema, map);
+                            // These types decode themselves upstream, which is never strict.
+                            let known = self.context.strict.len();
+                            let value = structure(self.context, schema, map);
+                            self.context.strict.truncate(known);
+                            return value;
                         }
                     }
                     Some(_) => {}

@@ -112,7 +112,7 @@ fn write_scalar(number: u32, scalar: Scalar, value: &Value, out: &mut Vec<u8>) -
         (Scalar::String | Scalar::Bytes, Value::Null) => put_bytes(out, number, b""),
         (Scalar::String, Value::String(text)) => put_bytes(out, number, text.as_bytes()),
         (Scalar::Bytes, Value::String(text)) => {
-            let bytes = super::base64::decode(text).ok_or_else(|| mismatch(value, "[]uint8"))?;
+            let bytes = super::base64::decode(text).map_err(|_| mismatch(value, "[]uint8"))?;
             put_bytes(out, number, &bytes);
         }
         (Scalar::Bool, Value::Null) => put_number(out, number, 0),

@@ -45,6 +45,8 @@ pub(super) fn complete(schema: &Schema, ty: &Type, map: &mut Map<String, Value>)
         };
         match (present, field.presence) {
             (Some(false), _) | (Some(true), Presence::Keep) => {}
+            // The one empty list that differs from an absent one: it is invalid, where an absent one has a default.
+            (Some(true), _) if ty.name == "autoscaling.v2.HPAScalingRules" => {}
             (Some(true), _) => {
                 map.remove(field.name);
             }

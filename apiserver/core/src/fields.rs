@@ -48,14 +48,12 @@ pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
         ],
         ("", "Secret") => &["type"],
         ("", "Node") => &["spec.unschedulable"],
-        ("", "Namespace") => &["status.phase", "name"],
+        ("", "Namespace") => &["status.phase"],
         ("", "Service") => &["spec.clusterIP", "spec.type"],
-        ("", "ReplicationController") | ("apps", "ReplicaSet") => &["status.replicas"],
-        ("", "PersistentVolume") | ("", "PersistentVolumeClaim") => &["name"],
+        ("", "ReplicationController") => &["status.replicas"],
         ("batch", "Job") => &["status.successful"],
         ("certificates.k8s.io", "CertificateSigningRequest") => &["spec.signerName"],
         ("certificates.k8s.io", "ClusterTrustBundle") => &["spec.signerName"],
-        ("networking.k8s.io", "IPAddress") => &["spec.parentRef.resource", "spec.parentRef.name"],
         ("resource.k8s.io", "ResourceSlice") => &["spec.nodeName", "spec.driver"],
         _ => &[],
     }
@@ -76,7 +74,6 @@ pub fn of_stored(group: &str, kind: &str, object: &Value) -> BTreeMap<String, St
 /// A field's value as selectors compare it: absent is `""`, booleans and numbers print.
 pub fn value<'a>(object: &'a Value, field: &str) -> Cow<'a, str> {
     let path: Vec<&str> = match field {
-        "name" => vec!["metadata", "name"],
         "status.successful" => vec!["status", "succeeded"],
         "source" => vec!["source", "component"],
         // Events are stored with the names of the core group.
@@ -121,7 +118,11 @@ pub fn check(
     let known = selectable(group, kind);
     for requirement in selector.requirements() {
         let field = requirement.field.as_str();
-        let generic = matches!(field, "metadata.name" | "metadata.namespace");
+        // Cluster-scoped kinds with fields of their own do not know a namespace.
+        let is_cluster_scoped =
+            matches!(kind, "Namespace" | "Node" | "CertificateSigningRequest" | "ClusterTrustBundle" | "ResourceSlice");
+        let generic =
+            field == "metadata.name" || (field == "metadata.namespace" && (known.is_empty() || !is_cluster_scoped));
         if !generic && !known.contains(&field) && !defined.is_some_and(|defined| defined.iter().any(|d| d == field)) {
             let prefix = if known.is_empty() && defined.is_none() {
                 format!("{group}/{version}, Kind={kind}")

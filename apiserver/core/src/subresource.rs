@@ -11,9 +11,7 @@ use crate::context::RequestContext;
 pub fn scale_of(object: &Value) -> Option<Value> {
     let selector = match (meta::kind(object), meta::get(object, &["spec", "selector"])) {
         ("ReplicationController", Some(Value::Object(labels))) => LabelSelector::from_labels(labels).to_string(),
-        ("Deployment" | "ReplicaSet" | "StatefulSet", Some(selector)) => {
-            LabelSelector::from_object(selector).ok()?.to_string()
-        }
+        ("Deployment" | "ReplicaSet" | "StatefulSet", Some(selector)) => LabelSelector::format_object(selector).ok()?,
         _ => return None,
     };
     let replicas = |part: &str| meta::i64_at(object, &[part, "replicas"]).unwrap_or(0);

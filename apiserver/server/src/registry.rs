@@ -86,6 +86,7 @@ impl ServedResource {
 
     /// The cache entry of an object that has its resourceVersion.
     pub fn entry(&self, mut object: Value, revision: i64) -> Entry {
+        self.type_claim_templates(&mut object);
         let labels = meta::labels(&object).cloned().unwrap_or_default();
         let fields = self.fields(&object);
         if let Some(map) = object.as_object_mut() {
@@ -173,8 +174,16 @@ impl ServedResource {
             Some(kind) => kind.serve(&mut object),
             None => self.conversion().serve(&mut object),
         }
+        self.type_claim_templates(&mut object);
         meta::set_gvk(&mut object, &self.descriptor.gvk);
         object
+    }
+
+    /// Protobuf stores no `apiVersion` and `kind` for the claim templates of a StatefulSet.
+    fn type_claim_templates(&self, object: &mut Value) {
+        if self.descriptor.is("apps", "StatefulSet") {
+            xebec_apiserver_core::defaults::claim_template_types(object);
+        }
     }
 
     /// What a stored object of it may be selected by.

@@ -35,6 +35,7 @@ pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
+pub(crate) use storage::{DEFAULT_CLASS_ANNOTATIONS, class_of as storage_class_of};
 
 pub use pod_security::PodSecurity;
 

@@ -10,6 +10,9 @@ use xebec_api::{Status, meta};
 use super::{Operation, Request, Snapshot};
 
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+/// The annotations that mark a StorageClass as the default.
+pub(crate) const DEFAULT_CLASS_ANNOTATIONS: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
 /// The name of the class that is marked as default: of several the newest, then the first by name.
 fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[&str]) -> Option<Value> {
@@ -19,16 +22,15 @@ fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[
     chosen.map(|class| meta::name(class).into())
 }
 
-fn class_of(claim: &Value) -> Option<&str> {
+/// The storage class of a claim or volume. The deprecated annotation counts before the field.
+pub(crate) fn class_of(claim: &Value) -> Option<&str> {
     meta::annotation(claim, CLASS_ANNOTATION).or(claim["spec"]["storageClassName"].as_str())
 }
 
 pub(super) fn default_storage_class(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &mut Value) {
-    const MARKS: [&str; 2] =
-        ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
     if request.creates("", "persistentvolumeclaims")
         && class_of(claim).is_none()
-        && let Some(name) = default_class(snapshot, "storage.k8s.io", "storageclasses", &MARKS)
+        && let Some(name) = default_class(snapshot, "storage.k8s.io", "storageclasses", &DEFAULT_CLASS_ANNOTATIONS)
     {
         meta::set(claim, &["spec", "storageClassName"], name);
     }
@@ -45,14 +47,14 @@ pub(super) fn default_ingress_class(snapshot: &dyn Snapshot, request: &Request<'
     }
 }
 
-/// Adds the finalizers that the protection controllers remove once a claim or volume is not in use. Upstream also adds
-/// one to a VolumeAttributesClass, which no controller of Xebec would remove.
+/// Adds the finalizer that a protection controller removes once the object is not in use.
 pub(super) fn protect_in_use(request: &Request<'_>, object: &mut Value) {
-    for (resource, finalizer) in [
-        ("persistentvolumeclaims", "kubernetes.io/pvc-protection"),
-        ("persistentvolumes", "kubernetes.io/pv-protection"),
+    for (group, resource, finalizer) in [
+        ("", "persistentvolumeclaims", "kubernetes.io/pvc-protection"),
+        ("", "persistentvolumes", "kubernetes.io/pv-protection"),
+        ("storage.k8s.io", "volumeattributesclasses", "kubernetes.io/vac-protection"),
     ] {
-        if request.creates("", resource) && !meta::finalizers(object).contains(&finalizer) {
+        if request.creates(group, resource) && !meta::finalizers(object).contains(&finalizer) {
             let finalizers: Vec<String> =
                 meta::finalizers(object).into_iter().chain([finalizer]).map(str::to_owned).collect();
             meta::set_finalizers(object, &finalizers);

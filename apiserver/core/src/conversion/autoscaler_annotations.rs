@@ -27,6 +27,26 @@ pub(super) fn convert(field: &str, value: Value, to_v2: bool) -> Value {
     }
 }
 
+/// JSON with the keys in the order of upstream's Go fields, since an annotation is compared as text.
+pub(super) fn text(value: &Value) -> String {
+    const ORDER: &str = "type status kind name apiVersion target metricName metricSelector targetAverageUtilization \
+        currentAverageUtilization targetValue currentValue targetAverageValue currentAverageValue selector averageValue \
+        container lastTransitionTime reason message matchLabels matchExpressions ScaleUp ScaleDown \
+        StabilizationWindowSeconds SelectPolicy Policies Type Value PeriodSeconds";
+    match value {
+        Value::Object(map) => {
+            let mut entries: Vec<_> = map.iter().collect();
+            entries
+                .sort_by_cached_key(|(key, _)| ORDER.split(' ').position(|known| known == *key).unwrap_or(usize::MAX));
+            let entries: Vec<_> =
+                entries.iter().map(|(key, value)| format!("{}:{}", json!(key), text(value))).collect();
+            format!("{{{}}}", entries.join(","))
+        }
+        Value::Array(items) => format!("[{}]", items.iter().map(text).collect::<Vec<_>>().join(",")),
+        scalar => scalar.to_string(),
+    }
+}
+
 /// Upstream prints the behavior with the names of its Go fields.
 fn recased(value: Value, upper: bool) -> Value {
     let rename = |mut key: String| {

@@ -94,7 +94,9 @@ fn store_autoscaler(object: &mut Value) {
         let target = json!({"type": "Utilization", "averageUtilization": percent});
         prepend(object, "/spec/metrics", json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}));
     }
-    if let Some(percent) = take(object, "/status", "currentCPUUtilizationPercentage") {
+    // The annotation has all current metrics, that of the CPU too.
+    let percent = take(object, "/status", "currentCPUUtilizationPercentage");
+    if let Some(percent) = percent.filter(|_| object.pointer("/status/currentMetrics").is_none()) {
         let current = json!({"averageUtilization": percent, "averageValue": "0"});
         let metric = json!({"type": "Resource", "resource": {"name": "cpu", "current": current}});
         prepend(object, "/status/currentMetrics", metric);
@@ -115,7 +117,9 @@ fn serve_autoscaler(object: &mut Value) {
     if let Some(percent) = take_cpu(object, "/spec/metrics", target) {
         set(object, "/spec/targetCPUUtilizationPercentage", percent);
     }
-    if let Some(percent) = take_cpu(object, "/status/currentMetrics", "/resource/current/averageUtilization") {
+    let current = object["status"]["currentMetrics"].as_array().into_iter().flatten();
+    let of_cpu = current.map(|metric| &metric["resource"]).filter(|resource| resource["name"] == "cpu");
+    if let Some(percent) = of_cpu.filter_map(|cpu| cpu["current"].get("averageUtilization")).next_back().cloned() {
         set(object, "/status/currentCPUUtilizationPercentage", percent);
     }
     for (annotation, path) in AUTOSCALER_ANNOTATIONS {
@@ -126,7 +130,10 @@ fn serve_autoscaler(object: &mut Value) {
         }
         set(object, "/metadata/annotations", Value::Null);
         if let Some(map) = annotations(object) {
-            map.insert(annotation.to_owned(), autoscaler_annotations::convert(field, value, false).to_string().into());
+            map.insert(
+                annotation.to_owned(),
+                autoscaler_annotations::text(&autoscaler_annotations::convert(field, value, false)).into(),
+            );
         }
     }
 }

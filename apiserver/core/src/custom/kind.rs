@@ -162,7 +162,7 @@ impl Kind {
             errors.extend(if errors.iter().any(blocks_rules) {
                 let why = "some validation rules were not checked because the object was invalid; correct the existing \
                            errors to complete validation";
-                vec![Error::invalid(&Path::root(), "null", why)]
+                vec![Error::invalid(&Path::root(), Value::Null, why)]
             } else {
                 rules::check(schema, new, old)
             });

@@ -19,10 +19,12 @@ pub use policy::{
     pod_disruption_budget, priority_class, priority_level, rbac_binding, resource_claim, storage_class, webhooks,
 };
 pub use workload::{
-    cron_job, daemon_set, deployment, job, job_selector, replica_set, replication_controller, stateful_set,
+    claim_template_types, cron_job, daemon_set, deployment, job, job_selector, replica_set, replication_controller,
+    share_job_labels, stateful_set,
 };
 
 pub(crate) use quantities::round_resource_lists;
+pub(crate) use workload::TEMPLATE_GENERATION;
 
 use serde_json::{Map, Value};
 use xebec_api::meta;

@@ -160,8 +160,13 @@ pub fn resource_claim(object: &mut Value) {
         if request["allocationMode"] == "ExactCount" {
             absent(request, "count", 1);
         }
-        items(request, "tolerations").for_each(|toleration| empty(toleration, "operator", "Equal"));
+        tolerations(request);
     }
+    fn tolerations(holder: &mut Value) {
+        items(holder, "tolerations").for_each(|toleration| empty(toleration, "operator", "Equal"));
+    }
+    let allocated = meta::get_mut(object, &["status", "allocation", "devices"]);
+    allocated.into_iter().flat_map(|devices| items(devices, "results")).for_each(tolerations);
     let claim = if meta::kind(object) == "ResourceClaimTemplate" { child(object, "spec") } else { object };
     for request in items(child(child(claim, "spec"), "devices"), "requests") {
         existing(request, "exactly").into_iter().for_each(one_device);

@@ -6,6 +6,9 @@ use xebec_api::meta;
 use super::{absent, child, empty, existing, items, pod_spec};
 use crate::context::RequestContext;
 
+/// The annotation in which apps/v1 carries the generation of a DaemonSet's template.
+pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
 fn template_spec(spec: &mut Value) {
     let template = child(spec, "template");
     absent(template, "metadata", Map::new());
@@ -69,16 +72,25 @@ pub fn stateful_set(object: &mut Value) {
     empty(retention, "whenDeleted", "Retain");
     empty(retention, "whenScaled", "Retain");
     for claim in items(spec, "volumeClaimTemplates") {
-        empty(claim, "apiVersion", "v1");
-        empty(claim, "kind", "PersistentVolumeClaim");
         super::persistent_volume_claim(claim);
-        absent(child(claim, "status"), "phase", "Pending");
     }
     template_spec(spec);
+    claim_template_types(object);
+}
+
+/// The claim templates of a StatefulSet have an `apiVersion` and a `kind`, which protobuf does not store.
+pub fn claim_template_types(set: &mut Value) {
+    for claim in existing(set, "spec").into_iter().flat_map(|spec| items(spec, "volumeClaimTemplates")) {
+        empty(claim, "apiVersion", "v1");
+        empty(claim, "kind", "PersistentVolumeClaim");
+    }
 }
 
 /// A DaemonSet.
 pub fn daemon_set(object: &mut Value) {
+    if meta::annotation(object, TEMPLATE_GENERATION).is_none() {
+        meta::set_annotation(object, TEMPLATE_GENERATION, "0");
+    }
     let spec = child(object, "spec");
     absent(spec, "revisionHistoryLimit", 10);
     let strategy = child(spec, "updateStrategy");
@@ -86,7 +98,10 @@ pub fn daemon_set(object: &mut Value) {
     if meta::str_at(strategy, &["type"]) == "RollingUpdate" {
         let rolling = child(strategy, "rollingUpdate");
         absent(rolling, "maxUnavailable", 1);
-        absent(rolling, "maxSurge", 0);
+    }
+    // Upstream's internal type has no absent value for these.
+    for field in ["maxUnavailable", "maxSurge"] {
+        existing(strategy, "rollingUpdate").into_iter().for_each(|rolling| absent(rolling, field, 0));
     }
     template_spec(spec);
 }
@@ -142,9 +157,6 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
     if meta::bool_at(object, &["spec", "manualSelector"]) {
         return;
     }
-    // Labels that were defaulted from the template stay equal to its.
-    let shares_labels =
-        meta::get(object, &["metadata", "labels"]) == meta::get(object, &["spec", "template", "metadata", "labels"]);
     let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
     for (key, value) in [
         ("batch.kubernetes.io/controller-uid", &uid),
@@ -154,14 +166,21 @@ pub fn job_selector(object: &mut Value, _: &RequestContext) {
     ] {
         absent(["spec", "template", "metadata", "labels"].into_iter().fold(&mut *object, child), key, value.as_str());
     }
-    if shares_labels {
-        object["metadata"]["labels"] = object["spec"]["template"]["metadata"]["labels"].clone();
-    }
     absent(
         ["spec", "selector", "matchLabels"].into_iter().fold(object, child),
         "batch.kubernetes.io/controller-uid",
         uid,
     );
+}
+
+/// A Job that was sent without labels has all of its template's, those that [`job_selector`] has added too. `admitted`
+/// is the Job before that; if admission gave it other labels, they stay.
+pub fn share_job_labels(job: &mut Value, admitted: &Value) {
+    const TEMPLATE_LABELS: [&str; 4] = ["spec", "template", "metadata", "labels"];
+    let is_shared = meta::get(admitted, &["metadata", "labels"]) == meta::get(admitted, &TEMPLATE_LABELS);
+    if let Some(labels) = meta::get(job, &TEMPLATE_LABELS).filter(|_| is_shared).cloned() {
+        meta::set(job, &["metadata", "labels"], labels);
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// Descriptions while documents are made; they are not kept.
 #[derive(Debug, Default)]
-pub(super) struct Descriptions {
+pub(crate) struct Descriptions {
     types: HashMap<String, Described>,
 }
 
@@ -23,7 +23,7 @@ struct Described {
 
 impl Descriptions {
     /// Unpacks them.
-    pub(super) fn load() -> Self {
+    pub(crate) fn load() -> Self {
         let mut text = String::new();
         GzDecoder::new(COMPRESSED)
             .take(TEXT_BYTES_MAX)
@@ -44,12 +44,12 @@ impl Descriptions {
     }
 
     /// A type's description, by its OpenAPI name; `""` if there is none.
-    pub(super) fn of_type(&self, name: &str) -> &str {
+    pub(crate) fn of_type(&self, name: &str) -> &str {
         self.types.get(name).map_or("", |described| &described.text)
     }
 
     /// A field's description.
-    pub(super) fn of_field(&self, name: &str, field: &str) -> &str {
+    pub(crate) fn of_field(&self, name: &str, field: &str) -> &str {
         self.types.get(name).and_then(|described| described.fields.get(field)).map_or("", String::as_str)
     }
 }

@@ -12,6 +12,8 @@ mod paths;
 mod protobuf;
 mod schema;
 
+pub(crate) use descriptions::Descriptions;
+
 pub use document::{v2_document, v3_document, v3_index, v3_paths};
 pub use protobuf::v2_protobuf;
 

@@ -67,6 +67,17 @@ impl<'a> Target<'a> {
         codec::decode_value(self.gvk, &json!({})).map_or_else(|_| json!({}), |decoded| decoded.value)
     }
 
+    /// The set without what a write to `subresource` cannot change (the `GetResetFields` of upstream's strategies).
+    fn writable(self, mut fields: FieldSet, subresource: &str) -> FieldSet {
+        if self.has_status && subresource.is_empty() {
+            fields.remove(&["status"], true);
+        }
+        if (self.gvk.group.as_str(), self.gvk.kind.as_str()) == ("certificates.k8s.io", "CertificateSigningRequest") {
+            fields.remove(&["spec"], true);
+        }
+        fields
+    }
+
     /// What changes between two objects, and what is removed, without the fields that have no owner.
     fn changes(self, new: &Value, old: &Value) -> (FieldSet, FieldSet) {
         let (changed, removed) = FieldSet::of_changes(new, old, self.walk());
@@ -92,13 +103,11 @@ pub fn track_update<'a>(
     if entries.is_empty() && old.is_some() {
         return;
     }
-    let (mut changed, removed) = match old {
+    let (changed, removed) = match old {
         Some(old) => target.changes(new, old),
         None => target.changes(new, &target.zero()),
     };
-    if target.has_status && writer.subresource.is_empty() {
-        changed.remove(&["status"], true);
-    }
+    let changed = target.writable(changed, writer.subresource);
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
     for entry in &mut entries {
         entry.fields = entry.fields.recursive_difference(&removed).difference(&changed);
@@ -135,7 +144,7 @@ pub fn apply<'a>(
     schema_errors(target.gvk, config, &key_errors(config, walk))?;
     let mut others = live.map(|live| owners(target, live, ctx)).unwrap_or_default();
     let mut own = Entry::new(writer, APPLY, target.gvk, ctx);
-    own.fields = ownable(FieldSet::of_value(config, walk));
+    own.fields = target.writable(ownable(FieldSet::of_value(config, walk)), writer.subresource);
     let previous = others.iter().position(|entry| entry.is_same_manager(&own)).map(|index| others.remove(index));
 
     let base = live.unwrap_or(&nothing);
@@ -192,7 +201,7 @@ fn owners(target: Target<'_>, live: &Value, ctx: &RequestContext) -> Vec<Entry> 
         return entries;
     }
     let mut first = Entry::new(Writer { manager: BEFORE_FIRST_APPLY, subresource: "" }, UPDATE, target.gvk, ctx);
-    first.fields = target.changes(live, &target.zero()).0;
+    first.fields = target.writable(target.changes(live, &target.zero()).0, "");
     vec![first]
 }
 
@@ -344,12 +353,13 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_or_missing_list_key_is_rejected() {
+    fn a_repeated_list_key_is_rejected_and_a_missing_one_left_to_validation() {
         let mut config = deployment(1, "x");
         config["spec"]["template"]["spec"]["containers"][0]["env"] = json!([{"name": "A"}, {"name": "A"}, {}]);
         let message = run(None, &config, "one", false).expect_err("ambiguous").message;
         assert!(message.contains(r#"containers[name="c"].env: duplicate entries for key [name="A"]"#), "{message}");
-        assert!(message.contains("env: element 2: associative list"), "{message}");
+        config["spec"]["template"]["spec"]["containers"] = json!([{"image": "x"}]);
+        assert!(run(None, &config, "one", false).is_ok());
     }
 
     #[test]

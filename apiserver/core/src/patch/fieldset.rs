@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use xebec_api::schema::{Container, Field, ListType, Type, built_in_schema};
+use xebec_api::schema::{Container, Element, Field, ListType, Presence, Scalar, Type, built_in_schema};
 
 use crate::custom::{self, Additional, Schema};
 
@@ -113,7 +113,7 @@ pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
     let Walk::Keyed(keys, shape) = walk else { return format!("v:{item}") };
     // A key left out has its default: `{containerPort: 80}` and `{containerPort: 80, protocol: TCP}` are one port.
     let default = |key: &str| match shape {
-        Shape::Typed(schema) => serde_json::from_str(schema?.field(key)?.default?).ok(),
+        Shape::Typed(schema) => typed_default(schema?.field(key)?),
         Shape::Custom(schema) | Shape::Object(schema) => schema.properties.get(key)?.default.clone(),
     };
     let named = |key: &str| {
@@ -127,6 +127,27 @@ pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
     format!("k:{}", Value::Object(named))
 }
 
+/// A field that Go always prints defaults to its zero value.
+fn typed_default(field: &Field) -> Option<Value> {
+    match (field.default, field.element) {
+        (Some(text), _) => serde_json::from_str(text).ok(),
+        _ if field.presence != Presence::Keep || field.container != Container::One => None,
+        (None, Element::Scalar(Scalar::String)) => Some("".into()),
+        (None, Element::Scalar(Scalar::Int32 | Scalar::Int64)) => Some(0.into()),
+        _ => None,
+    }
+}
+
+/// The walk below an item of a list. An item of an atomic type, such as an owner reference, has one owner.
+pub(super) fn walk_item(walk: Walk<'_>) -> Walk<'_> {
+    match walk {
+        Walk::Keyed(_, Shape::Typed(Some(ty))) if ty.atomic => Walk::Leaf,
+        Walk::Keyed(_, Shape::Custom(schema)) if schema.atomic => Walk::Leaf,
+        Walk::Keyed(_, shape) => Walk::Struct(shape),
+        _ => Walk::Leaf,
+    }
+}
+
 /// The children of a value with their path elements and walks.
 pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String, &'v Value, Walk<'s>)> {
     match (walk, value) {
@@ -136,9 +157,8 @@ pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String,
         (Walk::FreeMap(shape), Value::Object(map)) => {
             map.iter().map(|(key, v)| (format!("f:{key}"), v, walk_entry(shape, v))).collect()
         }
-        (Walk::Set, Value::Array(items)) => items.iter().map(|v| (item_element(walk, v), v, Walk::Leaf)).collect(),
-        (Walk::Keyed(_, shape), Value::Array(items)) => {
-            items.iter().map(|v| (item_element(walk, v), v, Walk::Struct(shape))).collect()
+        (Walk::Set | Walk::Keyed(..), Value::Array(items)) => {
+            items.iter().map(|v| (item_element(walk, v), v, walk_item(walk))).collect()
         }
         _ => Vec::new(),
     }

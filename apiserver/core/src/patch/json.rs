@@ -19,11 +19,13 @@ pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
     if count > JSON_PATCH_OPERATIONS_MAX {
         return Err(PatchError::TooManyOperations(count));
     }
-    let patch: json_patch::Patch =
-        serde_json::from_value(patch.clone()).map_err(|e| PatchError::Malformed(e.to_string()))?;
+    let Some(operations) = patch.as_array().filter(|operations| operations.iter().all(Value::is_object)) else {
+        return Err(PatchError::Malformed("error decoding patch: a JSON patch must be a list of operations".into()));
+    };
     let mut patched = object.clone();
     let mut copied = Extent::default();
-    for operation in patch.0 {
+    for operation in operations {
+        let operation = read_operation(operation, &patched)?;
         // Checked before each operation: one `copy` can double the object, or its depth.
         check_growth(&patched, &operation, &mut copied)?;
         let operation = match operation {
@@ -38,6 +40,21 @@ pub fn json_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
         json_patch::patch_unsafe(&mut patched, &[operation]).map_err(|e| PatchError::DoesNotApply(e.to_string()))?;
     }
     Ok(patched)
+}
+
+/// An operation whose paths may end in a negative index, which counts from the end of its list.
+fn read_operation(operation: &Value, object: &Value) -> Result<PatchOperation, PatchError> {
+    let mut operation = operation.clone();
+    let inserts = matches!(operation["op"].as_str(), Some("add" | "copy" | "move"));
+    for member in ["path", "from"] {
+        let resolved = operation[member].as_str().and_then(|path| {
+            let (list, back) = path.rsplit_once("/-")?;
+            let places = object.pointer(list)?.as_array()?.len() + usize::from(inserts && member == "path");
+            Some(format!("{list}/{}", places.checked_sub(back.parse().ok()?)?))
+        });
+        resolved.into_iter().for_each(|path| operation[member] = path.into());
+    }
+    serde_json::from_value(operation).map_err(|error| PatchError::DoesNotApply(error.to_string()))
 }
 
 fn is_missing_key(object: &Value, path: &str) -> bool {

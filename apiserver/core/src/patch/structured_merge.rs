@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::fieldset::{FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_entry, walk_field};
+use super::fieldset::{
+    FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_entry, walk_field, walk_item,
+};
 
 /// Errors reported for one configuration.
 const KEY_ERRORS_MAX: usize = 100;
@@ -47,10 +49,6 @@ fn walk_key<'s>(walk: Walk<'s>, key: &str, value: &Value) -> Walk<'s> {
         Walk::FreeMap(shape) => walk_entry(shape, value),
         _ => Walk::Leaf,
     }
-}
-
-fn walk_item(walk: Walk<'_>) -> Walk<'_> {
-    if let Walk::Keyed(_, shape) = walk { Walk::Struct(shape) } else { Walk::Leaf }
 }
 
 /// The configuration laid over the live value: maps by key, keyed lists by item, everything else replaced.

@@ -10,6 +10,7 @@ use super::preconditions::check_resource_version;
 use crate::context::RequestContext;
 use crate::custom;
 use crate::request::{DeleteOptions, Propagation};
+use crate::validate::SYSTEM_PRIORITIES;
 
 /// The finalizer that orphans dependents.
 pub const ORPHAN: &str = "orphan";
@@ -32,7 +33,7 @@ pub enum Deletion {
 /// Decides a DELETE.
 ///
 /// # Errors
-/// 409 when a precondition fails.
+/// 409 when a precondition fails, 403 for a system PriorityClass.
 pub fn decide(
     descriptor: &ResourceDescriptor,
     object: &Value,
@@ -41,15 +42,22 @@ pub fn decide(
 ) -> Result<Deletion, Status> {
     check_resource_version(descriptor, object, options.uid.as_deref(), options.resource_version.as_deref())?;
     let is_core = |kind: &str| descriptor.gvk.group.is_empty() && descriptor.gvk.kind == kind;
+    if descriptor.is("scheduling.k8s.io", "PriorityClass")
+        && SYSTEM_PRIORITIES.iter().any(|(name, _)| *name == meta::name(object))
+    {
+        let why = "this is a system priority class and cannot be deleted";
+        return Err(Status::forbidden(&descriptor.resource, meta::name(object), why));
+    }
     let mut marked = object.clone();
-    change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(descriptor, object)));
+    if descriptor.is("apiextensions.k8s.io", "CustomResourceDefinition") && meta::deletion_timestamp(object).is_none() {
+        return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
+    }
+    // The garbage collector ignores Events, so it would never remove its finalizer from one.
+    if !is_core("Event") && !descriptor.is("events.k8s.io", "Event") {
+        change_finalizers(&mut marked, options.propagation.or_else(|| default_propagation(descriptor, object)));
+    }
     if is_core("Namespace") {
         return Ok(namespace(object, marked, ctx));
-    }
-    let defines_kind =
-        descriptor.gvk.group == "apiextensions.k8s.io" && descriptor.gvk.kind == "CustomResourceDefinition";
-    if defines_kind && meta::deletion_timestamp(object).is_none() {
-        return Ok(Deletion::MarkAndUpdate(definition(marked, ctx)));
     }
     let grace = if is_core("Pod") { Some(pod_grace_seconds(object, options)) } else { None };
     if meta::deletion_timestamp(object).is_some() {
@@ -73,6 +81,28 @@ fn default_propagation(descriptor: &ResourceDescriptor, object: &Value) -> Optio
     );
     let told = meta::finalizers(object).iter().any(|finalizer| matches!(*finalizer, ORPHAN | FOREGROUND));
     (orphans && !told).then_some(Propagation::Orphan)
+}
+
+/// The response to a DELETE that removed `object`: the object for the kinds that return it (upstream's
+/// `ReturnDeletedObject`), `None` where a Status is sent.
+pub fn returned(descriptor: &ResourceDescriptor, mut object: Value, ctx: &RequestContext) -> Option<Value> {
+    match (descriptor.gvk.group.as_str(), descriptor.gvk.kind.as_str()) {
+        ("", "Pod") if meta::deletion_timestamp(&object).is_none() => mark(&mut object, ctx.now, 0),
+        ("", "Pod" | "Service" | "ServiceAccount" | "PersistentVolume" | "PersistentVolumeClaim") => {}
+        ("", "PodTemplate" | "ResourceQuota" | "Namespace") => {}
+        (_, "CSIStorageCapacity") => return None,
+        ("storage.k8s.io" | "resource.k8s.io", _) => {}
+        _ => return None,
+    }
+    Some(object)
+}
+
+/// The warning for a client that deletes a Job without saying what becomes of its pods.
+pub fn warning(descriptor: &ResourceDescriptor, options: &DeleteOptions) -> Option<&'static str> {
+    (descriptor.is("batch", "Job") && options.propagation.is_none()).then_some(
+        "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or \
+         set propagationPolicy=Orphan to suppress this warning",
+    )
 }
 
 /// Whether an update has removed the last thing that kept a dying object: then it is deleted instead of stored.

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use xebec_api::codec::{self, Decoded};
-use xebec_api::schema::built_in_schema;
+use xebec_api::schema::{Type, built_in_schema};
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
 use super::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
 use super::prepare;
-use super::strategies::strategy_of;
+use super::strategies::{counted_metadata, qualifies_finalizers, strategy_of};
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
+use crate::conversion::Conversion;
 use crate::patch::keep_times_if_unchanged;
 use crate::table::Printer;
 use crate::{custom, defaults, subresource, validate};
@@ -97,7 +98,7 @@ impl ResourceDescriptor {
 
     fn validate_metadata(&self, object: &Value, name_rule: fn(&str) -> Vec<String>) -> Vec<field::Error> {
         let mut errors = validate_metadata(object, self.namespaced, name_rule);
-        if self.custom.is_none() && self.gvk.group != "apiextensions.k8s.io" {
+        if self.custom.is_none() && qualifies_finalizers(&self.gvk) {
             errors.extend(validate_finalizers(object));
         }
         errors
@@ -131,7 +132,7 @@ impl ResourceDescriptor {
     /// Brings an object into canonical form, which is what storing and reading it again would give, with its defaults:
     /// `0.5` is `500m`, and an empty optional field is absent. Comparisons and responses use this form.
     fn canonicalize(&self, object: &mut Value) -> Result<(), Status> {
-        if let Some(ty) = built_in_schema().kind(&self.gvk).filter(|_| self.custom.is_none()) {
+        if let Some(ty) = self.built_in_type() {
             let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
             let stored = codec::encode_protobuf(&self.gvk, object);
             let read = stored.and_then(|bytes| codec::decode_protobuf(&self.gvk, &bytes));
@@ -142,7 +143,27 @@ impl ResourceDescriptor {
             defaults::round_resource_lists(ty, object);
         }
         self.default(object);
+        if self.is("autoscaling", "HorizontalPodAutoscaler") && self.gvk.version == "v1" {
+            Conversion::AutoscalerV1.store(object);
+            Conversion::AutoscalerV1.serve(object);
+        }
         Ok(())
+    }
+
+    fn built_in_type(&self) -> Option<&'static Type> {
+        built_in_schema().kind(&self.gvk).filter(|_| self.custom.is_none())
+    }
+
+    /// Whether this is the built-in kind of this group and name.
+    pub fn is(&self, group: &str, kind: &str) -> bool {
+        self.custom.is_none() && self.gvk.group == group && self.gvk.kind == kind
+    }
+
+    /// Drops disabled fields, and returns the errors that the canonical form would hide.
+    fn screen(&self, new: &mut Value, old: Option<&Value>) -> Vec<field::Error> {
+        let Some(ty) = self.built_in_type() else { return Vec::new() };
+        validate::drop_disabled(ty, new, old);
+        validate::operation("sent", new, &Value::Null)
     }
 
     /// A stored object with today's defaults, which the release that stored it may not have had.
@@ -170,21 +191,21 @@ impl ResourceDescriptor {
         let created = Value::from(ctx.now_text());
         let metadata = meta::metadata_mut(object);
         metadata.insert("creationTimestamp".into(), created);
-        for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "resourceVersion", "selfLink", "generation"] {
+        for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "resourceVersion", "selfLink"] {
             metadata.remove(field);
         }
         // A node registers with its capacity and conditions.
-        let is_node = self.gvk.group.is_empty() && self.gvk.kind == "Node";
-        if self.status == StatusRule::Subresource && !is_node {
+        if self.status == StatusRule::Subresource && !self.is("", "Node") {
             meta::remove(object, &["status"]);
         }
-        if self.strategy.generation != GenerationRule::None {
+        if self.starts_generation() {
             meta::set_generation(object, 1);
         }
         self.default(object);
         (self.strategy.prepare_create)(object, ctx);
+        let mut errors = self.screen(object, None);
         self.canonicalize(object)?;
-        let mut errors = self.validate_metadata(object, self.strategy.name);
+        errors.extend(self.validate_metadata(object, self.strategy.name));
         errors.extend(self.validate(object, None, ""));
         self.invalid_unless_empty(object, &errors)
     }
@@ -212,14 +233,15 @@ impl ResourceDescriptor {
             "status" if self.custom.is_none() => prepare::status(new, old),
             _ => {}
         }
+        let mut errors = self.screen(new, Some(old));
         self.canonicalize(new)?;
         // Binding is the scheduler's report of a fact, not a new desired state.
         if subresource != "binding" {
-            self.count_generation(new, old);
+            self.count_generation(new, old, subresource);
         }
         keep_times_if_unchanged(new, old);
-        let metadata_errors = |object: &Value| self.validate_metadata(object, |_| Vec::new());
-        let mut errors = validate::ratchet(metadata_errors(new), || metadata_errors(old));
+        let metadata_errors = |object: &Value| self.validate_metadata(object, self.strategy.name);
+        errors.extend(validate::ratchet(metadata_errors(new), || metadata_errors(old)));
         errors.extend(validate_metadata_update(new, old));
         errors.extend(self.validate(new, Some(old), subresource));
         self.invalid_unless_empty(new, &errors)
@@ -235,7 +257,9 @@ impl ResourceDescriptor {
         if errors.is_empty() {
             return Ok(());
         }
-        let kind = GroupKind::new(&*self.gvk.group, &*self.gvk.kind);
+        // Both groups of Events are one resource, which is the core group's.
+        let group = if self.is("events.k8s.io", "Event") { "" } else { &self.gvk.group };
+        let kind = GroupKind::new(group, &*self.gvk.kind);
         Err(Status::invalid(&kind, meta::name(object), errors))
     }
 
@@ -272,16 +296,31 @@ impl ResourceDescriptor {
         meta::set_name(object, &name);
     }
 
-    fn count_generation(&self, new: &mut Value, old: &Value) {
+    /// Whether a new object has generation 1. A CSIDriver counts only its changes.
+    fn starts_generation(&self) -> bool {
+        self.strategy.generation != GenerationRule::None && !self.is("storage.k8s.io", "CSIDriver")
+    }
+
+    fn count_generation(&self, new: &mut Value, old: &Value, subresource: &str) {
+        let counted = counted_metadata(&self.gvk).filter(|_| subresource.is_empty());
         let changed = match self.strategy.generation {
             GenerationRule::None => return,
+            _ if counted.is_some_and(|field| counted_entries(new, field) != counted_entries(old, field)) => true,
             GenerationRule::Spec => new.get("spec") != old.get("spec"),
             GenerationRule::Content => content(new, self.status) != content(old, self.status),
         };
-        // An object that a cluster of before the rule has created counts from 1.
-        let generation = meta::generation(old).max(1) + i64::from(changed);
-        meta::set_generation(new, generation);
+        // An object that was stored without a generation counts from where a new one starts.
+        let generation = meta::generation(old).max(self.starts_generation().into()) + i64::from(changed);
+        if generation > 0 {
+            meta::set_generation(new, generation);
+        }
     }
+}
+
+/// The labels or annotations that make a new generation. The revision is the Deployment controller's own record.
+fn counted_entries<'a>(object: &'a Value, field: &str) -> Vec<(&'a String, &'a Value)> {
+    let entries = object["metadata"][field].as_object().into_iter().flatten();
+    entries.filter(|(key, _)| *key != "deployment.kubernetes.io/revision").collect()
 }
 
 /// What a new generation is made of; a status without a way of its own is a field like any other.
@@ -297,7 +336,8 @@ fn keep_system_metadata(new: &mut Value, old: &Value) {
     let metadata = meta::metadata_mut(new);
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         let absent = metadata.get(field).is_none_or(|v| v.is_null() || v.as_str() == Some(""));
-        if let (true, Some(value)) = (absent, kept(field)) {
+        // A client's timestamps never replace stored ones.
+        if let (true, Some(value)) = (absent || field.ends_with("Timestamp"), kept(field)) {
             metadata.insert(field.into(), value);
         }
     }

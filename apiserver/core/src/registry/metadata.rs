@@ -4,10 +4,12 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
 
+use super::deletion::{FOREGROUND, ORPHAN};
+
 /// Most bytes of all annotations, keys and values together.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 /// Finalizers that need no domain.
-const STANDARD_FINALIZERS: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
+const STANDARD_FINALIZERS: [&str; 3] = [ORPHAN, FOREGROUND, "kubernetes"];
 
 /// Validates an object's metadata; `name_rule` is the kind's.
 pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -> Vec<String>) -> Vec<Error> {
@@ -47,6 +49,15 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
         let place = path.child("finalizers");
         errors.extend(name_rules::qualified_name(finalizer).into_iter().map(|p| Error::invalid(&place, finalizer, p)));
     }
+    let finalizers = meta::finalizers(object);
+    if finalizers.contains(&ORPHAN) && finalizers.contains(&FOREGROUND) {
+        let why = "finalizer orphan and foregroundDeletion cannot be both set";
+        errors.push(Error::invalid(&path.child("finalizers"), finalizers, why));
+    }
+    if meta::generation(object) < 0 {
+        let why = "must be greater than or equal to 0";
+        errors.push(Error::invalid(&path.child("generation"), meta::generation(object), why));
+    }
     errors
 }
 
@@ -59,7 +70,7 @@ pub(crate) fn is_loose_finalizer(name: &str) -> bool {
     !name.contains('/') && !STANDARD_FINALIZERS.contains(&name)
 }
 
-/// Kubernetes' own kinds take no loose finalizers (kubernetes `pkg/apis/core/validation`); custom ones do.
+/// Most built-in kinds reject finalizers without a domain (kubernetes `pkg/apis/core/validation`).
 pub(super) fn validate_finalizers(object: &Value) -> Vec<Error> {
     let why = "name is neither a standard finalizer name nor is it fully qualified";
     let path = Path::new("metadata.finalizers");

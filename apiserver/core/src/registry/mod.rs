@@ -21,6 +21,7 @@ pub(crate) use metadata::validate_labels as labels_errors;
 pub(crate) use metadata::{is_loose_finalizer, loose_finalizers};
 pub use metadata::{validate_metadata, validate_metadata_update};
 pub use preconditions::{check_resource_version, check_update_preconditions};
+pub use prepare::volume_status as stamp_volume_phase;
 pub use strategies::strategy_of;
 pub(crate) use strategy::path_segment_name;
 pub use strategy::{GenerationRule, StatusRule, Strategy};

@@ -23,11 +23,8 @@ pub fn check_update_preconditions(descriptor: &ResourceDescriptor, new: &Value, 
         }
         let path = field::Path::new("metadata.resourceVersion");
         let error = field::Error::invalid(&path, 0, "must be specified for an update");
-        return Err(Status::invalid(
-            &GroupKind::new(&*descriptor.gvk.group, &*descriptor.gvk.kind),
-            meta::name(old),
-            &[error],
-        ));
+        let resource = GroupKind::new(&*descriptor.resource.group, &*descriptor.resource.resource);
+        return Err(Status::invalid(&resource, meta::name(old), &[error]));
     }
     if version != meta::resource_version(old) {
         return Err(Status::modified(&descriptor.resource, meta::name(old)));

@@ -6,8 +6,7 @@ use xebec_api::meta;
 use xebec_api::pod_resources::qos_class;
 
 use crate::context::RequestContext;
-
-const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+use crate::defaults::TEMPLATE_GENERATION;
 
 /// A new Pod is Pending, and has a QoS class by its resources.
 pub(crate) fn pod(pod: &mut Value, ctx: &RequestContext) {
@@ -86,6 +85,7 @@ pub(super) fn claim(claim: &mut Value, ctx: &RequestContext) {
 }
 
 pub(super) fn claim_update(claim: &mut Value, old: &Value) {
+    drop_unsupported_sources(claim, old);
     let [source, reference] = ["dataSource", "dataSourceRef"].map(|field| claim["spec"][field].clone());
     if reference.is_null() && !source.is_null() {
         // A claim stored without the newer field keeps its form.
@@ -101,9 +101,47 @@ pub(super) fn claim_update(claim: &mut Value, old: &Value) {
     }
 }
 
+/// `dataSource` alone ignores all kinds but two, and a reference to another namespace is behind a feature gate.
+fn drop_unsupported_sources(claim: &mut Value, old: &Value) {
+    let was_set = |field: &str| !old["spec"][field].is_null();
+    if !was_set("dataSourceRef") && !meta::str_at(claim, &["spec", "dataSourceRef", "namespace"]).is_empty() {
+        meta::remove(claim, &["spec", "dataSourceRef"]);
+    }
+    let [group, kind] = ["apiGroup", "kind"].map(|field| meta::str_at(claim, &["spec", "dataSource", field]));
+    let is_known =
+        matches!((group, kind), ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"));
+    if !is_known && !was_set("dataSource") && !was_set("dataSourceRef") && claim["spec"]["dataSourceRef"].is_null() {
+        meta::remove(claim, &["spec", "dataSource"]);
+    }
+}
+
+/// A PersistentVolume records when its phase changed, unless the writer of its status did.
+pub fn volume_status(new: &mut Value, old: &Value, ctx: &RequestContext) {
+    const TIME: [&str; 2] = ["status", "lastPhaseTransitionTime"];
+    let (given, before) = (meta::get(new, &TIME), meta::get(old, &TIME));
+    let time = match new["status"]["phase"] == old["status"]["phase"] {
+        true => given.or(before).cloned(),
+        false => Some(given.filter(|_| given != before).cloned().unwrap_or_else(|| ctx.now_text().into())),
+    };
+    time.into_iter().for_each(|time| meta::set(new, &TIME, time));
+}
+
+/// A LimitRange needs no name.
+pub(super) fn limit_range(range: &mut Value, ctx: &RequestContext) {
+    if meta::name(range).is_empty() {
+        meta::set_name(range, &ctx.uid);
+    }
+}
+
+/// A ServiceAccount refers to its Secrets by name only.
+pub(super) fn service_account(account: &mut Value) {
+    let secrets = account.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
+    secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
+}
+
 /// Older controllers and `kubectl rollout` read the generation of a DaemonSet's template from an annotation.
 pub(super) fn daemon_set(set: &mut Value, _: &RequestContext) {
-    if meta::annotation(set, TEMPLATE_GENERATION).is_none() {
+    if meta::annotation(set, TEMPLATE_GENERATION).is_none_or(|generation| generation == "0") {
         meta::set_annotation(set, TEMPLATE_GENERATION, "1");
     }
 }

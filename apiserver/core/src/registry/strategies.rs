@@ -1,6 +1,6 @@
 //! Which kind has which defaults and preparations. Validation is found by the kind's type in `validate`.
 
-use xebec_api::name_rules;
+use xebec_api::{GroupVersionKind, name_rules};
 
 use super::prepare;
 use super::strategy::{GenerationRule, Strategy, path_segment_name};
@@ -22,6 +22,24 @@ pub fn strategy_of(group: &str, kind: &str) -> &'static Strategy {
         "apps" | "batch" | "autoscaling" => workload_strategy(kind),
         "networking.k8s.io" | "storage.k8s.io" | "resource.k8s.io" => infrastructure_strategy(kind),
         _ => other_strategy(group, kind),
+    }
+}
+
+/// Whether a built-in kind rejects finalizers without a domain. The others are validated like custom resources.
+pub(super) fn qualifies_finalizers(gvk: &GroupVersionKind) -> bool {
+    match gvk.group.trim_end_matches(".k8s.io") {
+        "admissionregistration" | "apiextensions" | "apiregistration" | "coordination" | "node" | "policy" => false,
+        group => (group, gvk.kind.as_str()) != ("", "Event"),
+    }
+}
+
+/// The field of `metadata` whose change also makes a new generation: a Deployment's annotations are copied to its
+/// ReplicaSets, and an EndpointSlice's labels say whose it is.
+pub(super) fn counted_metadata(gvk: &GroupVersionKind) -> Option<&'static str> {
+    match (gvk.group.as_str(), gvk.kind.as_str()) {
+        ("apps", "Deployment") => Some("annotations"),
+        ("discovery.k8s.io", "EndpointSlice") => Some("labels"),
+        _ => None,
     }
 }
 
@@ -55,7 +73,12 @@ fn core_strategy(kind: &str) -> &'static Strategy {
         "Event" => &Strategy { default: defaults::event, name: path_segment_name, ..UPSERT },
         "ReplicationController" => &Strategy { default: defaults::replication_controller, ..SPEC },
         "PodTemplate" => &Strategy { default: defaults::pod_template, ..CONTENT },
-        "LimitRange" => &Strategy { default: defaults::limit_range, ..UPSERT },
+        "LimitRange" => &Strategy { default: defaults::limit_range, prepare_create: prepare::limit_range, ..UPSERT },
+        "ServiceAccount" => &Strategy {
+            prepare_create: |account, _| prepare::service_account(account),
+            prepare_update: |account, _| prepare::service_account(account),
+            ..D
+        },
         _ => &D,
     }
 }
@@ -97,7 +120,7 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
         ("rbac.authorization.k8s.io", _) => {
             &Strategy { name: path_segment_name, default: defaults::rbac_binding, ..UPSERT }
         }
-        ("coordination.k8s.io", "Lease") | ("node.k8s.io", _) => &Strategy { create_on_update: true, ..CONDITIONAL },
+        ("coordination.k8s.io", _) | ("node.k8s.io", _) => &Strategy { create_on_update: true, ..CONDITIONAL },
         ("discovery.k8s.io", _) => &Strategy { default: defaults::endpoint_slice, ..CONTENT },
         ("certificates.k8s.io", "CertificateSigningRequest") => &Strategy {
             prepare_create: prepare::csr,
@@ -106,7 +129,7 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
             ..D
         },
         // `kubernetes.io:signer:name`: a colon for every slash of the signer's name.
-        ("certificates.k8s.io", "ClusterTrustBundle") => &Strategy { name: path_segment_name, ..D },
+        ("certificates.k8s.io", "ClusterTrustBundle") => &Strategy { name: path_segment_name, ..CONDITIONAL },
         ("policy", "PodDisruptionBudget") => &Strategy { name: path_segment_name, unconditional_update: false, ..SPEC },
         ("scheduling.k8s.io", "PriorityClass") => &Strategy { default: defaults::priority_class, ..SPEC },
         ("admissionregistration.k8s.io", _) => &Strategy {

@@ -10,6 +10,21 @@ use super::{ResourceDescriptor, StatusRule};
 const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
 /// What `pods/resize` changes in a container (KEP-1287).
 const RESIZE_FIELDS: [&str; 2] = ["resources", "resizePolicy"];
+/// Built-in kinds whose `status` subresource, like a custom resource's, changes no metadata.
+const STATUS_ONLY: [&str; 12] = [
+    "APIService",
+    "CustomResourceDefinition",
+    "DeviceTaintRule",
+    "FlowSchema",
+    "PodCertificateRequest",
+    "PriorityLevelConfiguration",
+    "ResourceClaim",
+    "ServiceCIDR",
+    "StorageVersion",
+    "StorageVersionMigration",
+    "ValidatingAdmissionPolicy",
+    "VolumeAttachment",
+];
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
 impl ResourceDescriptor {
@@ -57,11 +72,9 @@ impl ResourceDescriptor {
 
     fn writable_paths(&self, subresource: &str) -> Vec<Vec<&str>> {
         match subresource {
-            // The status of a custom resource brings nothing else with it.
-            "status" if self.custom.is_some() => vec![vec!["status"]],
+            "status" if self.custom.is_some() || STATUS_ONLY.contains(&self.gvk.kind.as_str()) => vec![vec!["status"]],
             "status" | "approval" => {
-                // Workloads are selected by label: a status writer must not relabel them.
-                let labels = (self.gvk.group != "apps").then_some("labels");
+                let labels = (!self.is("apps", "Deployment")).then_some("labels");
                 let metadata = ["annotations", "finalizers"].into_iter().chain(labels);
                 metadata.map(|field| vec!["metadata", field]).chain([vec!["status"]]).collect()
             }
@@ -134,7 +147,8 @@ mod tests {
             let writable = resource.subresources.iter().filter(|one| one.verbs.contains(&Verb::Update));
             for name in writable.map(|one| one.name).filter(|name| *name != "proxy") {
                 let expected = match name {
-                    "status" if resource.group == "apps" => {
+                    "status" if STATUS_ONLY.contains(&resource.kind) => "status.conditions status.phase",
+                    "status" if resource.kind == "Deployment" => {
                         "metadata.annotations metadata.finalizers status.conditions status.phase"
                     }
                     "status" | "approval" => {

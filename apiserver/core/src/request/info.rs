@@ -142,8 +142,10 @@ impl RequestInfo {
         if watch_prefix && self.verb != Verb::Watch || spans_namespaces && !self.verb.is_read_only() {
             return Err(Status::method_not_allowed());
         }
-        match [&self.namespace, &self.name].into_iter().find(|name| matches!(name.as_str(), "." | "..")) {
-            Some(name) => Err(Status::bad_request(format!("Name parameter invalid: {name:?}: may not be '{name}'"))),
+        // The name of a list or watch comes from its field selector, and may be anything.
+        let names = [&self.namespace, &self.name].into_iter().take(if own.len() > 1 { 2 } else { 1 });
+        match names.filter_map(|name| Some((name, crate::registry::path_segment_name(name).pop()?))).next() {
+            Some((name, why)) => Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}"))),
             None => Ok(()),
         }
     }

@@ -170,7 +170,8 @@ fn parse_dry_run<'a>(values: impl Iterator<Item = &'a str>, kind: &'static str) 
     let mut dry_run = false;
     for value in values {
         if value != "All" {
-            return Err(OptionsError::not_supported(kind, "dryRun", value, &["All"]));
+            let error = field::Error::not_supported(&Path::new("dryRun"), vec![value], &["All"]);
+            return Err(OptionsError::Invalid { kind, error });
         }
         dry_run = true;
     }
@@ -349,7 +350,7 @@ impl DeleteOptions {
             (Some("Background"), _) | (None, Some(false)) => Some(Propagation::Background),
             (Some("Foreground"), _) => Some(Propagation::Foreground),
             (Some(other), _) => {
-                let supported = ["Background", "Foreground", "Orphan", "nil"];
+                let supported = ["Foreground", "Background", "Orphan", "nil"];
                 return Err(OptionsError::not_supported("DeleteOptions", "propagationPolicy", other, &supported));
             }
             (None, None) => None,
@@ -425,8 +426,7 @@ mod tests {
     fn write_options_refuse_unknown_values() {
         let refusal =
             WriteOptions::parse(&Query::parse("dryRun=Some"), "CreateOptions").expect_err("refused").to_status();
-        let message =
-            "CreateOptions.meta.k8s.io \"\" is invalid: dryRun: Unsupported value: \"Some\": supported values: \"All\"";
+        let message = "CreateOptions.meta.k8s.io \"\" is invalid: dryRun: Unsupported value: [\"Some\"]: supported values: \"All\"";
         assert_eq!((refusal.code, refusal.message.as_str()), (422, message));
         let details = refusal.details.expect("details");
         assert_eq!(

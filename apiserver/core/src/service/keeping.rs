@@ -11,10 +11,15 @@ use super::{held_ports, wants_health_check, wants_node_ports};
 pub fn keep_allocated(new: &mut Value, old: &Value) {
     let is_external = |service: &Value| meta::str_at(service, &["spec", "type"]) == "ExternalName";
     for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-        let is_absent = meta::get(new, &["spec", field])
-            .is_none_or(|value| value.is_null() || *value == json!("") || *value == json!([]));
+        let given = meta::get(new, &["spec", field]);
+        let is_absent =
+            given.is_none_or(|value| value.is_null() || *value == json!([]) || (field == "clusterIP" && value == ""));
         match meta::get(old, &["spec", field]) {
-            _ if is_external(new) => drop(meta::remove(new, &["spec", field])),
+            before if is_external(new) => {
+                if is_absent || given == before {
+                    meta::remove(new, &["spec", field]);
+                }
+            }
             Some(value) if is_absent && !is_external(old) => meta::set(new, &["spec", field], value.clone()),
             _ => {}
         }

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
-use xebec_api::meta;
 use xebec_api::selector::LabelSelector;
+use xebec_api::{GroupResource, meta};
 
 use super::detail::{
     autoscaler_targets, csr_condition, endpoint_slice, endpoints, event, external_ip, ingress, job, node,
@@ -11,6 +11,7 @@ use super::detail::{
 };
 use super::duration::{human_duration, since};
 use super::{extension, pod};
+use crate::admission::DEFAULT_CLASS_ANNOTATIONS;
 
 pub(super) const NONE: &str = "<none>";
 pub(super) const UNSET: &str = "<unset>";
@@ -67,11 +68,11 @@ fn core(kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<V
         }
         "Node" => node(o, name, age),
         "Namespace" => vec![name, text(o, &["status", "phase"]), age],
-        "Event" => event(o, name, now, "involvedObject", "message"),
+        "Event" => event(o, name, now),
         "Endpoints" => vec![name, endpoints(o), age],
         "ConfigMap" => vec![name, json!(count(o, "data") + count(o, "binaryData")), age],
         "Secret" => vec![name, text(o, &["type"]), json!(count(o, "data")), age],
-        "ServiceAccount" => vec![name, json!(count(o, "secrets")), age],
+        "ServiceAccount" => vec![name, age],
         "PersistentVolume" => persistent_volume(o, name, age),
         "PersistentVolumeClaim" => persistent_volume_claim(o, name, age),
         "ReplicationController" => {
@@ -91,10 +92,14 @@ fn core(kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<V
         "ComponentStatus" => {
             let condition = meta::list_at(o, &["conditions"]).iter().find(|c| meta::str_at(c, &["type"]) == "Healthy");
             let field = |key: &str| condition.map_or("", |c| meta::str_at(c, &[key])).to_owned();
-            let healthy = if field("status") == "True" { "Healthy" } else { "Unhealthy" };
+            let healthy = match condition {
+                None => "Unknown",
+                Some(condition) if condition["status"] == "True" => "Healthy",
+                Some(_) => "Unhealthy",
+            };
             vec![name, json!(healthy), json!(field("message")), json!(field("error"))]
         }
-        _ => vec![name, age],
+        _ => name_and_creation(o, name),
     }
 }
 
@@ -148,7 +153,7 @@ fn workload(kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> V
             )),
             json!(autoscaler_targets(o)),
             meta::i64_at(o, &["spec", "minReplicas"]).map_or_else(|| json!(UNSET), |n| json!(n.to_string())),
-            json!(meta::i64_at(o, &["spec", "maxReplicas"]).unwrap_or(0).to_string()),
+            number(o, &["spec", "maxReplicas"]),
             status("currentReplicas"),
             age,
         ],
@@ -157,7 +162,7 @@ fn workload(kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> V
             let bound = |key: &str| o["spec"].get(key).map_or_else(|| json!("N/A"), |v| json!(plain(v)));
             vec![name, bound("minAvailable"), bound("maxUnavailable"), status("disruptionsAllowed"), age]
         }
-        _ => vec![name, age],
+        _ => name_and_creation(o, name),
     }
 }
 
@@ -185,14 +190,14 @@ fn cron_job(o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<Value> {
         age,
         names,
         images,
-        labels(&o["spec"]["jobTemplate"]["spec"]["selector"]["matchLabels"]),
+        selector(&o["spec"]["jobTemplate"]["spec"]["selector"]),
     ]
 }
 
 fn other(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<Value> {
     let yes = |path: &[&str]| json!(meta::bool_at(o, path));
     match (group, kind) {
-        ("events.k8s.io", "Event") => event(o, name, now, "regarding", "note"),
+        ("events.k8s.io", "Event") => event(o, name, now),
         ("networking.k8s.io", "Ingress") => ingress(o, name, age),
         ("networking.k8s.io", "IngressClass") => {
             let parameters = &o["spec"]["parameters"];
@@ -208,8 +213,9 @@ fn other(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Times
         ("networking.k8s.io", "NetworkPolicy") => vec![name, selector(&o["spec"]["podSelector"]), age],
         ("networking.k8s.io", "IPAddress") => {
             let parent = &o["spec"]["parentRef"];
-            let parts = ["resource", "namespace", "name"].map(|key| meta::str_at(parent, &[key]));
-            vec![name, json!(parts.into_iter().filter(|p| !p.is_empty()).collect::<Vec<_>>().join("/")), age]
+            let resource = group_resource(parent).to_lowercase();
+            let parts = [resource.as_str(), meta::str_at(parent, &["namespace"]), meta::str_at(parent, &["name"])];
+            vec![name, or_none(&parts.into_iter().filter(|p| !p.is_empty()).collect::<Vec<_>>().join("/")), age]
         }
         ("networking.k8s.io", "ServiceCIDR") => vec![name, json!(strings(&o["spec"]["cidrs"]).join(",")), age],
         ("discovery.k8s.io", "EndpointSlice") => endpoint_slice(o, name, age),
@@ -220,7 +226,7 @@ fn other(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Times
             vec![
                 name,
                 age,
-                text(o, &["spec", "signerName"]),
+                or_none(meta::str_at(o, &["spec", "signerName"])),
                 text(o, &["spec", "username"]),
                 json!(duration),
                 json!(csr_condition(o)),
@@ -229,17 +235,14 @@ fn other(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Times
         ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => {
             let of = |kind: &str| {
                 let subjects = meta::list_at(o, &["subjects"]).iter().filter(|s| meta::kind(s) == kind);
-                let shown = subjects.map(|s| match meta::str_at(s, &["namespace"]) {
-                    "" => meta::str_at(s, &["name"]).to_owned(),
-                    namespace => format!("{namespace}/{}", meta::str_at(s, &["name"])),
+                let shown = subjects.map(|s| match kind {
+                    "ServiceAccount" => format!("{}/{}", meta::str_at(s, &["namespace"]), meta::str_at(s, &["name"])),
+                    _ => meta::str_at(s, &["name"]).to_owned(),
                 });
                 json!(shown.collect::<Vec<_>>().join(", "))
             };
             let role = format!("{}/{}", meta::str_at(o, &["roleRef", "kind"]), meta::str_at(o, &["roleRef", "name"]));
             vec![name, json!(role), age, of("User"), of("Group"), of("ServiceAccount")]
-        }
-        ("rbac.authorization.k8s.io", _) | ("apiextensions.k8s.io", "CustomResourceDefinition") => {
-            vec![name, text(o, &["metadata", "creationTimestamp"])]
         }
         ("scheduling.k8s.io", "PriorityClass") => {
             vec![name, number(o, &["value"]), yes(&["globalDefault"]), age, text(o, &["preemptionPolicy"])]
@@ -250,7 +253,7 @@ fn other(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Times
             vec![name, json!(count(o, "webhooks")), age]
         }
         ("apiregistration.k8s.io", "APIService") => api_service(o, name, age),
-        _ => extension::cells(group, kind, o, name, age),
+        _ => extension::cells(group, kind, o, name, age, now),
     }
 }
 
@@ -265,9 +268,9 @@ fn api_service(o: &Value, name: Value, age: Value) -> Vec<Value> {
         meta::list_at(o, &["status", "conditions"]).iter().find(|c| meta::str_at(c, &["type"]) == "Available");
     let available = available.map_or_else(
         || "Unknown".to_owned(),
-        |c| match meta::str_at(c, &["status"]) {
-            "True" => "True".into(),
-            status => format!("{status} ({})", meta::str_at(c, &["reason"])),
+        |c| match (meta::str_at(c, &["status"]), meta::str_at(c, &["reason"])) {
+            (status @ "True", _) | (status, "") => status.into(),
+            (status, reason) => format!("{status} ({reason})"),
         },
     );
     vec![name, json!(shown), json!(available), age]
@@ -277,7 +280,7 @@ fn storage(kind: &str, o: &Value, name: Value, age: Value) -> Vec<Value> {
     let yes = |path: &[&str]| json!(meta::bool_at(o, path));
     match kind {
         "StorageClass" => {
-            let default = meta::annotation(o, "storageclass.kubernetes.io/is-default-class") == Some("true");
+            let default = DEFAULT_CLASS_ANNOTATIONS.iter().any(|key| meta::annotation(o, key) == Some("true"));
             let name = if default { json!(format!("{} (default)", meta::name(o))) } else { name };
             vec![
                 name,
@@ -316,8 +319,18 @@ fn storage(kind: &str, o: &Value, name: Value, age: Value) -> Vec<Value> {
             yes(&["status", "attached"]),
             age,
         ],
-        _ => vec![name, age],
+        _ => name_and_creation(o, name),
     }
+}
+
+/// The cells of a kind without columns of its own.
+pub(super) fn name_and_creation(o: &Value, name: Value) -> Vec<Value> {
+    vec![name, text(o, &["metadata", "creationTimestamp"])]
+}
+
+/// `resource.group` of a reference that has both fields.
+pub(super) fn group_resource(reference: &Value) -> String {
+    GroupResource::new(meta::str_at(reference, &["group"]), meta::str_at(reference, &["resource"])).to_string()
 }
 
 pub(super) fn strings(list: &Value) -> Vec<&str> {
@@ -328,14 +341,13 @@ pub(super) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn labels(map: &Value) -> Value {
+pub(super) fn labels(map: &Value) -> Value {
     let pairs: Vec<String> = map.as_object().into_iter().flatten().map(|(k, v)| format!("{k}={}", plain(v))).collect();
     or_none(&pairs.join(","))
 }
 
 fn selector(value: &Value) -> Value {
-    let shown = LabelSelector::from_object(value).map_or_else(|_| String::new(), |selector| selector.to_string());
-    or_none(&shown)
+    or_none(&LabelSelector::format_object(value).unwrap_or_else(|_| "<error>".to_owned()))
 }
 
 fn containers(template: &Value) -> (Value, Value) {
@@ -417,7 +429,7 @@ mod tests {
             "",
             "Endpoints",
             json!({"metadata": m, "subsets": [{"addresses": [{"ip": "1.1.1.1"}, {"ip": "1.1.1.2"}], "ports": [{"port": 1}, {"port": 2}]}]}),
-            &[json!("x"), json!("1.1.1.1:1,1.1.1.1:2,1.1.1.2:1 + 1 more..."), json!("30s")],
+            &[json!("x"), json!("1.1.1.1:1,1.1.1.2:1,1.1.1.1:2 + 1 more..."), json!("30s")],
         );
     }
 }

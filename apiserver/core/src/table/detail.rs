@@ -1,31 +1,38 @@
 //! Cells that take more than a look: addresses, ports, ages of events, states of jobs and claims.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_api::{meta, time};
 
 use super::cells::{NONE, UNSET, number, or_none, or_unset, plain, strings, text};
 use super::duration::{human_duration, since};
+use crate::admission::storage_class_of;
 
-/// Most endpoints shown in one cell.
-const ENDPOINTS_SHOWN: usize = 3;
+/// Most addresses, ports or hosts shown in one cell.
+const ITEMS_SHOWN: usize = 3;
+/// Most metrics shown of an autoscaler.
+const METRICS_SHOWN: usize = 2;
 
 pub(super) fn external_ip(service: &Value) -> Value {
     let spec = &service["spec"];
     let external = strings(&spec["externalIPs"]);
     match meta::str_at(spec, &["type"]) {
         "LoadBalancer" => {
-            let ingress = meta::list_at(service, &["status", "loadBalancer", "ingress"]).iter();
-            let given = ingress.map(|i| match meta::str_at(i, &["ip"]) {
-                "" => meta::str_at(i, &["hostname"]),
-                ip => ip,
-            });
-            let all: Vec<&str> = given.chain(external).filter(|a| !a.is_empty()).collect();
+            let all = [load_balancer_addresses(service), external].concat();
             json!(if all.is_empty() { "<pending>".to_owned() } else { all.join(",") })
         }
         "ExternalName" => text(spec, &["externalName"]),
         _ => or_none(&external.join(",")),
     }
+}
+
+/// The addresses of a Service's or an Ingress's load balancer, sorted.
+fn load_balancer_addresses(o: &Value) -> Vec<&str> {
+    let points = meta::list_at(o, &["status", "loadBalancer", "ingress"]).iter();
+    let addresses = points.filter_map(|point| point["ip"].as_str().or(point["hostname"].as_str()));
+    addresses.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 pub(super) fn service_ports(spec: &Value) -> Value {
@@ -82,119 +89,102 @@ pub(super) fn node(o: &Value, name: Value, age: Value) -> Vec<Value> {
     ]
 }
 
-pub(super) fn event(o: &Value, name: Value, now: Timestamp, about: &str, words: &str) -> Vec<Value> {
-    let time = |paths: &[&[&str]]| {
-        let found = paths.iter().map(|path| meta::str_at(o, path)).find(|t| !t.is_empty());
-        json!(since(found, now))
+/// The cells of an Event of the core group.
+pub(super) fn event(o: &Value, name: Value, now: Timestamp) -> Vec<Value> {
+    let first_of = |paths: &[&[&str]]| paths.iter().map(|path| meta::str_at(o, path)).find(|text| !text.is_empty());
+    let first = first_of(&[&["firstTimestamp"], &["eventTime"]]);
+    let (last, count) = match o.get("series") {
+        Some(series) => (series["lastObservedTime"].as_str(), series["count"].as_i64().unwrap_or(0)),
+        None => (first_of(&[&["lastTimestamp"]]).or(first), o["count"].as_i64().unwrap_or(1)),
     };
-    let last =
-        time(&[&["series", "lastObservedTime"], &["lastTimestamp"], &["deprecatedLastTimestamp"], &["eventTime"]]);
-    let first = time(&[&["firstTimestamp"], &["deprecatedFirstTimestamp"], &["eventTime"]]);
-    let count = ["series", "count", "deprecatedCount"].iter().find_map(|key| {
-        let value = o.get(*key)?;
-        value.get("count").unwrap_or(value).as_i64().filter(|n| *n > 0)
-    });
-    let object = &o[about];
+    let object = &o["involvedObject"];
     let target = match meta::str_at(object, &["name"]) {
         "" => meta::kind(object).to_lowercase(),
         name => format!("{}/{name}", meta::kind(object).to_lowercase()),
     };
-    let component = [
-        &["source", "component"][..],
-        &["reportingComponent"],
-        &["reportingController"],
-        &["deprecatedSource", "component"],
-    ]
-    .iter()
-    .map(|path| meta::str_at(o, path))
-    .find(|c| !c.is_empty())
-    .unwrap_or("");
-    let host = match (meta::str_at(o, &["source", "host"]), meta::str_at(o, &["reportingInstance"])) {
-        ("", host) | (host, _) => host,
-    };
-    let source = if host.is_empty() { component.to_owned() } else { format!("{component}, {host}") };
+    let component = first_of(&[&["source", "component"], &["reportingComponent"]]).unwrap_or("");
+    let host = first_of(&[&["source", "host"], &["reportingInstance"]]);
     vec![
-        last,
+        json!(since(last, now)),
         text(o, &["type"]),
         text(o, &["reason"]),
         json!(target),
         text(object, &["fieldPath"]),
-        json!(source),
-        json!(meta::str_at(o, &[words]).trim()),
-        first,
-        json!(count.unwrap_or(1)),
+        json!(host.map_or_else(|| component.to_owned(), |host| format!("{component}, {host}"))),
+        json!(meta::str_at(o, &["message"]).trim()),
+        json!(since(first, now)),
+        json!(count),
         name,
     ]
 }
 
 pub(super) fn endpoints(o: &Value) -> Value {
-    let mut all = Vec::new();
-    for subset in meta::list_at(o, &["subsets"]) {
+    let subsets = meta::list_at(o, &["subsets"]);
+    let (mut shown, mut count) = (Vec::new(), 0);
+    for subset in subsets {
         let (addresses, ports) = (meta::list_at(subset, &["addresses"]), meta::list_at(subset, &["ports"]));
-        for address in addresses {
-            let ip = meta::str_at(address, &["ip"]);
-            if ports.is_empty() {
-                all.push(ip.to_owned());
-            }
-            all.extend(ports.iter().map(|port| {
-                let port = number(port, &["port"]);
-                if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
-            }));
-        }
+        count += addresses.len() * ports.len().max(1);
+        let ips = || addresses.iter().map(|address| meta::str_at(address, &["ip"]));
+        let with_ports = ports.iter().map(|port| number(port, &["port"])).flat_map(|port| {
+            ips().map(move |ip| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") })
+        });
+        let bare = ips().filter(|_| ports.is_empty()).map(str::to_owned);
+        shown.extend(with_ports.chain(bare).take(ITEMS_SHOWN - shown.len()));
     }
-    shortened(&all)
+    json!(if subsets.is_empty() { NONE.to_owned() } else { with_more(shown.join(","), count, ITEMS_SHOWN) })
 }
 
+/// Says after the items shown how many of `count` are not.
+fn with_more(shown: String, count: usize, shown_max: usize) -> String {
+    if count > shown_max { format!("{shown} + {} more...", count - shown_max) } else { shown }
+}
+
+/// The first items of a list.
 pub(super) fn shortened(all: &[String]) -> Value {
-    match all.len() {
-        0 => json!(NONE),
-        n if n > ENDPOINTS_SHOWN => {
-            json!(format!("{} + {} more...", all[..ENDPOINTS_SHOWN].join(","), n - ENDPOINTS_SHOWN))
-        }
-        _ => json!(all.join(",")),
-    }
+    or_unset(&with_more(all[..all.len().min(ITEMS_SHOWN)].join(","), all.len(), ITEMS_SHOWN))
 }
 
 pub(super) fn endpoint_slice(o: &Value, name: Value, age: Value) -> Vec<Value> {
-    let ports = meta::list_at(o, &["ports"]);
-    let shown: Vec<String> =
-        ports.iter().map(|p| meta::i64_at(p, &["port"]).map_or_else(|| "*".to_owned(), |n| n.to_string())).collect();
-    let addresses: Vec<String> = meta::list_at(o, &["endpoints"])
-        .iter()
-        .filter_map(|e| meta::list_at(e, &["addresses"]).first()?.as_str().map(str::to_owned))
-        .collect();
-    let list = |all: &[String]| if all.is_empty() { json!(UNSET) } else { shortened(all) };
-    vec![name, text(o, &["addressType"]), list(&shown), list(&addresses), age]
+    let port = |port: &Value| port.get("port").or(port.get("name")).map_or_else(|| "*".to_owned(), plain);
+    let ports: Vec<String> = meta::list_at(o, &["ports"]).iter().map(port).collect();
+    let endpoints = meta::list_at(o, &["endpoints"]).iter();
+    let addresses: Vec<String> = endpoints.flat_map(|one| meta::list_at(one, &["addresses"])).map(plain).collect();
+    vec![name, text(o, &["addressType"]), shortened(&ports), shortened(&addresses), age]
 }
 
-pub(super) fn access_modes(modes: &Value) -> String {
-    let short = |mode: &str| match mode {
-        "ReadWriteOnce" => "RWO",
-        "ReadOnlyMany" => "ROX",
-        "ReadWriteMany" => "RWX",
-        "ReadWriteOncePod" => "RWOP",
-        _ => "",
-    };
-    strings(modes).into_iter().map(short).collect::<Vec<_>>().join(",")
+fn access_modes(modes: &Value) -> String {
+    const MODES: [(&str, &str); 4] =
+        [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
+    let modes = strings(modes);
+    MODES.iter().filter(|(mode, _)| modes.contains(mode)).map(|(_, short)| *short).collect::<Vec<_>>().join(",")
+}
+
+/// An amount; an absent one is zero.
+fn amount(value: &Value) -> String {
+    value.as_str().unwrap_or("0").to_owned()
+}
+
+/// A field that may be absent or empty, which are shown differently.
+fn optional(value: &Value) -> Value {
+    json!(value.as_str().unwrap_or(UNSET))
 }
 
 pub(super) fn persistent_volume(o: &Value, name: Value, age: Value) -> Vec<Value> {
     let spec = &o["spec"];
-    let claim = match meta::str_at(spec, &["claimRef", "name"]) {
-        "" => String::new(),
-        name => format!("{}/{name}", meta::str_at(spec, &["claimRef", "namespace"])),
-    };
+    let claim = spec.get("claimRef").map_or_else(String::new, |claim| {
+        format!("{}/{}", meta::str_at(claim, &["namespace"]), meta::str_at(claim, &["name"]))
+    });
     let phase =
         if meta::deletion_timestamp(o).is_some() { "Terminating" } else { meta::str_at(o, &["status", "phase"]) };
     vec![
         name,
-        json!(spec["capacity"].get("storage").map(plain).unwrap_or_default()),
+        json!(amount(&spec["capacity"]["storage"])),
         json!(access_modes(&spec["accessModes"])),
         text(spec, &["persistentVolumeReclaimPolicy"]),
         json!(phase),
         json!(claim),
-        text(spec, &["storageClassName"]),
-        or_unset(meta::str_at(spec, &["volumeAttributesClassName"])),
+        json!(storage_class_of(o).unwrap_or("")),
+        optional(&spec["volumeAttributesClassName"]),
         text(o, &["status", "reason"]),
         age,
         or_unset(meta::str_at(spec, &["volumeMode"])),
@@ -205,7 +195,7 @@ pub(super) fn persistent_volume_claim(o: &Value, name: Value, age: Value) -> Vec
     let (spec, bound) = (&o["spec"], !meta::str_at(o, &["spec", "volumeName"]).is_empty());
     let phase =
         if meta::deletion_timestamp(o).is_some() { "Terminating" } else { meta::str_at(o, &["status", "phase"]) };
-    let capacity = meta::get(o, &["status", "capacity", "storage"]).filter(|_| bound).map(plain).unwrap_or_default();
+    let capacity = if bound { amount(&o["status"]["capacity"]["storage"]) } else { String::new() };
     let modes = if bound { access_modes(&o["status"]["accessModes"]) } else { String::new() };
     vec![
         name,
@@ -213,8 +203,8 @@ pub(super) fn persistent_volume_claim(o: &Value, name: Value, age: Value) -> Vec
         text(spec, &["volumeName"]),
         json!(capacity),
         json!(modes),
-        text(spec, &["storageClassName"]),
-        or_unset(meta::str_at(spec, &["volumeAttributesClassName"])),
+        json!(storage_class_of(o).unwrap_or("")),
+        optional(&spec["volumeAttributesClassName"]),
         age,
         or_unset(meta::str_at(spec, &["volumeMode"])),
     ]
@@ -223,7 +213,7 @@ pub(super) fn persistent_volume_claim(o: &Value, name: Value, age: Value) -> Vec
 pub(super) fn resource_quota(o: &Value, name: Value, age: Value) -> Vec<Value> {
     let hard = meta::get(o, &["status", "hard"]).and_then(Value::as_object);
     let shown = |limits: bool| {
-        let resources = hard.into_iter().flatten().filter(|(key, _)| key.starts_with("limits") == limits);
+        let resources = hard.into_iter().flatten().filter(|(key, _)| key.starts_with("limits.") == limits);
         let pairs = resources.map(|(key, hard)| {
             let used = meta::get(o, &["status", "used", key]).map_or_else(|| "0".to_owned(), plain);
             format!("{key}: {used}/{}", plain(hard))
@@ -268,44 +258,49 @@ pub(super) fn job(o: &Value, now: Timestamp) -> (String, String, String) {
 }
 
 pub(super) fn autoscaler_targets(o: &Value) -> String {
-    let current = meta::list_at(o, &["status", "currentMetrics"]);
-    let metrics = meta::list_at(o, &["spec", "metrics"]).iter().enumerate().map(|(i, metric)| {
-        let target = &metric["resource"]["target"];
-        let now = current.get(i).map(|c| &c["resource"]["current"]);
-        let name = meta::str_at(metric, &["resource", "name"]);
-        match meta::i64_at(target, &["averageUtilization"]) {
-            Some(wanted) => {
-                let used = now
-                    .and_then(|n| meta::i64_at(n, &["averageUtilization"]))
-                    .map_or_else(|| "<unknown>".into(), |n| format!("{n}%"));
-                format!("{name}: {used}/{wanted}%")
-            }
-            None => {
-                let used = now.and_then(|n| n.get("averageValue")).map_or_else(|| "<unknown>".into(), plain);
-                format!("{name}: {used}/{}", target.get("averageValue").map(plain).unwrap_or_default())
-            }
-        }
-    });
-    let all: Vec<String> = metrics.collect();
-    if all.is_empty() { NONE.into() } else { all.join(", ") }
+    let metrics = meta::list_at(o, &["spec", "metrics"]);
+    let shown = metrics.iter().take(METRICS_SHOWN).enumerate();
+    let shown: Vec<String> = shown.map(|(index, spec)| metric(spec, &o["status"]["currentMetrics"][index])).collect();
+    if shown.is_empty() { NONE.into() } else { with_more(shown.join(", "), metrics.len(), METRICS_SHOWN) }
+}
+
+/// `current/target` of one metric.
+fn metric(spec: &Value, status: &Value) -> String {
+    let source = match meta::str_at(spec, &["type"]) {
+        "External" => "external",
+        "Pods" => "pods",
+        "Object" => "object",
+        "Resource" => "resource",
+        "ContainerResource" => "containerResource",
+        _ => return "<unknown type>".into(),
+    };
+    let (target, current) = (&spec[source]["target"], &status[source]["current"]);
+    let pair = |field: &str, unit: &str| {
+        let shown = |side: &Value, absent: &str| side.get(field).map_or(absent.to_owned(), |value| plain(value) + unit);
+        format!("{}/{}", shown(current, "<unknown>"), shown(target, "<auto>"))
+    };
+    let name = meta::str_at(spec, &[source, "name"]);
+    match (source, target.get("averageValue").is_some()) {
+        ("pods", _) => pair("averageValue", ""),
+        ("external" | "object", true) => pair("averageValue", "") + " (avg)",
+        ("external" | "object", false) => pair("value", ""),
+        (_, true) => format!("{name}: {}", pair("averageValue", "")),
+        (_, false) => format!("{name}: {}", pair("averageUtilization", "%")),
+    }
 }
 
 pub(super) fn ingress(o: &Value, name: Value, age: Value) -> Vec<Value> {
-    let class = meta::str_at(o, &["spec", "ingressClassName"]);
-    let hosts: Vec<&str> = meta::list_at(o, &["spec", "rules"])
-        .iter()
-        .map(|r| meta::str_at(r, &["host"]))
-        .filter(|h| !h.is_empty())
-        .collect();
-    let hosts = if hosts.is_empty() { "*".to_owned() } else { hosts.join(",") };
-    let addresses: Vec<&str> = meta::list_at(o, &["status", "loadBalancer", "ingress"])
-        .iter()
-        .map(|i| {
-            if meta::str_at(i, &["ip"]).is_empty() { meta::str_at(i, &["hostname"]) } else { meta::str_at(i, &["ip"]) }
-        })
-        .collect();
+    let rules = meta::list_at(o, &["spec", "rules"]);
+    let mut rest = rules.iter();
+    let hosts: Vec<&str> = rest.by_ref().filter_map(|rule| rule["host"].as_str()).take(ITEMS_SHOWN).collect();
+    let hosts = match rest.next() {
+        _ if hosts.is_empty() => "*".to_owned(),
+        Some(_) => with_more(hosts.join(","), rules.len(), ITEMS_SHOWN),
+        None => hosts.join(","),
+    };
     let ports = if meta::list_at(o, &["spec", "tls"]).is_empty() { "80" } else { "80, 443" };
-    vec![name, or_none(class), json!(hosts), json!(addresses.join(",")), json!(ports), age]
+    let class = or_none(meta::str_at(o, &["spec", "ingressClassName"]));
+    vec![name, class, json!(hosts), json!(load_balancer_addresses(o).join(",")), json!(ports), age]
 }
 
 pub(super) fn csr_condition(o: &Value) -> String {

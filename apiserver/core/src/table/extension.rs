@@ -1,12 +1,16 @@
 //! Cells of admission policies, flow control, devices and storage versions.
 
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_api::meta;
 
-use super::cells::{NONE, UNSET, count, or_none, text};
+use super::cells::{NONE, UNSET, count, group_resource, labels, name_and_creation, or_none, strings, text};
+use super::detail::shortened;
+use super::duration::since;
 
-pub(super) fn cells(group: &str, kind: &str, o: &Value, name: Value, age: Value) -> Vec<Value> {
+pub(super) fn cells(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<Value> {
     let spec = &o["spec"];
+    let texts = |holder: &Value, keys: &[&str]| keys.iter().map(|key| text(holder, &[key])).collect::<Vec<_>>();
     match (group, kind) {
         ("admissionregistration.k8s.io", "ValidatingAdmissionPolicy") => {
             vec![name, json!(count(spec, "validations")), param_kind(spec), age]
@@ -22,13 +26,32 @@ pub(super) fn cells(group: &str, kind: &str, o: &Value, name: Value, age: Value)
         ("resource.k8s.io", "ResourceSlice") => {
             vec![name, text(spec, &["nodeName"]), text(spec, &["driver"]), text(spec, &["pool", "name"]), age]
         }
-        ("storagemigration.k8s.io", "StorageVersionMigration") => {
-            let resource = &spec["resource"];
-            let (plural, group) = (meta::str_at(resource, &["resource"]), meta::str_at(resource, &["group"]));
-            vec![name, json!(if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") })]
+        ("resource.k8s.io", "DeviceTaintRule") => {
+            let added = spec["taint"]["timeAdded"].as_str().map_or_else(String::new, |time| since(Some(time), now));
+            [vec![name], texts(&spec["taint"], &["key", "value", "effect"]), vec![json!(added), age]].concat()
         }
-        _ => vec![name, age],
+        ("resource.k8s.io", _) | (_, "Workload") => vec![name, age],
+        ("storagemigration.k8s.io", _) => {
+            let state = last_condition(o, &["Running", "Failed", "Succeeded"]).unwrap_or("Unknown");
+            vec![name, json!(group_resource(&spec["resource"])), json!(state)]
+        }
+        (_, "ClusterTrustBundle") => vec![name, or_none(meta::str_at(spec, &["signerName"]))],
+        (_, "PodCertificateRequest") => {
+            let state = last_condition(o, &["Issued", "Denied", "Failed"]).unwrap_or("Pending");
+            let names = texts(spec, &["podName", "serviceAccountName", "nodeName", "signerName"]);
+            [vec![name], names, vec![json!(state), labels(&spec["unverifiedUserAnnotations"])]].concat()
+        }
+        (_, "LeaseCandidate") => {
+            [vec![name], texts(spec, &["leaseName", "binaryVersion", "emulationVersion"]), vec![age]].concat()
+        }
+        _ => name_and_creation(o, name),
     }
+}
+
+/// The type of the last true condition among `types`.
+fn last_condition<'a>(o: &'a Value, types: &[&str]) -> Option<&'a str> {
+    let holding = meta::list_at(o, &["status", "conditions"]).iter().filter(|condition| condition["status"] == "True");
+    holding.map(|condition| meta::str_at(condition, &["type"])).rfind(|found| types.contains(found))
 }
 
 fn param_kind(spec: &Value) -> Value {
@@ -42,10 +65,27 @@ fn param_kind(spec: &Value) -> Value {
 fn param_ref(spec: &Value) -> Value {
     let reference = &spec["paramRef"];
     match (meta::str_at(reference, &["namespace"]), meta::str_at(reference, &["name"])) {
-        (_, "") => json!(UNSET),
-        ("", name) => json!(name),
+        (_, "") => json!(reference.get("selector").map_or_else(|| UNSET.to_owned(), go_selector)),
+        ("", name) => json!(format!("*/{name}")),
         (namespace, name) => json!(format!("{namespace}/{name}")),
     }
+}
+
+/// A LabelSelector as its generated Go code prints it, which is what upstream's cell holds.
+fn go_selector(selector: &Value) -> String {
+    let labels = selector["matchLabels"].as_object().into_iter().flatten();
+    let labels: String = labels.map(|(key, value)| [key, ": ", value.as_str().unwrap_or(""), ","].concat()).collect();
+    let requirement = |one: &Value| {
+        let (key, operator) = (meta::str_at(one, &["key"]), meta::str_at(one, &["operator"]));
+        format!(
+            "LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{}],}},",
+            strings(&one["values"]).join(" ")
+        )
+    };
+    let requirements: String = meta::list_at(selector, &["matchExpressions"]).iter().map(requirement).collect();
+    format!(
+        "&LabelSelector{{MatchLabels:map[string]string{{{labels}}},MatchExpressions:[]LabelSelectorRequirement{{{requirements}}},}}"
+    )
 }
 
 fn flow_schema(o: &Value, name: Value, age: Value) -> Vec<Value> {
@@ -85,7 +125,7 @@ fn storage_version(status: &Value, name: Value, age: Value) -> Vec<Value> {
         })
         .collect();
     let common = if common.is_empty() { UNSET } else { common };
-    vec![name, json!(common), json!(if versions.is_empty() { UNSET.to_owned() } else { versions.join(",") }), age]
+    vec![name, json!(common), shortened(&versions), age]
 }
 
 fn claim_state(claim: &Value) -> String {
@@ -102,7 +142,7 @@ mod tests {
     use super::*;
 
     fn check(group: &str, kind: &str, o: Value, expected: &[Value]) {
-        assert_eq!(cells(group, kind, &o, json!("x"), json!("5s")), expected, "{kind}");
+        assert_eq!(cells(group, kind, &o, json!("x"), json!("5s"), Timestamp::UNIX_EPOCH), expected, "{kind}");
     }
 
     #[test]

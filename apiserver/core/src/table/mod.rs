@@ -6,11 +6,14 @@ mod detail;
 mod duration;
 mod extension;
 mod pod;
+#[cfg(test)]
+mod row_tests;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_api::meta;
 
+use crate::conversion::Conversion;
 use crate::custom;
 
 pub use duration::{human_duration, since};
@@ -63,12 +66,14 @@ pub enum Printer<'a> {
 
 impl Printer<'_> {
     fn definitions(self) -> Vec<Value> {
-        let define = |c: Column| json!({"name": c.name, "type": c.kind, "format": c.format, "description": "", "priority": c.priority});
+        let define = |(column, description): &(Column, String)| {
+            json!({"name": column.name, "type": column.kind, "format": column.format, "description": description,
+                "priority": column.priority})
+        };
         match self {
-            Self::BuiltIn(group, kind) => columns(group, kind).into_iter().map(define).collect(),
-            Self::Custom(columns) => {
-                let name = Column { name: "Name", kind: "string", format: "name", priority: 0 };
-                std::iter::once(define(name)).chain(columns.iter().map(custom::Column::definition)).collect()
+            Self::BuiltIn(_, kind) => columns::of(kind).iter().map(define).collect(),
+            Self::Custom(own) => {
+                std::iter::once(define(columns::name())).chain(own.iter().map(custom::Column::definition)).collect()
             }
         }
     }
@@ -84,14 +89,21 @@ impl Printer<'_> {
     }
 }
 
-/// The columns of a kind.
-pub fn columns(group: &str, kind: &str) -> Vec<Column> {
-    columns::of(group, kind)
+/// The columns of a built-in kind. Kinds of one name have the same columns in every group.
+pub fn columns(_group: &str, kind: &str) -> Vec<Column> {
+    columns::of(kind).iter().map(|(column, _)| *column).collect()
 }
 
 /// The cells of one object, as many as its kind has columns.
 pub fn cells(group: &str, kind: &str, object: &Value, now: Timestamp) -> Vec<Value> {
-    cells::of(group, kind, object, now)
+    let stored_as = match (group, meta::api_version(object)) {
+        ("events.k8s.io", _) => Conversion::Event,
+        ("autoscaling", "autoscaling/v1") if kind == "HorizontalPodAutoscaler" => Conversion::AutoscalerV1,
+        _ => return cells::of(group, kind, object, now),
+    };
+    let mut stored = object.clone();
+    stored_as.store(&mut stored);
+    cells::of(group, kind, &stored, now)
 }
 
 /// One row of a table.
@@ -160,12 +172,12 @@ mod tests {
     #[test]
     fn every_kind_has_as_many_cells_as_columns() {
         let now = Timestamp::UNIX_EPOCH;
-        for (group, kind) in columns::KINDS {
+        for (group, kind) in xebec_api::resource::resources().iter().map(|one| (one.group, one.kind)) {
             let object = json!({"metadata": {"name": "x"}});
             let columns = columns(group, kind);
             let cells = cells(group, kind, &object, now);
             assert_eq!(columns.len(), cells.len(), "{group}/{kind}");
-            assert!(columns.iter().any(|c| c.format == "name"), "{group}/{kind}");
+            assert!(columns.iter().any(|c| c.name == "Name"), "{group}/{kind}");
         }
         assert_eq!(cells("e.com", "Widget", &json!({"metadata": {"name": "w"}}), now)[0], json!("w"));
     }

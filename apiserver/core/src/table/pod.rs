@@ -126,7 +126,7 @@ fn ended(terminated: &Value) -> String {
 }
 
 fn containers(pod: &Value, status: &mut String, restarts: &mut Restarts, ready: &mut usize) {
-    let mut running = false;
+    let (mut running, mut failure) = (false, None);
     for container in meta::list_at(pod, &["status", "containerStatuses"]).iter().rev() {
         restarts.add(container);
         let waiting = meta::str_at(container, &["state", "waiting", "reason"]);
@@ -135,17 +135,25 @@ fn containers(pod: &Value, status: &mut String, restarts: &mut Restarts, ready: 
             *status = waiting.to_owned();
         } else if let Some(terminated) = terminated {
             *status = ended(terminated);
+            if meta::i64_at(terminated, &["exitCode"]).unwrap_or(0) != 0 {
+                failure = Some(status.clone());
+            }
         } else if meta::bool_at(container, &["ready"]) && meta::get(container, &["state", "running"]).is_some() {
             running = true;
             *ready += 1;
         }
     }
-    // One finished container does not finish a pod whose others run.
-    if status == "Completed" && running {
+    // One finished container does not finish a pod whose others run or have failed.
+    if status == "Completed" {
         let is_ready = meta::list_at(pod, &["status", "conditions"])
             .iter()
             .any(|c| meta::str_at(c, &["type"]) == "Ready" && meta::str_at(c, &["status"]) == "True");
-        *status = if is_ready { "Running".into() } else { "NotReady".into() };
+        match failure {
+            _ if running && is_ready => *status = "Running".into(),
+            Some(failure) => *status = failure,
+            None if running => *status = "NotReady".into(),
+            None => {}
+        }
     }
 }
 

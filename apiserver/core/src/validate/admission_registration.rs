@@ -22,6 +22,7 @@ checks!(
     group_version,
     kind_name,
     param_ref,
+    not_found_action,
     mutation,
     api_service,
 );
@@ -192,6 +193,10 @@ fn param_ref(reference: &Cursor<'_>) {
         }
         _ => {}
     }
+}
+
+fn not_found_action(action: &Cursor<'_>) {
+    action.require(|action| action.one_of(&["Deny", "Allow"]));
 }
 
 fn mutation(mutation: &Cursor<'_>) {

@@ -3,7 +3,7 @@
 use super::cursor::Cursor;
 use crate::conversion::Conversion;
 
-checks!(autoscaler, autoscaler_v1, autoscaler_v1_status, metric_spec, metric_target_type);
+checks!(autoscaler, autoscaler_v1, autoscaler_v1_status, scaling_policies, metric_spec, metric_target_type);
 
 /// A metric's `type`, and the field that describes it.
 const SOURCES: [(&str, &str); 5] = [
@@ -47,6 +47,15 @@ fn autoscaler(spec: &Cursor<'_>) {
         }
         0 | 1 => {}
         _ => version.invalid(format!("unexpected GroupVersion string: {}", version.str())),
+    }
+}
+
+/// In canonical form an empty list is absent, and then has its default.
+fn scaling_policies(autoscaler: &Cursor<'_>) {
+    for path in ["spec.behavior.scaleUp.policies", "spec.behavior.scaleDown.policies"] {
+        if autoscaler.has(path) && autoscaler.list(path).is_empty() {
+            autoscaler.at(path).required("must specify at least one Policy");
+        }
     }
 }
 

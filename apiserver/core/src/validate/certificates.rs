@@ -5,7 +5,8 @@ use std::collections::HashSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer, X509CertificationRequest};
+use x509_parser::prelude::{FromDer, X509CertificationRequest, X509Error};
+use x509_parser::public_key::PublicKey;
 use xebec_api::{meta, name_rules};
 
 use super::cursor::Cursor;
@@ -28,9 +29,19 @@ fn certificate_request(request: &Cursor<'_>) {
     let Some(block) = pem_blocks(&text).into_iter().next().filter(|_| is_request) else {
         return request.invalid("PEM block type must be CERTIFICATE REQUEST");
     };
-    if let Err(error) = X509CertificationRequest::from_der(&block.contents) {
-        request.invalid(format!("failed to parse the certificate request: {error}"));
+    match X509CertificationRequest::from_der(&block.contents) {
+        Err(error) => request.invalid(format!("failed to parse the certificate request: {error}")),
+        Ok((_, parsed)) if is_forged(&parsed) => request.invalid("the signature does not match the public key"),
+        Ok(_) => {}
     }
+}
+
+/// A signature that the library cannot check, for its algorithm or its short RSA key, is left to the signer.
+fn is_forged(request: &X509CertificationRequest<'_>) -> bool {
+    const RSA_BITS_MIN: usize = 2048;
+    let key = request.certification_request_info.subject_pki.parsed();
+    let is_short = matches!(key, Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN);
+    !is_short && request.verify_signature() == Err(X509Error::SignatureVerificationError)
 }
 
 fn signer_name(name: &Cursor<'_>) {

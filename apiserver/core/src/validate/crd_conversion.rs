@@ -22,8 +22,11 @@ pub(super) fn conversion(conversion: &Value, path: &Path) -> Vec<Error> {
     };
     let (webhook, at) = (&conversion["webhook"], path.child("webhookClientConfig"));
     if meta::str_at(conversion, &["strategy"]) != "Webhook" {
-        if !webhook.is_null() {
-            errors.push(Error::forbidden(&at, "should not be set when strategy is not set to Webhook"));
+        for (field, at) in [("clientConfig", at), ("conversionReviewVersions", path.child("conversionReviewVersions"))]
+        {
+            if !webhook[field].is_null() && webhook[field].as_array().is_none_or(|versions| !versions.is_empty()) {
+                errors.push(Error::forbidden(&at, "should not be set when strategy is not set to Webhook"));
+            }
         }
         return errors;
     }

@@ -5,9 +5,13 @@ use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
 
 use super::crd_conversion::conversion;
+use super::cursor::Cursor;
 use super::{immutable, schema};
 use crate::custom::{self, Schema, naming};
 
+checks!(crd_create);
+
+const NAME_RULE: &str = "must be spec.names.plural+\".\"+spec.group";
 /// Fields that a version may be selected by.
 const SELECTABLE_MAX: usize = 8;
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
@@ -18,9 +22,8 @@ pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
     let (spec, path) = (&object["spec"], Path::new("spec"));
     let mut errors = Vec::new();
     let (name, group) = (meta::name(object), meta::str_at(spec, &["group"]));
-    if name != format!("{}.{group}", meta::str_at(spec, &["names", "plural"])) {
-        let why = "must be spec.names.plural+\".\"+spec.group";
-        errors.push(Error::invalid(&Path::new("metadata.name"), name, why));
+    if !name.is_empty() && name != format!("{}.{group}", meta::str_at(spec, &["names", "plural"])) {
+        errors.push(Error::invalid(&Path::new("metadata.name"), name, NAME_RULE));
     }
     let at = path.child("group");
     match name_rules::dns_subdomain(group) {
@@ -43,6 +46,14 @@ pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
     errors.extend(conversion(&spec["conversion"], &path.child("conversion")));
     errors.extend(approval(object));
     errors
+}
+
+fn crd_create(crd: &Cursor<'_>) {
+    let prefix = crd.get("metadata.generateName").filter(|prefix| prefix.str() != meta::name(crd.value));
+    prefix.iter().for_each(|prefix| prefix.invalid(NAME_RULE));
+    if !crd.has("status.storedVersions") {
+        crd.at("status.storedVersions").invalid("must have at least one stored version");
+    }
 }
 
 /// What a definition may no longer change.
@@ -78,8 +89,36 @@ fn enumerated(object: &Value, key: &str, supported: &[&str], path: &Path) -> Opt
     }
 }
 
+/// Validates a part of a version, given all the versions that have the same one.
+type PartCheck = fn(&Value, &[Value], &Path) -> Vec<Error>;
+
+/// Parts of a version. Where all versions have the same one, upstream's internal type holds it once, under the second
+/// name, and errors name that.
+const SHARED_PARTS: [(&str, &str, PartCheck); 4] = [
+    ("schema", "validation", |version, sharing, path| {
+        let has_status = sharing.iter().any(|one| meta::get(one, &["subresources", "status"]).is_some());
+        let given = meta::get(version, &["schema", "openAPIV3Schema"]);
+        given.map(|given| schema::root(given, has_status, &path.child("openAPIV3Schema"))).unwrap_or_default()
+    }),
+    ("subresources", "subresources", |version, _, path| {
+        meta::get(version, &["subresources", "scale"]).map(|scale| scale_errors(scale, path)).unwrap_or_default()
+    }),
+    ("additionalPrinterColumns", "additionalPrinterColumns", |version, _, path| {
+        let columns = meta::list_at(version, &["additionalPrinterColumns"]).iter().enumerate();
+        columns.flat_map(|(index, column)| column_errors(column, &path.index(index))).collect()
+    }),
+    ("selectableFields", "selectableFields", |_, sharing, path| {
+        let selecting = sharing.iter().filter(|one| one.get("selectableFields").is_some());
+        let errors = |one: &Value| match meta::get(one, &["schema", "openAPIV3Schema"]) {
+            Some(given) => selectable(one, &Schema::parse(given), path),
+            None => vec![Error::invalid(path, "", "may only be set when validations.schema is included")],
+        };
+        selecting.map(errors).find(|errors| !errors.is_empty()).unwrap_or_default()
+    }),
+];
+
 fn versions(spec: &Value, path: &Path) -> Vec<Error> {
-    let (versions, path) = (meta::list_at(spec, &["versions"]), path.child("versions"));
+    let (versions, spec_path, path) = (meta::list_at(spec, &["versions"]), path, path.child("versions"));
     if let Some(error) = custom::exceeded_limit(versions, &path) {
         return vec![error];
     }
@@ -96,9 +135,22 @@ fn versions(spec: &Value, path: &Path) -> Vec<Error> {
         let problems = name_rules::dns_1035_label(name);
         if !problems.is_empty() {
             errors.push(Error::invalid(&at.child("name"), name, problems.join(",")));
+            // Upstream's internal type repeats the first version's name.
+            let first = (index == 0 && !name.is_empty()).then(|| spec_path.child("version"));
+            errors.extend(first.map(|at| Error::invalid(&at, name, problems.join(","))));
         }
         errors.extend(one_version(version, &at));
         names.push(name);
+    }
+    for (field, shared_name, check) in SHARED_PARTS {
+        if versions.iter().all(|version| version[field] == versions[0][field]) {
+            errors.extend(
+                versions.iter().take(1).flat_map(|first| check(first, versions, &spec_path.child(shared_name))),
+            );
+        } else {
+            let own = versions.chunks(1).enumerate();
+            errors.extend(own.flat_map(|(index, one)| check(&one[0], one, &path.index(index).child(field))));
+        }
     }
     let mut invalid = |why: &str| errors.push(Error::invalid(&path, Value::Array(versions.to_vec()), why));
     if names.iter().enumerate().any(|(index, name)| names[..index].contains(name)) {
@@ -128,20 +180,8 @@ fn one_version(version: &Value, path: &Path) -> Vec<Error> {
             say("must only contain printable UTF-8 characters");
         }
     }
-    let has_status = meta::get(version, &["subresources", "status"]).is_some();
-    let at = path.child("schema").child("openAPIV3Schema");
-    match meta::get(version, &["schema", "openAPIV3Schema"]) {
-        None => errors.push(Error::required(&at, "")),
-        Some(given) => {
-            errors.extend(schema::root(given, has_status, &at));
-            errors.extend(selectable(version, &Schema::parse(given), &path.child("selectableFields")));
-        }
-    }
-    if let Some(scale) = meta::get(version, &["subresources", "scale"]) {
-        errors.extend(scale_errors(scale, &path.child("subresources")));
-    }
-    for (index, column) in meta::list_at(version, &["additionalPrinterColumns"]).iter().enumerate() {
-        errors.extend(column_errors(column, &path.child("additionalPrinterColumns").index(index)));
+    if meta::get(version, &["schema", "openAPIV3Schema"]).is_none() {
+        errors.push(Error::required(&path.child("schema.openAPIV3Schema"), ""));
     }
     errors
 }
@@ -296,19 +336,19 @@ mod tests {
             ("/spec/names/kind", json!("Wid_get"), &["spec.names.kind"]),
             ("/spec/names/listKind", json!("Widget"), &["spec.names.listKind"]),
             ("/spec/versions/0/storage", json!(false), &["spec.versions"]),
-            ("/spec/versions/0/name", json!("V1"), &["spec.versions[0].name"]),
+            ("/spec/versions/0/name", json!("V1"), &["spec.versions[0].name", "spec.version"]),
             ("/spec/versions/0/schema", json!({}), &["spec.versions[0].schema.openAPIV3Schema"]),
             (
                 "/spec/versions/0/schema/openAPIV3Schema/type",
                 json!("string"),
-                &["spec.versions[0].schema.openAPIV3Schema.type"],
+                &["spec.validation.openAPIV3Schema.type"],
             ),
             (
                 "/spec/conversion",
                 json!({"strategy": "Webhook", "webhook": {}}),
                 &["spec.conversion.webhookClientConfig", "spec.conversion.conversionReviewVersions"],
             ),
-            ("/spec/conversion", json!({"strategy": "None", "webhook": {}}), &["spec.conversion.webhookClientConfig"]),
+            ("/spec/conversion", json!({"strategy": "None", "webhook": {}}), &[]),
         ] {
             let mut object = definition();
             *object.pointer_mut(pointer).expect("it is there") = value;
@@ -331,11 +371,11 @@ mod tests {
             fields(&object),
             [
                 "spec.versions[0].deprecationWarning",
-                "spec.versions[0].selectableFields[1].jsonPath",
-                "spec.versions[0].selectableFields[2].jsonPath",
-                "spec.versions[0].subresources.scale.specReplicasPath",
-                "spec.versions[0].additionalPrinterColumns[0].type",
-                "spec.versions[0].additionalPrinterColumns[0].JSONPath",
+                "spec.subresources.scale.specReplicasPath",
+                "spec.additionalPrinterColumns[0].type",
+                "spec.additionalPrinterColumns[0].JSONPath",
+                "spec.selectableFields[1].jsonPath",
+                "spec.selectableFields[2].jsonPath",
             ]
         );
     }

@@ -7,10 +7,10 @@ use xebec_api::name_rules;
 
 use super::cursor::{Cursor, list, text};
 use super::formats;
-use crate::cel::Program;
+use crate::cel::{Environment, Program, Type};
 
 checks!(
-    cel_syntax,
+    device_selector,
     request_references,
     device_request,
     allocation_count,
@@ -27,9 +27,16 @@ const ATTRIBUTE_NAME_BYTES_MAX: usize = 32;
 const ATTRIBUTES_MAX: usize = 32;
 const SUBREQUESTS_MAX: usize = 8;
 
-/// Xebec allocates no devices, so the expression is parsed but not type-checked.
-fn cel_syntax(expression: &Cursor<'_>) {
-    if let Err(error) = Program::parse(expression.str()) {
+/// Xebec allocates no devices, so a selector is compiled but never evaluated. The checker lacks the macro `cel.bind`.
+fn device_selector(expression: &Cursor<'_>) {
+    let by_domain = Type::map(Type::String, Type::map(Type::String, Type::Dyn));
+    let fields = [("driver", Type::String), ("attributes", by_domain.clone()), ("capacity", by_domain)];
+    let environment = Environment::default().variable("device", Type::object("kubernetes.DRADevice", fields));
+    let compiled = match expression.str() {
+        source if source.contains("cel.bind") => Program::parse(source),
+        source => environment.compile(source, &[Type::Bool, Type::Dyn]),
+    };
+    if let Err(error) = compiled {
         expression.invalid(error.to_string());
     }
 }

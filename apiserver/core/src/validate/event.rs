@@ -10,6 +10,11 @@ const SHORT_TEXT_BYTES_MAX: usize = 128;
 const NOTE_BYTES_MAX: usize = 1024;
 
 fn core_event(event: &Cursor<'_>) {
+    stored_event(event, "reportingComponent");
+}
+
+/// `reporter` is the client's name for `reportingComponent`.
+fn stored_event(event: &Cursor<'_>, reporter: &str) {
     let (namespace, regarding) = (event.text("metadata.namespace"), event.at("involvedObject.namespace").or_empty());
     let is_misplaced = match (regarding.str(), event.has("eventTime")) {
         ("", false) => namespace != "default",
@@ -22,8 +27,9 @@ fn core_event(event: &Cursor<'_>) {
     if !event.has("eventTime") {
         return;
     }
-    event.at("reportingComponent").require(|_| {});
-    formats::qualified_name(&event.at("reportingComponent"));
+    let reporter = event.aliased("reportingComponent", reporter);
+    reporter.require(|_| {});
+    formats::qualified_name(&reporter);
     ["reportingInstance", "action", "reason"].into_iter().for_each(|name| event.at(name).require(|_| {}));
     for (name, bytes_max) in [
         ("reportingInstance", SHORT_TEXT_BYTES_MAX),
@@ -40,7 +46,7 @@ fn core_event(event: &Cursor<'_>) {
 fn event(event: &Cursor<'_>) {
     let mut stored = event.value.clone();
     Conversion::Event.store(&mut stored);
-    core_event(&event.with(&stored, event.path.clone()));
+    stored_event(&event.with(&stored, event.path.clone()), "reportingController");
     let Some(series) = event.get("series") else { return };
     if series.number("count").unwrap_or(0) < 2 {
         series.at("count").invalid_as("", "should be at least 2");

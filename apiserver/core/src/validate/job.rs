@@ -10,18 +10,7 @@ use xebec_api::{meta, name_rules};
 use super::cursor::{Cursor, lookup, text};
 use super::workload::selects_template;
 
-checks!(
-    job,
-    job_create,
-    job_update,
-    job_status_update,
-    job_spec,
-    failure_rule,
-    exit_codes,
-    cron_job,
-    schedule,
-    time_zone
-);
+checks!(job, job_create, job_update, job_spec, failure_rule, exit_codes, cron_job, schedule, time_zone);
 
 const CRON_JOB_NAME_BYTES_MAX: usize = 52;
 /// Bound of an Indexed Job's parallelism and failed indexes, which its status lists.
@@ -39,7 +28,7 @@ pub fn cron_job_name(name: &str) -> Vec<String> {
     problems
 }
 
-fn is_indexed(spec: &Value) -> bool {
+pub(super) fn is_indexed(spec: &Value) -> bool {
     spec["completionMode"] == "Indexed"
 }
 
@@ -93,7 +82,7 @@ fn job_spec(spec: &Cursor<'_>) {
     }
     if is_indexed(spec.value) {
         indexed(spec);
-    } else {
+    } else if !spec.has("completionMode") || spec.text("completionMode") == "NonIndexed" {
         let fields = ["backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"];
         fields.into_iter().filter_map(|name| spec.get(name)).for_each(|field| field.invalid(NEEDS_INDEXES));
     }
@@ -146,7 +135,9 @@ fn success_rule(rule: &Cursor<'_>, completions: i64) {
     if !rule.has("succeededIndexes") && !rule.has("succeededCount") {
         rule.required("at least one of succeededCount or succeededIndexes must be specified");
     }
-    let listed = rule.get("succeededIndexes").map(|indexes| indexes_in(&indexes, "succeededIndexes", completions));
+    let listed = rule.get("succeededIndexes").map(|indexes| {
+        intervals(&indexes, "succeededIndexes", completions).iter().map(|(first, last)| last - first + 1).sum()
+    });
     let Some(count) = rule.get("succeededCount") else { return };
     if count.int() < 0 {
         count.invalid(super::formats::NEGATIVE);
@@ -161,26 +152,29 @@ fn success_rule(rule: &Cursor<'_>, completions: i64) {
     }
 }
 
-/// Counts the indexes of a list such as `1,3-5`; 0 for an invalid one, which is reported.
-fn indexes_in(indexes: &Cursor<'_>, name: &str, completions: i64) -> i64 {
+/// The first and last index of each interval of a list such as `1,3-5`; none for an invalid list, which is reported.
+pub(super) fn intervals(indexes: &Cursor<'_>, name: &str, completions: i64) -> Vec<(i64, i64)> {
     let parse = |text: &str| match text.parse::<i64>() {
         Ok(index) if index >= completions => Err(format!("too large index: {text:?}")),
         Ok(index) => Ok(index),
         Err(_) => Err(format!("cannot convert string to integer for index: {text:?}")),
     };
-    let intervals = indexes.str().split(',').filter(|_| !indexes.str().is_empty());
-    let counted = intervals.into_iter().try_fold((0, -1), |(count, previous), interval| {
-        let (start, end) = interval.split_once('-').map_or((interval, None), |(start, end)| (start, Some(end)));
+    let mut previous = -1;
+    let interval = |text: &str| {
+        let (start, end) = text.split_once('-').map_or((text, None), |(start, end)| (start, Some(end)));
         let (start, end) = (parse(start)?, end.map(parse).transpose()?);
         let unordered =
             |previous, current| Err(format!("non-increasing order, previous: {previous}, current: {current}"));
+        let before = std::mem::replace(&mut previous, end.unwrap_or(start));
         match end {
             Some(end) if end <= start => unordered(start, end),
-            _ if start <= previous => unordered(previous, start),
-            _ => Ok((count + end.unwrap_or(start) - start + 1, end.unwrap_or(start))),
+            _ if start <= before => unordered(before, start),
+            _ => Ok((start, previous)),
         }
-    });
-    counted.map_err(|why: String| indexes.invalid(format!("error parsing {name}: {why}"))).map_or(0, |(count, _)| count)
+    };
+    let parsed: Result<Vec<_>, String> =
+        indexes.str().split(',').filter(|_| !indexes.str().is_empty()).map(interval).collect();
+    parsed.map_err(|why| indexes.invalid(format!("error parsing {name}: {why}"))).unwrap_or_default()
 }
 
 fn failure_policy(spec: &Cursor<'_>) {
@@ -241,35 +235,6 @@ fn job_update(job: &Cursor<'_>) {
     };
     if job.changed("spec.template") && fixed(job.value) != fixed(job.old) {
         spec.at("template").invalid("field is immutable");
-    }
-}
-
-fn job_status_update(job: &Cursor<'_>) {
-    let (status, spec) = (job.at("status"), &job.value["spec"]);
-    let count = |job: &Value, field: &str| job["status"][field].as_i64().unwrap_or(0);
-    // An elastic Indexed Job forgets the indexes that it no longer has.
-    let is_elastic = is_indexed(spec) && spec["completions"] == spec["parallelism"];
-    for field in ["failed"].into_iter().chain((!is_elastic).then_some("succeeded")) {
-        if count(job.value, field) < count(job.old, field) {
-            status.at(field).or_zero().invalid(format!("cannot decrease the {field} counter"));
-        }
-    }
-    if status.has("ready") && count(job.value, "ready") > count(job.value, "active") {
-        status.at("ready").invalid("cannot set more ready pods than active");
-    }
-    for (name, indexes) in ["completedIndexes", "failedIndexes"].into_iter().filter_map(|n| Some((n, status.get(n)?))) {
-        if is_indexed(spec) {
-            indexes_in(&indexes, name, i64::from(i32::MAX));
-        } else {
-            indexes.invalid(format!("cannot set non-empty {name} when non-indexed completion mode"));
-        }
-    }
-    let is = |kind: &str| status.list("conditions").iter().any(|one| one["type"] == kind && one["status"] == "True");
-    if is("Complete") && is("Failed") {
-        status.at("conditions").invalid("cannot set Complete=True and Failed=true conditions");
-    }
-    if let Some(time) = status.get("completionTime").filter(|_| !is("Complete")) {
-        time.invalid("cannot set completionTime when there is no Complete=True condition");
     }
 }
 

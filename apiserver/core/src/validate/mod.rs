@@ -23,12 +23,14 @@ mod cursor;
 mod definition;
 mod deprecated;
 mod devices;
+mod disabled;
 mod downward_api;
 mod event;
 mod flow_control;
 mod formats;
 mod ingress;
 mod job;
+mod job_status;
 mod network;
 mod pod;
 mod pod_update;
@@ -53,6 +55,7 @@ pub(crate) use cluster::SYSTEM_PRIORITIES;
 pub use definition::{custom_resource_definition, custom_resource_definition_update};
 #[allow(deprecated)]
 pub use deprecated::*;
+pub(crate) use disabled::drop_disabled;
 pub(crate) use ingress::ip_address_name;
 pub use job::cron_job_name;
 pub(crate) use ratchet::ratchet;
@@ -75,6 +78,7 @@ fn named_check(name: &str) -> Result<Check, String> {
         cluster::CHECKS,
         config::CHECKS,
         container::CHECKS,
+        definition::CHECKS,
         devices::CHECKS,
         downward_api::CHECKS,
         event::CHECKS,
@@ -82,6 +86,7 @@ fn named_check(name: &str) -> Result<Check, String> {
         formats::CHECKS,
         ingress::CHECKS,
         job::CHECKS,
+        job_status::CHECKS,
         network::CHECKS,
         pod::CHECKS,
         pod_update::CHECKS,

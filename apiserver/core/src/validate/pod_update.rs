@@ -150,6 +150,10 @@ fn pod_ips(status: &Cursor<'_>) {
     for entry in status.each("podIPs").chain(status.each("hostIPs")) {
         formats::ip(&entry.with(&entry.value["ip"], entry.path.clone()));
     }
+    for list in ["podIPs", "hostIPs"] {
+        let mut seen = HashSet::new();
+        status.each(list).filter(|entry| !seen.insert(entry.text("ip"))).for_each(|one| one.duplicate(one.text("ip")));
+    }
     if let Some(first) = status.each("hostIPs").next().filter(|first| first.text("ip") != status.text("hostIP")) {
         first.at("ip").invalid("must be equal to `hostIP`");
     }

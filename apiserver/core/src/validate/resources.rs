@@ -85,7 +85,7 @@ pub(super) fn amount(amount: &Cursor<'_>, name: &str) {
     if parsed.sign() < 0 {
         amount.invalid(NEGATIVE);
     }
-    if (COUNTED.contains(&name) || is_extended(name)) && parsed != Quantity::from_i64(parsed.value(), parsed.format()) {
+    if (COUNTED.contains(&name) || is_extended(name)) && !parsed.is_whole() {
         amount.invalid("must be an integer");
     }
 }

@@ -36,6 +36,7 @@ pub(super) struct FieldRules {
     /// The field that tells items apart; empty for the items themselves.
     pub unique: Option<&'static str>,
     pub immutable: bool,
+    pub disabled: bool,
     pub flat: bool,
     pub alias: Option<&'static str>,
     pub descent: Descent,
@@ -180,6 +181,7 @@ fn add_rule(rules: &mut FieldRules, field: &Field, word: &Word) -> Result<(), St
         "max-items" => rules.items_max = Some(length()?),
         "unique" => rules.unique = Some(argument),
         "immutable" => rules.immutable = true,
+        "disabled" => rules.disabled = true,
         "flat" => rules.flat = true,
         "at" => rules.alias = Some(argument),
         "code" => rules.descent = Descent::Code,

@@ -36,16 +36,34 @@ pub(super) fn root(schema: &Value, has_status: bool, path: &Path) -> Vec<Error> 
     if meta::bool_at(schema, &["nullable"]) {
         errors.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
+    let kind = meta::str_at(schema, &["type"]);
+    if has_status && !matches!(kind, "" | "object") {
+        let why =
+            "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
+        errors.push(Error::invalid(&path.child("type"), kind, why));
+    }
+    let mut found = Found::default();
+    node(schema, Place { is_root: true, in_meta: false }, path, &mut found);
+    errors.append(&mut found.errors);
+    // A schema with an unsupported keyword has no structure to check.
+    if let Some(keyword) = found.unsupported {
+        let why = format!("OpenAPIV3Schema '{}' is not supported", keyword.trim_start_matches('$'));
+        return if errors.is_empty() { vec![Error::invalid(path, "", why)] } else { errors };
+    }
     errors.extend(structural::errors(schema, path));
-    let mut of_nodes = Vec::new();
-    node(schema, Place { is_root: true, in_meta: false }, path, &mut of_nodes);
-    errors.extend(of_nodes);
     // Rules and defaults of a schema that makes no sense would be complained of in ways that do not help.
     if errors.is_empty() {
         let around = Around { is_root: true, times: Cardinality::ONE, uncorrelated: None };
         semantics(schema, &around, path, &mut errors);
     }
     errors
+}
+
+/// What the nodes of a schema have shown.
+#[derive(Default)]
+struct Found {
+    errors: Vec<Error>,
+    unsupported: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
@@ -55,7 +73,10 @@ struct Place {
     in_meta: bool,
 }
 
-fn node(schema: &Value, place: Place, path: &Path, errors: &mut Vec<Error>) {
+fn node(schema: &Value, place: Place, path: &Path, found: &mut Found) {
+    let unsupported = UNSUPPORTED.into_iter().chain(["$schema"]).find(|key| !schema[key].is_null());
+    found.unsupported = found.unsupported.or(unsupported);
+    let errors = &mut found.errors;
     let text = |key: &str| meta::str_at(schema, &[key]);
     let kind = text("type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
@@ -84,27 +105,27 @@ fn node(schema: &Value, place: Place, path: &Path, errors: &mut Vec<Error>) {
         errors.push(Error::invalid(&at, false, "must be true or undefined"));
     }
     list_and_map_types(schema, kind, path, errors);
-    below(schema, place, path, errors);
+    below(schema, place, path, found);
 }
 
-fn below(schema: &Value, place: Place, path: &Path, errors: &mut Vec<Error>) {
+fn below(schema: &Value, place: Place, path: &Path, found: &mut Found) {
     let inner = Place { is_root: false, ..place };
     for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         let in_meta = place.in_meta || place.is_root && matches!(name.as_str(), "metadata" | "apiVersion" | "kind");
-        node(property, Place { in_meta, ..inner }, &path.child("properties").key(name), errors);
+        node(property, Place { in_meta, ..inner }, &path.child("properties").key(name), found);
     }
     for key in ["items", "additionalProperties"] {
         if let Some(value) = schema.get(key).filter(|value| value.is_object()) {
-            node(value, inner, &path.child(key), errors);
+            node(value, inner, &path.child(key), found);
         }
     }
     for key in ["allOf", "anyOf", "oneOf"] {
         for (index, value) in meta::list_at(schema, &[key]).iter().enumerate() {
-            node(value, inner, &path.child(key).index(index), errors);
+            node(value, inner, &path.child(key).index(index), found);
         }
     }
     if let Some(value) = schema.get("not").filter(|value| value.is_object()) {
-        node(value, inner, &path.child("not"), errors);
+        node(value, inner, &path.child("not"), found);
     }
 }
 
@@ -129,7 +150,9 @@ fn list_and_map_types(schema: &Value, kind: &str, path: &Path, errors: &mut Vec<
     let at = path.child("x-kubernetes-list-map-keys");
     if !keys.is_empty() && list_type != "map" {
         let why = "must be map if x-kubernetes-list-map-keys is non-empty";
-        errors.push(Error::invalid(&path.child("x-kubernetes-list-type"), list_type, why));
+        let at = path.child("x-kubernetes-list-type");
+        let is_absent = schema["x-kubernetes-list-type"].is_null();
+        errors.push(if is_absent { Error::required(&at, why) } else { Error::invalid(&at, list_type, why) });
     }
     let items = &schema["items"];
     let is = |key: &str| meta::str_at(items, &[key]);

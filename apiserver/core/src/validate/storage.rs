@@ -16,6 +16,7 @@ checks!(
     persistent_volume,
     persistent_volume_update,
     storage_class,
+    reclaim_policy,
     storage_class_update,
     attributes_class,
     attributes_class_update,
@@ -155,11 +156,9 @@ fn persistent_volume(volume: &Cursor<'_>) {
 fn persistent_volume_update(volume: &Cursor<'_>) {
     let mut old = volume.old["spec"].clone();
     // A Secret for expansion may be added later.
-    for secret in ["controllerExpandSecretRef", "nodeExpandSecretRef"] {
-        let added = &volume.value["spec"]["csi"][secret];
-        if old["csi"].is_object() && old["csi"][secret].is_null() && !added.is_null() {
-            old["csi"][secret] = added.clone();
-        }
+    let added = &volume.value["spec"]["csi"]["controllerExpandSecretRef"];
+    if old["csi"].is_object() && old["csi"]["controllerExpandSecretRef"].is_null() && !added.is_null() {
+        old["csi"]["controllerExpandSecretRef"] = added.clone();
     }
     let sources = built_in_schema().by_name("core.v1.PersistentVolumeSource").into_iter().flat_map(|ty| &ty.fields);
     if sources.into_iter().any(|source| volume.value["spec"][source.name] != old[source.name]) {
@@ -198,6 +197,12 @@ fn storage_class(class: &Cursor<'_>) {
         if meaning.is_empty() || !seen.insert(meaning) {
             term.at("matchLabelExpressions").duplicate("");
         }
+    }
+}
+
+fn reclaim_policy(policy: &Cursor<'_>) {
+    if !policy.str().is_empty() {
+        policy.one_of(&["Delete", "Retain"]);
     }
 }
 

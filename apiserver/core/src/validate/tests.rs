@@ -224,3 +224,35 @@ fn the_errors_of_one_object_are_bounded() {
     let containers = vec![json!({}); 2000];
     assert_eq!(fields(create(object("v1", "Pod", json!({"containers": containers})))).len(), super::cursor::ERRORS_MAX);
 }
+
+#[test]
+fn a_field_behind_a_disabled_gate_is_dropped_not_validated() {
+    let created = create(pod(json!({"workloadRef": {"name": "NOT VALID"}}))).unwrap();
+    assert_eq!(created["spec"].get("workloadRef"), None);
+}
+
+#[test]
+fn an_unqualified_finalizer_is_rejected_only_on_the_older_kinds() {
+    let finalizer = json!({"metadata": {"finalizers": ["plain"]}});
+    assert_eq!(fields(create(patched(&pod(json!({})), finalizer.clone()))).len(), 1);
+    let lease = object("coordination.k8s.io/v1", "Lease", json!({}));
+    assert_eq!(fields(create(patched(&lease, finalizer))), VALID);
+}
+
+#[test]
+fn a_claim_drops_a_data_source_that_is_neither_claim_nor_snapshot() {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}},
+        "dataSource": {"kind": "Other", "name": "x"}});
+    assert_eq!(create(object("v1", "PersistentVolumeClaim", spec)).unwrap()["spec"].get("dataSource"), None);
+}
+
+#[test]
+fn a_deployments_annotations_make_a_generation_except_its_revision() {
+    let labels = json!({"a": "b"});
+    let template = json!({"metadata": {"labels": labels}, "spec": pod(json!({}))["spec"]});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    let old = create(object("apps/v1", "Deployment", spec)).unwrap();
+    let annotated = |key: &str| update(&old, "", json!({"metadata": {"annotations": {key: "1"}}})).unwrap();
+    assert_eq!(meta::generation(&annotated("note")), 2);
+    assert_eq!(meta::generation(&annotated("deployment.kubernetes.io/revision")), 1);
+}

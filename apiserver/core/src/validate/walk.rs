@@ -16,6 +16,7 @@ static NO_RULES: FieldRules = FieldRules {
     items_max: None,
     unique: None,
     immutable: false,
+    disabled: false,
     flat: false,
     alias: None,
     descent: Descent::Rules,
@@ -76,7 +77,7 @@ pub(super) fn walk_immutable(ty: &'static Type, cursor: &Cursor<'_>, old: &Value
     }
 }
 
-fn struct_of(field: &Field) -> Option<&'static Type> {
+pub(super) fn struct_of(field: &Field) -> Option<&'static Type> {
     field.element_type().filter(|ty| ty.special.is_none())
 }
 
@@ -90,7 +91,7 @@ fn check_union(union: &Union, cursor: &Cursor<'_>) -> Vec<&'static str> {
         cursor.aliased(name, alias).forbidden(format!("may not specify more than 1 {}", union.noun));
         *name
     };
-    set.map(reject).collect()
+    set.filter(|(_, alias)| !alias.is_empty()).map(reject).collect()
 }
 
 /// Whether Go could not tell the value from an absent one.

@@ -134,7 +134,7 @@ fn pod_template_of(spec: &Cursor<'_>) -> Value {
     let own = spec.list("template.spec.volumes").iter().filter(|volume| !names.contains(text(volume, "name")));
     let claimed = claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
     let mut template = spec.value["template"].clone();
-    meta::set(&mut template, &["spec", "volumes"], own.cloned().chain(claimed).collect());
+    meta::set(&mut template, &["spec", "volumes"], claimed.chain(own.cloned()).collect());
     meta::remove(&mut template, &["spec", "hostname"]);
     meta::remove(&mut template, &["spec", "subdomain"]);
     template

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use ipnet::IpNet;
 use serde_json::Value;
 use xebec_api::field::Path;
-use xebec_api::{Quantity, meta};
+use xebec_api::{Quantity, meta, name_rules};
 
 /// Warnings collected for one object; a response has room for fewer.
 const WARNINGS_MAX: usize = 100;
@@ -60,6 +60,9 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     if let Some((template, path)) = pod_template(new).filter(|_| is_due) {
         pod::check(template, &Path::new(path), &mut warnings);
         unenforced::of_pod(template, &Path::new(path), &mut warnings);
+    }
+    if old.is_none() {
+        hostname(new, &mut warnings);
     }
     let spec = &new["spec"];
     match meta::kind(new) {
@@ -120,6 +123,23 @@ pub fn remove_duplicate_owners(object: &mut Value) -> Option<String> {
             repeated.join(", ")
         )
     })
+}
+
+/// The name of a pod, or of its workload, becomes a hostname.
+fn hostname(object: &Value, warnings: &mut Warnings) {
+    let usage = match meta::kind(object) {
+        "Pod" => "the Pod's hostname",
+        "Deployment" | "ReplicaSet" | "ReplicationController" | "Job" | "CronJob" => "Pod names and hostnames",
+        _ => return,
+    };
+    let problems = name_rules::dns_label(meta::name(object));
+    if !problems.is_empty() {
+        warnings.add(format_args!(
+            "metadata.name: this is used in {usage}, which can result in surprising behavior; a DNS label is \
+             recommended: [{}]",
+            problems.join(" ")
+        ));
+    }
 }
 
 fn stateful_set(set: &Value, warnings: &mut Warnings) {
@@ -220,7 +240,8 @@ mod tests {
     fn a_workload_is_warned_of_repeated_variables_and_ports_when_its_spec_changes() {
         let container =
             json!({"env": [{"name": "A"}, {"name": "A"}], "ports": [{"containerPort": 81}, {"containerPort": 81}]});
-        let deployment = json!({"kind": "Deployment", "spec": {"template": {"spec": {"containers": [container]}}}});
+        let deployment = json!({"kind": "Deployment", "metadata": {"name": "d"},
+            "spec": {"template": {"spec": {"containers": [container]}}}});
         let path = "spec.template.spec.containers[0]";
         assert_eq!(
             of_object(&deployment, None),
@@ -235,7 +256,8 @@ mod tests {
     #[test]
     fn what_is_not_enforced_is_said() {
         assert_eq!(of_object(&json!({"kind": "NetworkPolicy"}), None), [unenforced::NETWORK_POLICY]);
-        let warnings = of_object(&json!({"kind": "Pod", "spec": {"hostUsers": false}}), None);
+        let warnings =
+            of_object(&json!({"kind": "Pod", "metadata": {"name": "p"}, "spec": {"hostUsers": false}}), None);
         assert!(matches!(&warnings[..], [one] if one.starts_with("spec.hostUsers: ")), "{warnings:?}");
     }
 

@@ -8,37 +8,25 @@ use crate::storage::{Deleted, delete_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
+use xebec_apiserver_core::registry::deletion;
 use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions, Verb};
 
 /// DELETE of one object.
 pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = options(request, payload)?;
-    match delete_object(request, &request.info.name, &options).await? {
+    let descriptor = &request.served.descriptor;
+    let deleted = delete_object(request, &request.info.name, &options).await?;
+    request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
+    match deleted {
         Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),
-        Deleted::Gone(object) if returns_object(request) => respond::object(request, StatusCode::OK, &object),
         Deleted::Gone(object) => {
-            let status = Status::deleted(&request.served.descriptor.resource, meta::name(&object), meta::uid(&object));
-            Ok(json_or_protobuf(request, &status))
+            let status = Status::deleted(&descriptor.resource, meta::name(&object), meta::uid(&object));
+            match deletion::returned(descriptor, object, &request.ctx) {
+                Some(object) => respond::object(request, StatusCode::OK, &object),
+                None => Ok(json_or_protobuf(request, &status)),
+            }
         }
     }
-}
-
-/// Kinds whose removal answers with the object (upstream's `ReturnDeletedObject`).
-fn returns_object(request: &ResourceRequest) -> bool {
-    matches!(
-        (request.info.api_group.as_str(), request.info.resource.as_str()),
-        (
-            "",
-            "pods"
-                | "services"
-                | "serviceaccounts"
-                | "persistentvolumes"
-                | "persistentvolumeclaims"
-                | "podtemplates"
-                | "resourcequotas"
-        ) | ("policy", "poddisruptionbudgets")
-            | ("storage.k8s.io", _)
-    )
 }
 
 fn json_or_protobuf(request: &ResourceRequest, status: &Status) -> Reply {

@@ -93,8 +93,7 @@ impl ObjectUpdater for Patch<'_> {
         }
         let descriptor = &self.request.served.descriptor;
         let stated = descriptor.confine_configuration("", &self.body.value);
-        let mut new = self.applied(None, &stated)?;
-        meta::set_name(&mut new, &self.request.info.name);
+        let new = self.applied(None, &stated)?;
         Ok(Some(new))
     }
 

@@ -18,7 +18,12 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let options = request.write_options("CreateOptions")?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
+    let has_labels = meta::labels(&object).is_some_and(|labels| !labels.is_empty());
     track(request, &mut object, None);
+    // A Job's default labels include those that are generated later, so they are defaulted again on the way to the store.
+    if !has_labels && request.served.descriptor.is("batch", "Job") {
+        meta::remove(&mut object, &["metadata", "labels"]);
+    }
     let written = create_object(request, object, &options).await?;
     respond::written(request, &written)
 }

@@ -9,10 +9,12 @@ use xebec_apiserver_core::request::Query;
 /// Time the store may take to answer a probe.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Responds to a probe. Ready means that the store responds, the bootstrap policy exists, and the server is not shutting down.
-pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
+/// The name of a check and its result.
+type Check = (&'static str, Result<(), &'static str>);
+
+/// Ready means that the store responds, the bootstrap policy exists, and the server is not shutting down.
+async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
     let mut checks = vec![("ping", Ok(()))];
-    let probe = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     if probe != "livez" {
         let answer = tokio::time::timeout(STORE_TIMEOUT, app.objects.store.current_revision()).await;
         checks.push(("etcd", if matches!(answer, Ok(Ok(_))) { Ok(()) } else { Err("the store is unreachable") }));
@@ -27,6 +29,31 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
         ));
         checks.push(("shutdown", if app.stop.is_cancelled() { Err("process is shutting down") } else { Ok(()) }));
     }
+    checks
+}
+
+/// `/metrics/slis`: the result of every check of every probe.
+pub async fn slis(app: &App) -> Reply {
+    let mut text = "# HELP kubernetes_healthcheck The result of a health check.\n".to_owned();
+    text += "# TYPE kubernetes_healthcheck gauge\n";
+    for probe in ["healthz", "livez", "readyz"] {
+        text += &gauges(probe, &run_checks(app, probe).await);
+    }
+    text_reply(StatusCode::OK, text)
+}
+
+fn gauges(probe: &str, checks: &[Check]) -> String {
+    let mut text = String::new();
+    for (name, result) in checks {
+        text += &format!("kubernetes_healthcheck{{name=\"{name}\",type=\"{probe}\"}} {}\n", u8::from(result.is_ok()));
+    }
+    text
+}
+
+/// Responds to a probe.
+pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
+    let probe = path.trim_start_matches('/').split('/').next().unwrap_or_default();
+    let checks = run_checks(app, probe).await;
     let failed = checks.iter().any(|(_, result)| result.is_err());
     let mut text = String::new();
     for (name, result) in &checks {
@@ -42,4 +69,17 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
         return text_reply(StatusCode::OK, format!("{text}{probe} check passed\n"));
     }
     text_reply(StatusCode::OK, "ok")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_check_is_a_gauge_of_zero() {
+        assert_eq!(
+            gauges("readyz", &[("ping", Ok(())), ("etcd", Err("down"))]),
+            "kubernetes_healthcheck{name=\"ping\",type=\"readyz\"} 1\nkubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 0\n"
+        );
+    }
 }

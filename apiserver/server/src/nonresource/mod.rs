@@ -23,7 +23,7 @@ use xebec_apiserver_core::request::RequestInfo;
 const MINOR: &str = "35";
 pub(crate) const GIT_VERSION: &str = "v1.35.0+xebec";
 /// Paths listed at the root.
-const ROOT_PATHS: [&str; 14] = [
+const ROOT_PATHS: [&str; 15] = [
     "/.well-known/openid-configuration",
     "/api",
     "/api/v1",
@@ -32,6 +32,7 @@ const ROOT_PATHS: [&str; 14] = [
     "/healthz",
     "/livez",
     "/metrics",
+    "/metrics/slis",
     "/openapi/v2",
     "/openapi/v3",
     "/openapi/v3/",
@@ -54,6 +55,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
         "" => Ok(root(&Discovery::now(app).await?)),
         "/version" => Ok(version()),
         "/metrics" => metrics(app),
+        "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),
         "/openapi/v2" => openapi::v2(app, headers).await,
         "/openapi/v3" => openapi::v3_index(app).await,

@@ -7,9 +7,10 @@ use crate::admission::{Admission, announce_change};
 use crate::handlers::ResourceRequest;
 use crate::services::Allocations;
 use crate::store::{Compare, Txn};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
+use xebec_apiserver_core::defaults;
 use xebec_apiserver_core::request::WriteOptions;
 
 /// Attempts at a generated name.
@@ -26,6 +27,7 @@ pub async fn create_object(
     let (descriptor, namespace) = (&request.served.descriptor, request.info.namespace.as_str());
     let crd_exists = crd_exists(request, meta::name(&object))?;
     descriptor.check_namespace(&mut object, namespace)?;
+    let shares_labels = descriptor.is("batch", "Job") && meta::labels(&object).is_none_or(Map::is_empty);
     descriptor.default(&mut object);
     request.check_limits(&object, None)?;
     let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
@@ -34,12 +36,15 @@ pub async fn create_object(
     for attempt in 0..NAME_ATTEMPTS_MAX {
         let mut new = object.clone();
         descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
+        if shares_labels {
+            defaults::share_job_labels(&mut new, &object);
+        }
         request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
         admission.validate(&new).await?;
         match insert(request, &admission, &new, options, crd_exists.as_ref()).await? {
             Some(object) => return Ok(Written { object, created: true }),
             None if meta::name(&object).is_empty() => {}
-            None => return Err(Status::already_exists(&descriptor.resource, meta::name(&new))),
+            None => return Err(name_taken(request, &new).await),
         }
     }
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
@@ -105,10 +110,21 @@ fn crd_exists(request: &ResourceRequest, name: &str) -> Result<Option<Compare>, 
 /// Checked after mutating admission, which may give an object its name, but not another one than the URL's.
 fn check_name(request: &ResourceRequest, object: &Value) -> Result<(), Status> {
     let (name, in_url) = (meta::name(object), request.info.name.as_str());
-    if !in_url.is_empty() && name != in_url {
-        let message = format!("the name of the object ({name}) does not match the name on the URL ({in_url})");
-        return Err(Status::bad_request(message));
+    if in_url.is_empty() || name == in_url {
+        return Ok(());
     }
+    Err(Status::bad_request(if name.is_empty() {
+        format!("the name of the object ({in_url} based on URL) was undeterminable: name must be provided")
+    } else {
+        format!("the name of the object ({name}) does not match the name on the URL ({in_url})")
+    }))
+}
 
-    Ok(())
+/// The 409 for a name that is taken; it says so if the holder of the name is being deleted.
+async fn name_taken(request: &ResourceRequest, new: &Value) -> Status {
+    let (resource, name) = (&request.served.descriptor.resource, meta::name(new));
+    match request.app.objects.get(&request.served, meta::namespace(new), name).await {
+        Ok(Some(stored)) if meta::deletion_timestamp(&stored.object).is_some() => Status::being_deleted(resource, name),
+        _ => Status::already_exists(resource, name),
+    }
 }

@@ -11,7 +11,7 @@ use crate::store::{Compare, Txn};
 use serde_json::Value;
 use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
-use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
+use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion, stamp_volume_phase};
 use xebec_apiserver_core::request::WriteOptions;
 use xebec_apiserver_core::subresource;
 use xebec_failpoints::{Failpoint, is_enabled};
@@ -149,6 +149,9 @@ async fn admit(
             *new = subresource::apply_scale(new, &scale, &descriptor.resource, &descriptor.replicas_path())?;
         }
         None => admission.mutate(new).await?,
+    }
+    if name == "status" && descriptor.is("", "PersistentVolume") {
+        stamp_volume_phase(new, old, &request.ctx);
     }
     descriptor.before_update(new, old, name)?;
     if name.is_empty() {

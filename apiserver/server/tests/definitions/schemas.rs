@@ -97,15 +97,11 @@ async fn definitions_that_cannot_be_served_are_refused() {
         ("/metadata/name", json!("gadgets.example.com"), "metadata.name"),
         ("/spec/versions/0/storage", json!(false), "spec.versions"),
         ("/spec/versions/0/schema", Value::Null, "spec.versions[0].schema.openAPIV3Schema"),
-        (
-            &format!("{schema}/properties/spec"),
-            json!({}),
-            "spec.versions[0].schema.openAPIV3Schema.properties[spec].type",
-        ),
+        (&format!("{schema}/properties/spec"), json!({}), "spec.validation.openAPIV3Schema.properties[spec].type"),
         (
             &format!("{schema}/properties/spec"),
             json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.nothing == 1"}]}),
-            "spec.versions[0].schema.openAPIV3Schema.properties[spec].x-kubernetes-validations[0].rule",
+            "spec.validation.openAPIV3Schema.properties[spec].x-kubernetes-validations[0].rule",
         ),
     ] {
         let mut faulty = sound.clone();

@@ -23,13 +23,13 @@ const RENAMED: [(&str, &str, &str); 4] = [
 /// A message with the file name, if it is unreadable or has unknown keys.
 pub(crate) fn read(path: &Path) -> Result<Flags, String> {
     let failed = |reason: String| format!("--config-file {}: {reason}", path.display());
-    let text = fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-    parse(&text).map_err(failed)
+    let bytes = fs::read(path).map_err(|error| failed(error.to_string()))?;
+    parse(bytes).map_err(failed)
 }
 
 /// Parses flags from a configuration file's text.
-pub(crate) fn parse(text: &str) -> Result<Flags, String> {
-    let values: Value = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+pub(crate) fn parse(text: impl AsRef<[u8]>) -> Result<Flags, String> {
+    let values = xebec_yaml::read(text.as_ref()).map_err(|error| error.to_string())?.value;
     let mut arguments = vec!["store".to_owned()];
     for (key, value) in entries(&values)? {
         match SECTIONS.iter().find(|(section, _)| section == key) {
@@ -57,9 +57,10 @@ pub(crate) fn from_words(words: Vec<String>) -> Result<Flags, String> {
     Flags::read(words.into_iter().skip(1), []).map_err(|error| error.to_string())
 }
 
+/// The entries of the file or of a section, either of which may be empty.
 fn entries(value: &Value) -> Result<impl Iterator<Item = (&String, &Value)>, String> {
     match value {
-        Value::Object(entries) => Ok(entries.iter()),
+        Value::Object(_) | Value::Null => Ok(value.as_object().into_iter().flatten()),
         _ => Err("not a mapping of names to values".to_owned()),
     }
 }
@@ -158,6 +159,20 @@ peer-transport-security:
         assert_eq!(flags.tls.client_cert_allowed_cn, ["apiserver"]);
         assert_eq!(flags.tls.peer_cert_allowed_cn, ["m1", "m2"]);
         assert_eq!(check(&flags), Ok(()));
+    }
+
+    #[test]
+    fn files_are_read_as_etcd_reads_them() {
+        let text = "name: 01\nquota-backend-bytes: 8.589934592e+09\nelection-timeout: 2000.0\nforce-new-cluster: on\n\
+                    peer-transport-security:\n---\n";
+        let utf_16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for flags in [parse(text).unwrap(), parse(utf_16).unwrap()] {
+            assert_eq!((flags.name.as_str(), flags.election_timeout), ("1", 2000));
+            assert_eq!(flags.quota_backend_bytes, 8_589_934_592);
+            assert!(flags.membership.force_new_cluster);
+        }
+        assert_eq!(parse("# nothing\n").unwrap().name, "default");
+        assert_eq!(parse("").unwrap().name, "default");
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub fn is_exempt(attributes: &Attributes<'_>) -> bool {
 
 /// A policy's `matchConstraints` or a binding's `matchResources`.
 #[derive(Debug)]
-pub(super) struct MatchResources {
+pub struct MatchResources {
     spec: Value,
     selectors: Result<Selectors, String>,
 }
@@ -30,7 +30,10 @@ impl MatchResources {
     }
 
     /// The version in which the request matches. Without rules, every resource does.
-    pub(super) fn matches<'t>(
+    ///
+    /// # Errors
+    /// A selector is invalid, or the request's namespace does not exist.
+    pub fn matches<'t>(
         &self,
         snapshot: &dyn Snapshot,
         attributes: &Attributes<'t>,
@@ -59,7 +62,8 @@ pub struct Binding {
     pub policy_name: String,
     /// `validationActions`.
     pub(super) actions: Vec<String>,
-    resources: MatchResources,
+    /// `matchResources`, which narrow what the policy matches.
+    pub resources: MatchResources,
     param_ref: Option<Value>,
 }
 
@@ -84,20 +88,6 @@ impl Binding {
             resources: MatchResources::parse(&spec["matchResources"]),
             param_ref: spec.get("paramRef").filter(|reference| reference.is_object()).cloned(),
         }
-    }
-
-    /// Whether the binding applies to a request that its policy matches.
-    ///
-    /// # Errors
-    /// A selector is invalid, or the request's namespace does not exist.
-    pub fn matches(
-        &self,
-        snapshot: &dyn Snapshot,
-        attributes: &Attributes<'_>,
-        equivalents: &[Target],
-        object: &Value,
-    ) -> Result<bool, String> {
-        self.resources.matches(snapshot, attributes, equivalents, object).map(|target| target.is_some())
     }
 
     /// Where the params are for a request in `namespace`; `None` without a `paramRef`, when `params` is null.

@@ -7,7 +7,6 @@ use super::binding::MatchResources;
 use super::environment::{environment, with_authorizer};
 use super::expression::Expression;
 use super::{MatchConditions, Mutation};
-use crate::admission::{Attributes, Snapshot, Target};
 use crate::cel::{Environment, Type, Variables};
 
 /// A ValidatingAdmissionPolicy or a MutatingAdmissionPolicy.
@@ -29,7 +28,8 @@ pub struct Policy {
     pub(super) validations: Vec<Validation>,
     /// Keys and value expressions.
     pub(super) audit_annotations: Vec<(String, Expression)>,
-    constraints: MatchResources,
+    /// `matchConstraints`.
+    pub constraints: MatchResources,
 }
 
 #[derive(Debug)]
@@ -89,20 +89,6 @@ impl Policy {
             audit_annotations: list("auditAnnotations").map(annotation).collect(),
             constraints: MatchResources::parse(&spec["matchConstraints"]),
         }
-    }
-
-    /// The version in which `matchConstraints` match the request, if they do.
-    ///
-    /// # Errors
-    /// A selector is invalid, or the request's namespace does not exist.
-    pub fn matches<'t>(
-        &self,
-        snapshot: &dyn Snapshot,
-        attributes: &Attributes<'t>,
-        equivalents: &'t [Target],
-        object: &Value,
-    ) -> Result<Option<&'t Target>, String> {
-        self.constraints.matches(snapshot, attributes, equivalents, object)
     }
 }
 

@@ -16,7 +16,7 @@ mod type_check;
 mod validating;
 mod validation;
 
-pub use binding::{Binding, ParamQuery, is_exempt};
+pub use binding::{Binding, MatchResources, ParamQuery, is_exempt};
 pub use compile::{Policy, param_kind};
 pub use conditions::MatchConditions;
 pub use expression::{Evaluated, Inputs};

@@ -32,7 +32,8 @@ pub async fn matching<'a>(
     let mut matched = Vec::new();
     for (policy, bindings) in policies {
         let seen_as =
-            with_snapshot(request, |snapshot| policy.matches(snapshot, attributes, equivalents, object)).await?;
+            with_snapshot(request, |snapshot| policy.constraints.matches(snapshot, attributes, equivalents, object))
+                .await?;
         let outcome = match seen_as {
             Ok(None) => continue,
             Ok(Some(seen_as)) => {
@@ -69,11 +70,12 @@ async fn bound<'a>(
     let mut bound = Vec::new();
     for binding in bindings {
         let matches =
-            with_snapshot(request, |snapshot| binding.matches(snapshot, attributes, equivalents, object)).await?;
+            with_snapshot(request, |snapshot| binding.resources.matches(snapshot, attributes, equivalents, object))
+                .await?;
         let params = match (matches, &param_resource) {
-            (Ok(false), _) => continue,
-            (Ok(true), None) => Ok(vec![Value::Null]),
-            (Ok(true), Some(served)) => collect_params(request, served, binding, attributes.request.namespace).await,
+            (Ok(None), _) => continue,
+            (Ok(Some(_)), None) => Ok(vec![Value::Null]),
+            (Ok(Some(_)), Some(served)) => collect_params(request, served, binding, attributes.request.namespace).await,
             (Err(error), _) => Err(error),
         };
         bound.push(Bound { binding, params: params.map_err(|error| format!("failed to configure binding: {error}")) });
