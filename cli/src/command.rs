@@ -6,9 +6,13 @@ use anyhow::{Context as _, Result};
 use clap::{Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use xebec_cluster::{
+    commands,
+    machine::config::{Config, LogFormat},
+};
 use xebec_store::LogLevel;
 
-use crate::{log, master, token};
+use crate::{installed, log, master};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
@@ -21,6 +25,10 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     #[command(flatten)]
+    Install(Box<commands::Command>),
+    /// Create, list or delete the tokens with which machines join
+    Token(commands::token::Token),
+    #[command(flatten)]
     Task(Task),
     /// Manage the reference cluster on this machine: three masters and their nodes
     #[command(subcommand)]
@@ -30,6 +38,8 @@ enum Command {
 /// Subcommands that run on tokio until they finish or receive a signal.
 #[derive(Subcommand)]
 enum Task {
+    /// Run the master or the node that `init` or `join` set up; their systemd units do this
+    Run(installed::Flags),
     /// Run a master: store, API server, scheduler and controllers in one process
     Master(Box<master::Flags>),
     /// Run a member of the key-value store; accepts etcd's flags and serves the etcd v3 API
@@ -46,9 +56,6 @@ enum Task {
     Balancer(xebec_client::BalancerFlags),
     /// Inject faults into a store or control plane under load, and check the clients' history
     Chaos(Box<xebec_chaos::run::Flags>),
-    /// Manage the bootstrap tokens with which nodes join
-    #[command(subcommand)]
-    Token(token::Command),
 }
 
 /// Runs the subcommand; exits with code 1 if it fails.
@@ -60,10 +67,13 @@ pub fn main() {
     };
     // Interactive commands print their own progress, and log only warnings.
     let level = match &arguments.command {
-        Command::Cluster(_) | Command::Task(Task::Chaos(_) | Task::Token(_)) => LogLevel::Warn,
+        Command::Cluster(_) | Command::Install(_) | Command::Token(_) | Command::Task(Task::Chaos(_)) => LogLevel::Warn,
         Command::Task(_) => LogLevel::Info,
     };
-    if let Err(error) = log::install(store.as_ref(), level).and_then(|()| run(arguments)) {
+    // An invalid file is reported when the service starts.
+    let is_json = matches!(&arguments.command, Command::Task(Task::Run(flags))
+        if Config::load(&flags.location.config_dir).ok().flatten().is_some_and(|config| config.log_format == LogFormat::Json));
+    if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
         if error.chain().any(xebec_store::is_stuck) {
             eprintln!("xebec: failed to re-execute: {}", xebec_store::reexec());
@@ -76,12 +86,12 @@ fn run(arguments: Arguments) -> Result<()> {
     rustls::crypto::ring::default_provider()
         .install_default()
         .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
+    let runtime = || tokio::runtime::Builder::new_multi_thread().enable_all().build().context("failed to start tokio");
     match arguments.command {
-        Command::Task(task) => {
-            let runtime =
-                tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start tokio")?;
-            runtime.block_on(perform(task))
-        }
+        Command::Task(task) => runtime()?.block_on(perform(task)),
+        // These keep the default signal handling: each can be run again after an interruption.
+        Command::Install(command) => runtime()?.block_on(command.run(installed::check_args)),
+        Command::Token(command) => runtime()?.block_on(command.run()),
         // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),
     }
@@ -98,7 +108,7 @@ async fn perform(task: Task) -> Result<()> {
         Task::Node(flags) => Ok(xebec_node::run(*flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
         Task::Chaos(flags) => xebec_chaos::run::run(*flags, stop).await,
-        Task::Token(command) => token::run(command).await,
+        Task::Run(flags) => installed::run(flags, stop).await,
     }
 }
 

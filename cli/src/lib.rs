@@ -4,8 +4,8 @@
 #![forbid(unsafe_code)]
 
 mod command;
+mod installed;
 mod log;
 mod master;
-mod token;
 
 pub use command::main;

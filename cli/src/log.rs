@@ -23,8 +23,8 @@ use xebec_store::{LogFlags, LogFormat, LogLevel};
 /// Environment variable with a `tracing` filter for all components.
 const FILTER_VARIABLE: &str = "XEBEC_LOG";
 
-/// Installs the process's logger: text on stderr at `level`, or as a store member's flags say.
-pub fn install(store: Option<&LogFlags>, level: LogLevel) -> Result<()> {
+/// Installs the process's logger: text or JSON on stderr at `level`, or as a store member's flags say.
+pub fn install(store: Option<&LogFlags>, level: LogLevel, is_json: bool) -> Result<()> {
     let level = store.map_or(level, |flags| flags.log_level);
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(directives(level)));
     let outputs = match store {
@@ -32,7 +32,7 @@ pub fn install(store: Option<&LogFlags>, level: LogLevel) -> Result<()> {
         None => Outputs(Arc::new([Output::Stderr])),
     };
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(outputs);
-    match store.map(|flags| flags.log_format) {
+    match store.map(|flags| flags.log_format).or(is_json.then_some(LogFormat::Json)) {
         Some(LogFormat::Json) => log.event_format(ZapLines).init(),
         Some(LogFormat::Console) | None => log.init(),
     }

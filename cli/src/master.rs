@@ -2,7 +2,7 @@
 
 mod components;
 mod flags;
-mod overrides;
+pub(crate) mod overrides;
 #[cfg(test)]
 mod tests;
 

@@ -121,7 +121,7 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
 }
 
 /// The cgroup of a host's pods in every hierarchy (version 1, 2 or hybrid).
-fn cgroups(cgroup_root: &str) -> Vec<PathBuf> {
+pub(crate) fn cgroups(cgroup_root: &str) -> Vec<PathBuf> {
     let hierarchies = Path::new("/sys/fs/cgroup");
     let relative = cgroup_root.trim_start_matches('/');
     let mut candidates = vec![hierarchies.join(relative)];
@@ -140,7 +140,7 @@ fn collect_pids(cgroup: &Path, pids: &mut Vec<i32>) {
     }
 }
 
-fn remove_cgroup(cgroup: &Path) {
+pub(crate) fn remove_cgroup(cgroup: &Path) {
     for child in subdirectories(cgroup) {
         remove_cgroup(&child);
     }
@@ -174,7 +174,7 @@ fn shims(socket: &Path) -> Vec<i32> {
 }
 
 /// Mount points under a directory, the innermost first.
-fn mounts_under(dir: &Path) -> Result<Vec<String>> {
+pub(crate) fn mounts_under(dir: &Path) -> Result<Vec<String>> {
     let prefix = format!("{}/", dir.display());
     let mounts = fs::read_to_string("/proc/self/mounts")?;
     let mut found: Vec<_> = mounts

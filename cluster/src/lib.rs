@@ -1,4 +1,6 @@
-//! The reference cluster: three masters and their nodes on one machine, with its certificates, network and processes.
+//! Setting a cluster up and keeping it. [`commands`], [`machine`] and [`maintenance`] serve real machines.
+//!
+//! The rest is the reference cluster: three masters and their nodes on one machine, with its certificates, network and processes.
 //!
 //! A cluster's files are under its directory: `pki/`, `images/`, `kubeconfig`, `cluster.json` and a directory per host with
 //! its data and logs. Every step of [`up()`] is idempotent, so one path serves the first start, a start after a crash, and a
@@ -9,11 +11,14 @@
 mod clocks;
 mod cluster;
 mod command;
+pub mod commands;
 mod down;
 pub mod images;
 mod kubeconfig;
 pub mod kubectl;
 mod leaders;
+pub mod machine;
+pub mod maintenance;
 mod master;
 pub mod network;
 pub mod process;

@@ -14,7 +14,7 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
-use crate::Error;
+use crate::{Error, private_key::key_pair};
 
 /// Certificates count as valid this long before they were made, so that hosts whose clocks lag accept them.
 const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
@@ -97,14 +97,28 @@ impl Authority {
     /// As [`Self::create`].
     pub fn create_for_clocks(common_name: &str, clock_skew: Duration) -> Result<Self, Error> {
         let key = KeyPair::generate()?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = subject(common_name, None);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages =
-            vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        set_validity(&mut params, AUTHORITY_VALIDITY, clock_skew);
+        let params = authority_params(common_name, clock_skew);
         let certificate_pem = params.self_signed(&key)?.pem();
         Ok(Self { certificate_pem, issuer: Issuer::new(params, key), clock_skew })
+    }
+
+    /// Creates the CA that replaces this one. Also returns its certificate as signed by this CA.
+    pub(crate) fn create_successor(&self, common_name: &str) -> Result<(Self, String), Error> {
+        let new = Self::create(common_name)?;
+        let mut params = authority_params(common_name, self.clock_skew);
+        params.use_authority_key_identifier_extension = true;
+        let cross_signed = params.signed_by(new.issuer.key(), &self.issuer)?.pem();
+        Ok((new, cross_signed))
+    }
+
+    /// The first certificate of `certificate_pem` is the CA's.
+    pub(crate) fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, Error> {
+        let issuer = Issuer::from_ca_cert_pem(certificate_pem, key_pair(key_pem)?)?;
+        Ok(Self { certificate_pem: certificate_pem.to_owned(), issuer, clock_skew: CLOCK_SKEW_ALLOWED })
+    }
+
+    pub(crate) fn key_pem(&self) -> String {
+        self.issuer.key().serialize_pem()
     }
 
     /// Loads a CA from its certificate and key.
@@ -114,7 +128,7 @@ impl Authority {
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, Error> {
         let certificate_pem = fs::read_to_string(certificate).map_err(|e| Error::file(certificate, e))?;
         let key_pem = fs::read_to_string(key).map_err(|e| Error::file(key, e))?;
-        let pair = KeyPair::from_pem(&key_pem).map_err(|e| Error::malformed(key, e))?;
+        let pair = key_pair(&key_pem).map_err(|e| Error::malformed(key, e))?;
         let issuer = Issuer::from_ca_cert_pem(&certificate_pem, pair).map_err(|e| Error::malformed(certificate, e))?;
         Ok(Self { certificate_pem, issuer, clock_skew: CLOCK_SKEW_ALLOWED })
     }
@@ -129,7 +143,7 @@ impl Authority {
 
     /// Writes `<stem>.key`, then `<stem>.crt`: a certificate that exists has its key.
     pub(crate) fn write_as(&self, dir: &Path, stem: &str) -> Result<(), Error> {
-        write_private(&dir.join(format!("{stem}.key")), &self.issuer.key().serialize_pem())?;
+        write_private(&dir.join(format!("{stem}.key")), &self.key_pem())?;
         write_file(&dir.join(format!("{stem}.crt")), &self.certificate_pem, 0o644)
     }
 
@@ -198,6 +212,15 @@ impl KeyAndRequest {
     }
 }
 
+fn authority_params(common_name: &str, clock_skew: Duration) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = subject(common_name, None);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    set_validity(&mut params, AUTHORITY_VALIDITY, clock_skew);
+    params
+}
+
 fn subject(common_name: &str, organization: Option<&str>) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     if let Some(organization) = organization {
@@ -235,7 +258,10 @@ fn set_validity(params: &mut CertificateParams, validity: Duration, clock_skew: 
 }
 
 /// Writes a private file: mode 0600 from the first byte on, replaced atomically.
-pub(crate) fn write_private(path: &Path, contents: &str) -> Result<(), Error> {
+///
+/// # Errors
+/// [`Error::File`] names the file.
+pub fn write_private(path: &Path, contents: &str) -> Result<(), Error> {
     write_file(path, contents, 0o600)
 }
 
@@ -247,7 +273,9 @@ pub(crate) fn write_file(path: &Path, contents: &str, mode: u32) -> Result<(), E
         let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(mode).open(staged)?;
         file.write_all(contents.as_bytes())?;
         file.sync_all()?;
-        fs::rename(staged, path)
+        fs::rename(staged, path)?;
+        // The rename is durable only once the directory is synced.
+        path.parent().filter(|dir| dir.is_dir()).map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
     };
     write().map_err(|e| Error::file(path, e))
 }

@@ -5,30 +5,41 @@
 #![forbid(unsafe_code)]
 
 mod authority;
+mod certificate;
 mod client_ca;
 mod connect;
 mod csr;
 mod deprecated;
+mod discovery;
 mod identity;
+mod keyring;
 mod master;
 mod origin;
 mod own_authority;
 mod policy;
+mod private_key;
 mod reload;
+mod renewal;
 mod revocation;
+mod seal;
 mod tls;
 mod unverified;
 mod verifier;
 
-pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOptions, Usage};
+pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOptions, Usage, write_private};
+pub use certificate::{CertificateSummary, certificate_pem};
 pub use client_ca::{ClientCa, server_config_for_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
 #[allow(deprecated, reason = "keeps the released name")]
 pub use deprecated::unvouched_server_config;
+pub use discovery::discover_ca;
 pub use identity::{Identity, spki_sha256};
+pub use keyring::{ENCRYPTION_FILE, KeyKind, Keyring, Phase};
 pub use master::{ClusterAuthorities, MasterNames};
 pub use origin::Origin;
 pub use policy::{TlsPolicy, TlsVersion};
+pub use renewal::MasterCertificates;
+pub use seal::{CipherError, random_key, seal, unseal};
 pub use tls::{
     ClientTls, ServerTls, client_config, client_config_from_pem, client_config_with, read_certificates, server_config,
     server_config_with, system_client_config,

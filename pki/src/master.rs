@@ -4,25 +4,21 @@ use std::{
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use rcgen::KeyPair;
 
 use crate::{
-    Authority, CertificateRequest, Error, Usage,
+    Authority, Error, MasterCertificates,
     authority::{write_file, write_private},
     identity::spki_sha256,
+    renewal::client,
     tls::read_certificates,
 };
 
-/// Component certificates are valid for a year, as kubeadm's are. `ClusterAuthorities::write_master` issues a deleted one again.
-const COMPONENT_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 /// File stem and common name of the CA that aggregated API servers trust. It is separate from the cluster CA, so that no
 /// ordinary client certificate can assert another user in request headers.
 const FRONT_PROXY_CA: &str = "front-proxy-ca";
-/// File stem and common name of the API server's client certificate for aggregated API servers.
-const FRONT_PROXY_CLIENT: &str = "front-proxy-client";
 
 /// A cluster's three CAs and its ServiceAccount signing key.
 pub struct ClusterAuthorities {
@@ -97,42 +93,12 @@ impl ClusterAuthorities {
         self.cluster.write(dir)?;
         self.etcd.write(&etcd_dir)?;
         self.front_proxy.write_as(dir, FRONT_PROXY_CA)?;
-        issue_once(&self.front_proxy, dir, FRONT_PROXY_CLIENT, &client(FRONT_PROXY_CLIENT, None))?;
         for name in ["sa.key", "sa.pub"] {
             let from = self.dir.join(name);
             let text = fs::read_to_string(&from).map_err(|e| Error::file(&from, e))?;
             write_file(&dir.join(name), &text, if name == "sa.key" { 0o600 } else { 0o644 })?;
         }
-        self.write_cluster_certificates(names, dir)?;
-        self.write_etcd_certificates(names, dir, &etcd_dir)
-    }
-
-    fn write_cluster_certificates(&self, names: &MasterNames, dir: &Path) -> Result<(), Error> {
-        let domain = &names.cluster_domain;
-        let mut dns_names = vec![names.host.clone(), "localhost".into()];
-        dns_names.extend(["kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(String::from));
-        dns_names.push(format!("kubernetes.default.svc.{domain}"));
-        let mut addresses = names.addresses.clone();
-        addresses.extend(&names.api_addresses);
-        let server = CertificateRequest { dns_names, addresses, ..server("kube-apiserver", vec![Usage::Server]) };
-        let masters = Some("system:masters");
-        issue_once(&self.cluster, dir, "apiserver", &server)?;
-        issue_once(&self.cluster, dir, "apiserver-kubelet-client", &client("kube-apiserver-kubelet-client", None))?;
-        issue_once(&self.cluster, dir, "scheduler", &client("system:kube-scheduler", None))?;
-        issue_once(&self.cluster, dir, "controller-manager", &client("system:kube-controller-manager", None))?;
-        issue_once(&self.cluster, dir, "admin", &client("kubernetes-admin", masters))
-    }
-
-    fn write_etcd_certificates(&self, names: &MasterNames, dir: &Path, etcd_dir: &Path) -> Result<(), Error> {
-        let both = vec![Usage::Server, Usage::Client];
-        let host = CertificateRequest {
-            dns_names: vec![names.host.clone(), "localhost".into()],
-            addresses: names.addresses.clone(),
-            ..server(&names.host, both)
-        };
-        issue_once(&self.etcd, etcd_dir, "server", &host)?;
-        issue_once(&self.etcd, etcd_dir, "peer", &host)?;
-        issue_once(&self.etcd, dir, "apiserver-etcd-client", &client("kube-apiserver-etcd-client", None))
+        MasterCertificates::new(dir, names, &[]).issue_missing()
     }
 }
 
@@ -144,28 +110,6 @@ fn load_or_create(dir: &Path, stem: &str, common_name: &str) -> Result<Authority
     let authority = Authority::create(common_name)?;
     authority.write_as(dir, stem)?;
     Ok(authority)
-}
-
-fn issue_once(authority: &Authority, dir: &Path, stem: &str, request: &CertificateRequest) -> Result<(), Error> {
-    if dir.join(format!("{stem}.crt")).exists() {
-        return Ok(());
-    }
-    authority.issue(request)?.write(dir, stem)
-}
-
-fn client(common_name: &str, organization: Option<&str>) -> CertificateRequest {
-    CertificateRequest { organization: organization.map(str::to_owned), ..server(common_name, vec![Usage::Client]) }
-}
-
-fn server(common_name: &str, usages: Vec<Usage>) -> CertificateRequest {
-    CertificateRequest {
-        common_name: common_name.to_owned(),
-        organization: None,
-        dns_names: Vec::new(),
-        addresses: Vec::new(),
-        usages,
-        validity: COMPONENT_VALIDITY,
-    }
 }
 
 #[cfg(test)]
@@ -184,7 +128,7 @@ mod tests {
         let others = || ["ca.crt", "ca.key", "etcd/ca.crt", "apiserver.crt", "sa.key"].map(read);
         set_up();
         let before = others();
-        for (dir, stem) in [(&pki, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CLIENT)] {
+        for (dir, stem) in [(&pki, FRONT_PROXY_CA), (&certs, FRONT_PROXY_CA), (&certs, "front-proxy-client")] {
             fs::remove_file(dir.join(format!("{stem}.crt"))).unwrap();
             fs::remove_file(dir.join(format!("{stem}.key"))).unwrap();
         }

@@ -9,6 +9,7 @@ mod cluster;
 mod conformance;
 mod failpoints;
 mod fuzz;
+mod lifecycle;
 mod profile;
 mod rocksdb;
 mod sim;
@@ -56,6 +57,8 @@ enum Command {
     Conformance(conformance::Flags),
     /// Run the example operator in a reference cluster of its own, and kill the masters under it
     Operator,
+    /// Install a cluster on hosts made of namespaces, then replace a master, rotate all keys, and restore a backup
+    Lifecycle,
     /// Serve the stand-in images; `conformance` starts this on each node
     #[command(hide = true)]
     ConformanceRegistry(conformance::registry::Flags),
@@ -139,6 +142,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
         Command::Conformance(flags) => conformance::run(&flags),
+        Command::Lifecycle => lifecycle::run(),
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),
         Command::Vm(flags) => vm::run(&flags),

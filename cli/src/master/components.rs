@@ -34,11 +34,34 @@ impl Components {
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self> {
         let store = store(master, environment)?;
+        check_data_dir(master, &store)?;
         let apiserver = apiserver(master, &store)?;
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
         let (scheduler, controllers) = (scheduler(master, &apiserver)?, controllers(master, &apiserver)?);
         Ok(Self { store, apiserver, scheduler, controllers })
+    }
+}
+
+/// A new store must not start beside a store's files, as it would after a snapshot was restored into the master's own directory.
+fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Result<()> {
+    let names =
+        |dir: &std::path::Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let Some(store_dir) = store.data_dir.as_ref().filter(|dir| names(dir).next().is_none()) else { return Ok(()) };
+    let is_own = |name: &OsString| {
+        let path = master.data_dir.join(name);
+        let configured = [Some(store_dir), Some(&master.cert_dir), store.wal_dir.as_ref()];
+        // Files such as logs and kubeconfigs hold no data; a store's directory has subdirectories.
+        let is_data = path.is_dir() || path.extension().is_some_and(|extension| extension == "db");
+        !is_data || name == "lost+found" || configured.into_iter().flatten().any(|own| own.starts_with(&path))
+    };
+    match names(&master.data_dir).find(|name| !is_own(name)) {
+        Some(name) => bail!(
+            "refusing to start an empty store beside {}; restore a snapshot into {}, or move that away",
+            master.data_dir.join(name).display(),
+            store_dir.display()
+        ),
+        None => Ok(()),
     }
 }
 

@@ -72,6 +72,14 @@ pub struct Flags {
     pub controllers_arg: Vec<String>,
 }
 
+impl Flags {
+    /// The defaults; the caller sets the other required flags.
+    pub(crate) fn with_defaults(advertise_address: IpAddr) -> anyhow::Result<Self> {
+        super::overrides::Overrides::new::<Self>("master", &[format!("advertise-address={advertise_address}")])?
+            .over_defaults()
+    }
+}
+
 fn duration(text: &str) -> anyhow::Result<Duration> {
     Ok(text.parse::<SignedDuration>()?.try_into()?)
 }

@@ -4,10 +4,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Arg, Args, Command};
 
 /// Stands for a component's required flag until the master sets its field.
-pub(super) const UNSET: &str = "<not set by xebec master>";
+pub(crate) const UNSET: &str = "<not set by xebec master>";
 
 /// The values of one `--COMPONENT-arg` flag, checked against that component's flags.
-pub(super) struct Overrides {
+pub(crate) struct Overrides {
     component: &'static str,
     command: Command,
     /// The values as command-line words.
@@ -18,7 +18,7 @@ pub(super) struct Overrides {
 
 impl Overrides {
     /// Reads `flag=value` and `flag`, with or without leading dashes.
-    pub(super) fn new<F: Args>(component: &'static str, values: &[String]) -> Result<Self> {
+    pub(crate) fn new<F: Args>(component: &'static str, values: &[String]) -> Result<Self> {
         let command = F::augment_args(Command::new(component).no_binary_name(true).disable_help_flag(true));
         let (mut words, mut given) = (Vec::new(), Vec::new());
         for value in values {
@@ -37,19 +37,19 @@ impl Overrides {
     }
 
     /// The operator's flags as command-line words.
-    pub(super) fn words(&self) -> &[String] {
+    pub(crate) fn words(&self) -> &[String] {
         &self.words
     }
 
     /// Whether the operator gave the flag of this field.
-    pub(super) fn has(&self, field: &str) -> bool {
+    pub(crate) fn has(&self, field: &str) -> bool {
         let is_flag = self.command.get_arguments().any(|arg| arg.get_id() == field);
         debug_assert!(is_flag, "{} has no flag with the ID {field}", self.component);
         self.given.iter().any(|given| given == field)
     }
 
     /// The component's defaults with the operator's flags applied. Required flags that were not given are [`UNSET`].
-    pub(super) fn over_defaults<F: Args>(&self) -> Result<F> {
+    pub(crate) fn over_defaults<F: Args>(&self) -> Result<F> {
         let optional = |arg: Arg| if arg.is_required_set() { arg.required(false).default_value(UNSET) } else { arg };
         let matches = self.command.clone().mut_args(optional).try_get_matches_from(&self.words);
         let flags = matches.and_then(|matches| F::from_arg_matches(&matches));
@@ -67,4 +67,4 @@ macro_rules! set_unless_overridden {
         )+
     };
 }
-pub(super) use set_unless_overridden;
+pub(crate) use set_unless_overridden;

@@ -83,3 +83,13 @@ fn a_flag_that_a_component_cannot_use_is_rejected_by_name() {
         assert!(error.contains(expected), "{flag}: {error}");
     }
 }
+
+#[test]
+fn a_master_does_not_start_empty_beside_data_that_was_restored_into_its_directory() {
+    let dir = master_dir();
+    configure(&dir, &[]).unwrap();
+    fs::create_dir_all(dir.path().join("data/member")).unwrap();
+    assert!(configure(&dir, &[]).unwrap_err().to_string().contains("refusing to start an empty store beside"));
+    fs::create_dir_all(dir.path().join("data/store/member")).unwrap();
+    configure(&dir, &[]).unwrap();
+}

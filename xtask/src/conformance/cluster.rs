@@ -106,7 +106,8 @@ impl IsolatedCluster {
     }
 }
 
-fn start_registry(namespace: &str, images: &Path, logs: &Path, flags: &[&str]) -> Result<Background> {
+/// Starts a registry in a network namespace.
+pub fn start_registry(namespace: &str, images: &Path, logs: &Path, flags: &[&str]) -> Result<Background> {
     let xtask = env::current_exe().context("failed to find this program")?;
     let log_path = logs.join(format!("registry-{namespace}.log"));
     let mut command = in_namespace(namespace, &xtask);

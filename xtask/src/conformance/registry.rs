@@ -115,11 +115,15 @@ mod tests {
     use super::{oci::Store, *};
 
     /// Sends one request to a registry over `images`; returns the response's head and body.
-    fn exchange(images: &Path, request: &[u8]) -> (String, Vec<u8>) {
+    fn exchange(images: &std::path::Path, request: &[u8]) -> (String, Vec<u8>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.write_all(request).unwrap();
-        respond(&listener.accept().unwrap().0, images).unwrap();
+        respond(
+            &listener.accept().unwrap().0,
+            &Flags { images: images.to_owned(), address: Ipv4Addr::LOCALHOST, auth: None },
+        )
+        .unwrap();
         let mut response = Vec::new();
         client.read_to_end(&mut response).unwrap();
         let body = response.split_off(response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4);

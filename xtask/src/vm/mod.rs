@@ -74,7 +74,8 @@ pub fn run(flags: &Flags) -> Result<()> {
     result.and(cluster.down())
 }
 
-fn write_images(dir: &Path) -> Result<()> {
+/// Writes `pause:1`, and a busybox as `private:1`.
+pub fn write_images(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;
     }

@@ -1,0 +1,121 @@
+//! `xebec run`: the master or the node of a machine that `xebec init` or `xebec join` has set up.
+
+use std::{env, net::Ipv4Addr, os::unix::process::CommandExt as _, process};
+
+use anyhow::{Context as _, Result};
+use clap::{Args, ValueEnum};
+use tokio_util::sync::CancellationToken;
+use xebec_cluster::{
+    commands::Location,
+    machine::{Machine, NODE_BALANCER_PORT_BESIDE_MASTER, config::Config},
+    maintenance::{End, Maintenance},
+};
+
+use crate::master::{
+    self,
+    overrides::{Overrides, set_unless_overridden},
+};
+
+/// Flags of `xebec run`.
+#[derive(Args)]
+pub struct Flags {
+    /// The service to run
+    #[arg(value_enum)]
+    service: Service,
+    #[command(flatten)]
+    pub location: Location,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Service {
+    Master,
+    Node,
+}
+
+pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
+    let machine = Machine::load(&flags.location.config_dir)?;
+    match flags.service {
+        Service::Master => run_master(&machine, stop).await,
+        Service::Node => Ok(xebec_node::run(node_flags(&machine)?, stop).await?),
+    }
+}
+
+/// Checks the configuration file's `args` against each component's flags.
+pub fn check_args(config: &Config) -> Result<()> {
+    fn check<F: Args>(component: &'static str, args: &[String]) -> Result<()> {
+        let parsed = Overrides::new::<F>(component, args).and_then(|overrides| overrides.over_defaults::<F>());
+        parsed.map(drop).with_context(|| format!("args.{component} in config.yaml"))
+    }
+    check::<xebec_store::Flags>("store", &config.args.store)?;
+    check::<xebec_apiserver::Flags>("apiserver", &config.args.apiserver)?;
+    check::<xebec_scheduler::Flags>("scheduler", &config.args.scheduler)?;
+    check::<xebec_controllers::Flags>("controllers", &config.args.controllers)?;
+    check::<xebec_node::Flags>("node", &config.args.node)
+}
+
+async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
+    let maintenance = Maintenance::prepare(machine)?;
+    let (flags, components_stop) = (master_flags(machine)?, CancellationToken::new());
+    let maintenance_stop = stop.child_token();
+    let components = async {
+        let _guard = maintenance_stop.drop_guard_ref();
+        master::run(flags, components_stop.clone()).await
+    };
+    // Maintenance ends first: it needs the API server to give up the virtual IP.
+    let maintained = async {
+        let _guard = components_stop.drop_guard_ref();
+        maintenance.run(&maintenance_stop).await
+    };
+    let (result, end) = tokio::join!(components, maintained);
+    result?;
+    if end? == End::Restart && !stop.is_cancelled() {
+        // By the name that it was started with: after a package upgrade, the running file is deleted.
+        let mut args = env::args_os();
+        let program = args.next().context("this program has no name")?;
+        return Err(process::Command::new(program).args(args).exec()).context("failed to restart");
+    }
+    Ok(())
+}
+
+fn master_flags(machine: &Machine) -> Result<master::Flags> {
+    let member = machine.installation.master.as_ref().context("this machine is not a master")?;
+    let Config { cluster, args, .. } = machine.config.clone();
+    let mut flags = master::Flags::with_defaults(machine.installation.address)?;
+    flags.name.clone_from(&machine.installation.name);
+    (flags.cert_dir, flags.data_dir) = (machine.cert_dir(), machine.master_dir());
+    flags.initial_cluster.clone_from(&member.initial_cluster);
+    flags.initial_cluster_state = if member.joined { "existing" } else { "new" }.into();
+    flags.initial_cluster_token.clone_from(&member.cluster_token);
+    (flags.cluster_cidr, flags.service_cluster_ip_range) = (cluster.pod_cidr, cluster.service_cidr);
+    (flags.store_arg, flags.apiserver_arg) = (args.store, args.apiserver);
+    (flags.scheduler_arg, flags.controllers_arg) = (args.scheduler, args.controllers);
+    flags.store_arg.extend(member.force_new_cluster.then(|| "force-new-cluster".to_owned()));
+    let given = Overrides::new::<xebec_apiserver::Flags>("apiserver", &flags.apiserver_arg)?;
+    if !given.has("encryption_provider_config") {
+        let file = machine.cert_dir().join(xebec_pki::ENCRYPTION_FILE);
+        flags.apiserver_arg.push(format!("encryption-provider-config={}", file.display()));
+    }
+    Ok(flags)
+}
+
+fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
+    let (installation, cluster) = (&machine.installation, &machine.config.cluster);
+    let node = installation.node.clone().context("this machine is not a node")?;
+    let overrides = Overrides::new::<xebec_node::Flags>("node", &machine.config.args.node)?;
+    let mut flags: xebec_node::Flags = overrides.over_defaults()?;
+    set_unless_overridden!(flags, overrides, {
+        servers: node.servers,
+        token: Some(node.token),
+        ca_cert_hash: Some(node.ca_hash),
+        node_name: Some(installation.name.clone()),
+        node_ip: Some(installation.address),
+        data_dir: machine.node_dir(),
+        cluster_dns: vec![cluster.dns_service_ip()?],
+        cluster_domain: cluster.domain.clone(),
+        cluster_cidr: cluster.pod_cidr,
+    });
+    if installation.master.is_some() {
+        set_unless_overridden!(flags, overrides, { balancer_listen: (Ipv4Addr::LOCALHOST, NODE_BALANCER_PORT_BESIDE_MASTER).into() });
+    }
+    Ok(flags)
+}

@@ -1,0 +1,249 @@
+//! The configuration file, `config.yaml` (`docs/configuration.md`).
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use ipnet::IpNet;
+use jiff::SignedDuration;
+use serde::{Deserialize, Serialize};
+
+use super::read_optional;
+
+/// The file's name in the configuration directory.
+pub const FILE_NAME: &str = "config.yaml";
+/// The position of the DNS Service's address in the Service range, as kubeadm has it.
+const DNS_SERVICE_INDEX: usize = 10;
+const BACKUP_INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(1);
+
+/// The whole file. Every key is optional.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Config {
+    /// Holds `master/` and `node/`.
+    pub data_dir: PathBuf,
+    /// The format of the log.
+    pub log_format: LogFormat,
+    /// The same on all machines.
+    pub cluster: Cluster,
+    /// Scheduled backups.
+    pub backup: Backup,
+    /// Flags of the components, each `flag=value`.
+    pub args: Args,
+}
+
+/// The format of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One object a line.
+    Json,
+}
+
+/// Settings that all machines share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Cluster {
+    /// Further DNS names and addresses of the API servers' certificates.
+    #[serde(rename = "tlsSANs")]
+    pub tls_sans: Vec<String>,
+    /// An address that one master at a time holds.
+    #[serde(rename = "virtualIP", skip_serializing_if = "Option::is_none")]
+    pub virtual_ip: Option<Ipv4Addr>,
+    /// The range of pod addresses.
+    #[serde(rename = "podCIDR")]
+    pub pod_cidr: IpNet,
+    /// The range of ClusterIPs.
+    #[serde(rename = "serviceCIDR")]
+    pub service_cidr: IpNet,
+    /// The DNS domain of Services.
+    pub domain: String,
+}
+
+/// Backups that each master takes of itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Backup {
+    /// Time between backups; zero turns the schedule off.
+    pub interval: SignedDuration,
+    /// Scheduled backups that are kept.
+    pub retain: NonZeroUsize,
+    /// Where archives are written.
+    pub directory: PathBuf,
+    /// age public keys; with any, archives are encrypted.
+    pub recipients: Vec<String>,
+}
+
+/// Flags of each component.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Args {
+    /// Of `xebec store`.
+    pub store: Vec<String>,
+    /// Of `xebec apiserver`.
+    pub apiserver: Vec<String>,
+    /// Of `xebec scheduler`.
+    pub scheduler: Vec<String>,
+    /// Of `xebec controllers`.
+    pub controllers: Vec<String>,
+    /// Of `xebec node`.
+    pub node: Vec<String>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let (log_format, cluster, backup, args) = Default::default();
+        Self { data_dir: "/var/lib/xebec".into(), log_format, cluster, backup, args }
+    }
+}
+
+impl Default for Cluster {
+    fn default() -> Self {
+        let range = |second| IpNet::new_assert(Ipv4Addr::new(10, second, 0, 0).into(), 16);
+        Self {
+            tls_sans: Vec::new(),
+            virtual_ip: None,
+            pod_cidr: range(244),
+            service_cidr: range(96),
+            domain: "cluster.local".into(),
+        }
+    }
+}
+
+impl Default for Backup {
+    fn default() -> Self {
+        const A_WEEK_OF_BACKUPS: NonZeroUsize = NonZeroUsize::new(28).expect("not zero");
+        let directory = "/var/backups/xebec".into();
+        Self { interval: SignedDuration::from_hours(6), retain: A_WEEK_OF_BACKUPS, directory, recipients: Vec::new() }
+    }
+}
+
+impl Config {
+    /// Reads the file in `dir`, if there is one.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid; the error has the line where the parser knows it.
+    pub fn load(dir: &Path) -> Result<Option<Self>> {
+        let path = dir.join(FILE_NAME);
+        let parse = |text: String| Self::parse(&text).with_context(|| format!("{} is invalid", path.display()));
+        read_optional(&path)?.map(parse).transpose()
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let config: Option<Self> = serde_saphyr::from_str(text.trim_start_matches('\u{feff}'))
+            // The rest of the message quotes the surrounding lines, which may hold secrets.
+            .map_err(|error| {
+                anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+            })?;
+        let config = config.unwrap_or_default();
+        config.validate()?;
+        Ok(config)
+    }
+
+    pub(crate) fn validate(&self) -> Result<()> {
+        let Cluster { pod_cidr, service_cidr, tls_sans, domain, .. } = &self.cluster;
+        ensure!(
+            !pod_cidr.contains(&service_cidr.network()) && !service_cidr.contains(&pod_cidr.network()),
+            "cluster.podCIDR {pod_cidr} and cluster.serviceCIDR {service_cidr} overlap"
+        );
+        self.cluster.dns_service_ip()?;
+        ensure!(is_dns_name(domain), "cluster.domain {domain:?} is not a DNS name");
+        for name in tls_sans {
+            let is_valid = name.parse::<IpAddr>().is_ok() || is_dns_name(name.trim_start_matches("*."));
+            ensure!(is_valid, "cluster.tlsSANs: {name:?} is neither a lowercase DNS name nor an IP address");
+        }
+        for (key, path) in [("dataDir", &self.data_dir), ("backup.directory", &self.backup.directory)] {
+            ensure!(path.is_absolute(), "{key} {} is not an absolute path", path.display());
+        }
+        let interval = self.backup.interval;
+        ensure!(
+            interval.is_zero() || interval >= BACKUP_INTERVAL_MIN,
+            "backup.interval is at least 1m, or 0s for no schedule"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn write_if_missing(&self, dir: &Path) -> Result<()> {
+        let path = dir.join(FILE_NAME);
+        if path.exists() {
+            return Ok(());
+        }
+        let text = format!("# Xebec reads this file when its services start.\n{}", serde_saphyr::to_string(self)?);
+        Ok(xebec_pki::write_private(&path, &text)?)
+    }
+
+    /// The value that the file gives a flag of the node.
+    pub(crate) fn node_arg(&self, flag: &str) -> Option<&str> {
+        self.args.node.iter().rev().find_map(|arg| arg.trim_start_matches('-').strip_prefix(flag)?.strip_prefix('='))
+    }
+}
+
+impl Cluster {
+    pub(crate) fn api_service_ip(&self) -> Result<IpAddr> {
+        self.service_ip(1)
+    }
+
+    /// The address of cluster DNS.
+    ///
+    /// # Errors
+    /// The Service range is too small.
+    pub fn dns_service_ip(&self) -> Result<IpAddr> {
+        self.service_ip(DNS_SERVICE_INDEX)
+    }
+
+    fn service_ip(&self, index: usize) -> Result<IpAddr> {
+        let range = self.service_cidr;
+        let found = range.hosts().filter(|address| *address != range.network()).nth(index - 1);
+        found.with_context(|| format!("cluster.serviceCIDR {range} has fewer than {DNS_SERVICE_INDEX} addresses"))
+    }
+}
+
+/// Whether this is a lowercase RFC 1123 subdomain, as a Node's name must be.
+pub(crate) fn is_dns_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_written_file_and_an_empty_one_give_the_defaults() {
+        let dir = tempfile::tempdir().unwrap();
+        Config::default().write_if_missing(dir.path()).unwrap();
+        assert_eq!(Config::load(dir.path()).unwrap(), Some(Config::default()));
+        for text in ["", "# nothing\n", "\u{feff}---\r\nbackup:\r\n  interval: 6h\r\n", "args:\n", "cluster: {}\n---\n"]
+        {
+            assert_eq!(Config::parse(text).unwrap(), Config::default(), "{text:?}");
+        }
+        assert_eq!(Config::default().cluster.dns_service_ip().unwrap().to_string(), "10.96.0.10");
+    }
+
+    #[test]
+    fn an_invalid_file_is_rejected_with_the_line_or_the_key() {
+        for (text, expected) in [
+            ("args:\n  node: [token=secret]\n  kubelet: []\n", &["line 3", "kubelet"][..]),
+            ("backup:\n  retain: 0\n", &["line 2"]),
+            ("logFormat: xml\n", &["line 1", "xml"]),
+            ("cluster: {podCIDR: 10.0.0.0/8}", &["overlap"]),
+            ("cluster: {serviceCIDR: 10.96.0.0/29}", &["fewer than 10"]),
+            ("cluster: {tlsSANs: ['https://api']}", &["tlsSANs"]),
+            ("backup: {interval: 5s}", &["at least 1m"]),
+            ("dataDir: data", &["absolute"]),
+        ] {
+            let error = Config::parse(text).unwrap_err().to_string();
+            assert!(expected.iter().all(|part| error.contains(part)) && !error.contains("secret"), "{text:?}: {error}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Machines for the installer: each has its own network, mount, PID and UTS namespaces, and its own /etc, /run and /var/lib.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use xebec_machine::shell;
+
+use crate::{conformance::cluster::Background, wait};
+
+/// The namespace of the hosts' bridge and of the client. It has no route out.
+pub const CLIENT_NAMESPACE: &str = "lifecycle";
+const SUBNET: &str = "10.78.0";
+const BOOT_MAX: Duration = Duration::from_secs(30);
+/// The PID 1 of a host: `$1` is its name, `$2` its directory and `$3` the binary. `wait` also reaps orphans.
+const INIT: &str = r#"set -e; hostname "$1"; cd "$2"; mkdir -p etc work lib log backups bin; cp "$3" bin/xebec
+mount -t overlay overlay -o "lowerdir=/etc,upperdir=$2/etc,workdir=$2/work" /etc; mount -t tmpfs tmpfs /run
+for dir in lib log backups; do mount --bind $dir /var/$dir; done; mount --bind bin /usr/local/bin
+mount --make-rshared /; touch booted; while :; do sleep 3600 & wait; done"#;
+
+/// The bridge; removed when this is dropped.
+pub struct Network(());
+
+/// A running host. Dropping it is a power failure that also destroys its disk.
+pub struct Host {
+    pub name: String,
+    pub address: String,
+    pub dir: PathBuf,
+    pub namespace: String,
+    init: Option<Background>,
+}
+
+fn ip(namespace: &str, commands: &str) -> Result<()> {
+    shell::run_with_input("ip", &["-n", namespace, "-batch", "-"], commands).map(drop)
+}
+
+fn delete_namespace(namespace: &str) {
+    if let Err(error) = shell::run("ip", &["netns", "del", namespace]) {
+        eprintln!("{error:#}");
+    }
+}
+
+impl Network {
+    pub fn create() -> Result<Self> {
+        shell::run("ip", &["netns", "add", CLIENT_NAMESPACE]).context("is another run in progress?")?;
+        let network = Self(());
+        ip(CLIENT_NAMESPACE, &format!("link add br0 type bridge\naddr add {SUBNET}.1/24 dev br0\nlink set br0 up\n"))?;
+        Ok(network)
+    }
+
+    /// Boots a host with an empty disk at the subnet's address `number`.
+    pub fn boot(&self, name: &str, number: u8, dir: &Path, xebec: &Path) -> Result<Host> {
+        let (namespace, address, dir) =
+            (format!("{CLIENT_NAMESPACE}-{name}"), format!("{SUBNET}.{number}"), dir.join(name));
+        fs::create_dir_all(&dir)?;
+        shell::run("ip", &["netns", "add", &namespace])?;
+        let mut host = Host { name: name.to_owned(), address, dir, namespace, init: None };
+        let Host { address, dir, namespace, .. } = &host;
+        ip(
+            CLIENT_NAMESPACE,
+            &format!("link add {name} type veth peer name eth0 netns {namespace}\nlink set {name} master br0 up\n"),
+        )?;
+        ip(
+            namespace,
+            &format!(
+                "link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {SUBNET}.1\n"
+            ),
+        )?;
+        let mut init = Command::new("nsenter");
+        init.arg(format!("--net=/run/netns/{namespace}")).args([
+            "unshare",
+            "--mount",
+            "--uts",
+            "--pid",
+            "--mount-proc",
+            "--kill-child",
+        ]);
+        host.init = Some(Background(
+            init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(xebec).stdin(Stdio::null()).spawn()?,
+        ));
+        wait::until(&format!("{name} has booted"), BOOT_MAX, || Ok(fs::metadata(host.dir.join("booted"))?))?;
+        Ok(host)
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        delete_namespace(CLIENT_NAMESPACE);
+    }
+}
+
+impl Host {
+    /// Runs a shell command as root, and returns its output.
+    pub fn run(&self, command: &str) -> Result<String> {
+        let unshare = self.init.as_ref().context("the host is off")?.0.id();
+        let mut nsenter = Command::new("nsenter");
+        nsenter.args(["--target", &unshare.to_string(), "--mount", "--uts", "--net"]);
+        let output =
+            nsenter.arg(format!("--pid=/proc/{unshare}/ns/pid_for_children")).args(["sh", "-c", command]).output()?;
+        let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        ensure!(
+            output.status.success(),
+            "a command failed on {}: {stdout}\n{}",
+            self.name,
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(stdout)
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.init = None;
+        if let Err(error) = ip(CLIENT_NAMESPACE, &format!("link del {}\n", self.name)) {
+            eprintln!("{error:#}");
+        }
+        delete_namespace(&self.namespace);
+    }
+}
