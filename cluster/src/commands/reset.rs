@@ -98,6 +98,14 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
         }
         remove_dir(&dir)?;
     }
+    // The runtime leaves the logs of the pods that it removed.
+    for (flag, default) in [("pod-logs-dir", "/var/log/pods"), ("container-logs-dir", "/var/log/containers")] {
+        let entries = fs::read_dir(config.node_arg(flag).unwrap_or(default)).into_iter().flatten().flatten();
+        // Both are named from a pod's namespace and name, joined by underscores; other files are not ours.
+        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().matches('_').count() == 2) {
+            if entry.file_type()?.is_dir() { remove_dir(&entry.path()) } else { remove_file(&entry.path()) }?;
+        }
+    }
     let cgroup_root = config.node_arg("cgroup-root").map_or_else(|| format!("/xebec/{name}"), str::to_owned);
     if cgroup_root != "/" {
         down::cgroups(&cgroup_root).iter().for_each(|cgroup| down::remove_cgroup(cgroup));

@@ -224,11 +224,15 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
     let apply = PatchParams::apply("xebec").force();
     Api::<ConfigMap>::namespaced(client.clone(), "kube-system").patch(name, &apply, &Patch::Apply(config_map)).await?;
-    let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get"]}]);
-    let (role, post) = (from_value(json!({"metadata": {"name": name}, "rules": rules}))?, PostParams::default());
-    created(Api::<Role>::namespaced(client.clone(), "kube-system").create(&post, &role).await)?;
-    let binding = from_value(binding(name, "Role", name, GROUP))?;
-    created(Api::<RoleBinding>::namespaced(client.clone(), "kube-system").create(&post, &binding).await)
+    // Nodes follow the CA bundle during a rotation.
+    for (name, config_map, group) in [(name, name, GROUP), ("xebec-root-ca", "kube-root-ca.crt", "system:nodes")] {
+        let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": ["get"]}]);
+        let (role, post) = (from_value(json!({"metadata": {"name": name}, "rules": rules}))?, PostParams::default());
+        created(Api::<Role>::namespaced(client.clone(), "kube-system").create(&post, &role).await)?;
+        let binding = from_value(binding(name, "Role", name, group))?;
+        created(Api::<RoleBinding>::namespaced(client.clone(), "kube-system").create(&post, &binding).await)?;
+    }
+    Ok(())
 }
 
 fn binding(name: &str, role_kind: &str, role: &str, group: &str) -> serde_json::Value {

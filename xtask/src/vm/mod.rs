@@ -1,5 +1,5 @@
 //! `cargo xtask vm`: a node on an ordinary Debian machine (systemd, cgroup v2, systemd-resolved) joins the reference cluster.
-//! See `docs/testing/virtual-machine.md`.
+//! See `docs/testing/scenarios.md`.
 
 mod checks;
 mod disk;
