@@ -226,7 +226,8 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
     Api::<ConfigMap>::namespaced(client.clone(), "kube-system").patch(name, &apply, &Patch::Apply(config_map)).await?;
     // Nodes follow the CA bundle during a rotation.
     for (name, config_map, group) in [(name, name, GROUP), ("xebec-root-ca", "kube-root-ca.crt", "system:nodes")] {
-        let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": ["get"]}]);
+        let rules =
+            json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": ["get"]}]);
         let (role, post) = (from_value(json!({"metadata": {"name": name}, "rules": rules}))?, PostParams::default());
         created(Api::<Role>::namespaced(client.clone(), "kube-system").create(&post, &role).await)?;
         let binding = from_value(binding(name, "Role", name, group))?;

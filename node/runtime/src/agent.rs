@@ -274,9 +274,12 @@ async fn certificates(
     stop: CancellationToken,
 ) {
     let identities = identity.identities;
+    // The client certificate first: `xebec certs rotate` retires the old CA once it sees the new serving certificate.
+    let follow =
+        crate::cluster_ca::follow(identities.clone(), client.clone(), [own.clone(), serving.clone()], stop.clone());
     let serve = bootstrap::rotate(identities.clone(), client.clone(), serving, stop.clone());
     if identity.own_certificate {
-        tokio::join!(serve, bootstrap::rotate(identities, client, own, stop));
+        tokio::join!(serve, follow, bootstrap::rotate(identities, client, own, stop));
     } else {
         serve.await;
     }

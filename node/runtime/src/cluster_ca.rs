@@ -14,7 +14,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs until `stop`. `certificates` are replaced in their order. It has no effect unless nodes may read the bundle, which
 /// `xebec init` allows.
-pub(crate) async fn follow(identities: Identities, client: kube::Client, certificates: [CsrSpec; 2], stop: CancellationToken) {
+pub(crate) async fn follow(
+    identities: Identities,
+    client: kube::Client,
+    certificates: [CsrSpec; 2],
+    stop: CancellationToken,
+) {
     while stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
         match check(&identities, &client, &certificates, &stop).await {
             Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 403 => {}
@@ -24,11 +29,17 @@ pub(crate) async fn follow(identities: Identities, client: kube::Client, certifi
     }
 }
 
-async fn check(identities: &Identities, client: &kube::Client, certificates: &[CsrSpec], stop: &CancellationToken) -> Result<(), BootstrapError> {
+async fn check(
+    identities: &Identities,
+    client: &kube::Client,
+    certificates: &[CsrSpec],
+    stop: &CancellationToken,
+) -> Result<(), BootstrapError> {
     let published = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get("kube-root-ca.crt").await?;
     let bundle = published.data.unwrap_or_default().remove("ca.crt").unwrap_or_default();
     let authorities = subjects(&bundle)?;
-    let read = |path: &Path| fs::read_to_string(path).map_err(|source| BootstrapError::File { path: path.to_owned(), source });
+    let read =
+        |path: &Path| fs::read_to_string(path).map_err(|source| BootstrapError::File { path: path.to_owned(), source });
     if read(&identities.ca())? != bundle {
         xebec_pki::write_private(&identities.ca(), &bundle)?;
         tracing::info!(?authorities, "cluster CA bundle updated");

@@ -9,6 +9,7 @@
 mod agent;
 mod bootstrap;
 pub mod cgroups;
+mod cluster_ca;
 pub mod credentials;
 pub mod cri;
 pub mod dns;
