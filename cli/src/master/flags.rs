@@ -50,7 +50,7 @@ pub struct Flags {
     #[arg(long, default_value = "10.244.0.0/16")]
     pub cluster_cidr: IpNet,
     /// Time without a heartbeat after which a node is marked not ready, such as 40s or 1m30s
-    #[arg(long, default_value = "40s", value_parser = duration)]
+    #[arg(long, default_value = "50s", value_parser = duration)]
     pub node_monitor_grace_period: Duration,
     /// Address of the scheduler's health and metrics endpoints (plain HTTP)
     #[arg(long, default_value = "127.0.0.1:10259")]

@@ -20,6 +20,8 @@ const SECOND: u64 = 1_000_000_000;
 const AFTERMATH: u64 = 20 * SECOND;
 /// How long after its own fault a node may still be marked.
 const NODE_RECOVERY_MAX: u64 = 20 * SECOND;
+/// Time after a fault of the masters within which the controllers may get another leader.
+const FAILOVER_MAX: u64 = 5 * SECOND;
 /// The parts of a worker host whose faults can stop a node's heartbeats or make it not ready.
 const NODE_PARTS: [&str; 4] = ["host", "agent", "runtime", "network"];
 /// Least seconds between two nodes' `NoExecute` taints: 10 at the default `--node-eviction-rate`, less the resolution
@@ -88,7 +90,8 @@ pub fn eviction_rate(history: &History) -> Verdict {
         let [(first_added, first), (second_added, second)] = pair else { return None };
         // Each clock alone can be wrong: a master's may have jumped, and a watch may deliver both events late.
         let seconds = first_added.abs_diff(*second_added).max(second.time().abs_diff(first.time()) / SECOND);
-        (first.object != second.object && seconds < TAINT_INTERVAL_SECONDS_MIN).then(|| {
+        let is_one_term = !masters_had_fault(history, first.time().saturating_sub(FAILOVER_MAX), second.time());
+        (first.object != second.object && is_one_term && seconds < TAINT_INTERVAL_SECONDS_MIN).then(|| {
             let explanation = format!("{} was tainted for eviction {seconds} s after {}", second.object, first.object);
             violation("evicted-too-fast", explanation, &[], vec![first.bar("tainted"), second.bar("tainted")])
         })
@@ -99,6 +102,14 @@ pub fn eviction_rate(history: &History) -> Verdict {
         format!("{} nodes tainted for eviction", taints.len()),
         too_close.collect(),
     )
+}
+
+/// Whether a fault that is not a worker's was active between `from` and `to`. As upstream's, a new leader's rate limit starts afresh.
+fn masters_had_fault(history: &History, from: u64, to: u64) -> bool {
+    let is_of_worker = |detail: &str| NODE_PARTS.iter().any(|part| detail.starts_with('n') && detail.ends_with(part));
+    let has_ended = |id| history.faults.iter().any(|end| end.id == id && end.phase == FaultPhase::End && end.time < from);
+    let mut begun = history.faults.iter().filter(|fault| fault.phase != FaultPhase::End && fault.time <= to);
+    begun.any(|fault| !is_of_worker(&fault.detail) && !has_ended(fault.id))
 }
 
 #[cfg(test)]
