@@ -191,7 +191,7 @@ impl Run {
         self.copy_kubeconfig(master)?;
         wait::until("the old CA's certificate is rejected", STEP_MAX, || {
             let result = self.client.kubectl(&format!("get nodes --kubeconfig={}", old.display()));
-            ensure!(result.is_err_and(|error| error.to_string().contains("logged in")), "it is not");
+            ensure!(result.is_err_and(|error| error.to_string().contains("unknown certificate authority")), "it is not");
             Ok(())
         })
     }
