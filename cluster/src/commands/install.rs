@@ -235,9 +235,12 @@ async fn join_node(machine: &mut Machine, token: &JoinToken, client: kube::Clien
         "the token is not a node's, has expired or was deleted; create one with `xebec token create --role node`",
     )?;
     let cluster = found.data.unwrap_or_default().remove("cluster").context("the cluster's ConfigMap is empty")?;
-    adopt_config(machine, Config { cluster: serde_json::from_str(&cluster)?, ..Config::default() })?;
+    let offered = Config { cluster: serde_json::from_str(&cluster)?, ..Config::default() };
+    // A node's own configuration file need not name it.
+    let virtual_ip = offered.cluster.virtual_ip;
+    adopt_config(machine, offered)?;
     preflight::check(machine, false, true).await?;
-    start_node(machine, token).await
+    start_node(machine, token, virtual_ip).await
 }
 
 /// Takes the cluster's configuration, unless the operator has written a file, which must then agree with it.
@@ -323,15 +326,15 @@ pub(super) async fn start_master(machine: &mut Machine, with_node: bool) -> Resu
     *machine = Machine::load(&machine.dir)?;
     if with_node {
         let token = token::create_for(machine, JoinRole::Node, 1).await?;
-        start_node(machine, &token).await?;
+        start_node(machine, &token, machine.config.cluster.virtual_ip).await?;
         let label = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
         Api::<Node>::all(machine.client().await?).patch(&name, &PatchParams::default(), &Patch::Merge(label)).await?;
     }
     Ok(())
 }
 
-async fn start_node(machine: &mut Machine, token: &JoinToken) -> Result<()> {
-    let addresses = token.masters.iter().copied().chain(machine.config.cluster.virtual_ip.map(IpAddr::V4));
+async fn start_node(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<Ipv4Addr>) -> Result<()> {
+    let addresses = token.masters.iter().copied().chain(virtual_ip.map(IpAddr::V4));
     let servers: Vec<_> = addresses.map(|address| url(address, API_PORT)).collect();
     let (ca_hash, token) = (format!("sha256:{}", token.ca_hash), token.bootstrap_token());
     machine.installation.node = Some(NodeInstallation { servers: servers.clone(), ca_hash, token });
