@@ -136,7 +136,9 @@ impl Config {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self> {
-        let config: Option<Self> = serde_saphyr::from_str(text.trim_start_matches('\u{feff}'))
+        // A closing `---` starts no second document worth an error.
+        let text = text.trim_start_matches('\u{feff}');
+        let config: Option<Self> = serde_saphyr::from_str(text.trim_end().strip_suffix("\n---").unwrap_or(text))
             // The rest of the message quotes the surrounding lines, which may hold secrets.
             .map_err(|error| {
                 anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))

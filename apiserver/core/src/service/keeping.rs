@@ -15,10 +15,8 @@ pub fn keep_allocated(new: &mut Value, old: &Value) {
         let is_absent =
             given.is_none_or(|value| value.is_null() || *value == json!([]) || (field == "clusterIP" && value == ""));
         match meta::get(old, &["spec", field]) {
-            before if is_external(new) => {
-                if is_absent || given == before {
-                    meta::remove(new, &["spec", field]);
-                }
+            before if is_external(new) && (is_absent || given == before) => {
+                meta::remove(new, &["spec", field]);
             }
             Some(value) if is_absent && !is_external(old) => meta::set(new, &["spec", field], value.clone()),
             _ => {}
