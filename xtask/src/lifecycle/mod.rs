@@ -130,10 +130,10 @@ impl Run {
         wait::until("the dead master is removed", STEP_MAX, || masters[0].run("xebec member remove m1"))?;
         masters.push(self.join_master(&masters[0], "m4", 14)?);
         masters[0].run("xebec member transfer-leader m4")?;
-        self.report("the first master was killed and replaced");
+        self.report("the first master was killed and replaced")?;
 
         self.rotate(&masters[0])?;
-        self.report("all certificates and keys were rotated");
+        self.report("all certificates and keys were rotated")?;
 
         let acknowledged = self.client.history().acknowledged.clone();
         let archive = masters[1].run("xebec backup")?;
@@ -145,11 +145,11 @@ impl Run {
         masters.push(self.boot("m5", 15)?);
         masters[0].run(&format!("xebec restore {}", archive.display()))?;
         masters.push(self.join_master(&masters[0], "m6", 16)?);
-        self.report("all masters were destroyed, and restored at other addresses");
+        self.report("all masters were destroyed, and restored at other addresses")?;
 
         drop(masters.pop());
         wait::until("the survivor takes over", STEP_MAX, || masters[0].run("xebec restore --from-this-master"))?;
-        self.report("the quorum was lost, and restored from the surviving master");
+        self.report("the quorum was lost, and restored from the surviving master")?;
 
         let secrets = wait::until("the API responds", STEP_MAX, || self.client.kubectl("get secrets --output=name"))?;
         let lost: Vec<_> =
@@ -191,14 +191,22 @@ impl Run {
         self.copy_kubeconfig(master)?;
         wait::until("the old CA's certificate is rejected", STEP_MAX, || {
             let result = self.client.kubectl(&format!("get nodes --kubeconfig={}", old.display()));
-            ensure!(result.is_err_and(|error| error.to_string().contains("unknown certificate authority")), "it is not");
+            ensure!(
+                result.is_err_and(|error| error.to_string().contains("unknown certificate authority")),
+                "it is not"
+            );
             Ok(())
         })
     }
 
-    fn report(&self, step: &str) {
+    /// Waits for one more write, which ends the step's last gap.
+    fn report(&self, step: &str) -> Result<()> {
+        let writes = || self.client.history().acknowledged.len();
+        let before = writes();
+        wait::until("a write succeeds", STEP_MAX, || (writes() > before).then_some(()).context("none did"))?;
         let gap = std::mem::take(&mut self.client.history().longest_write_gap);
         println!("{step}; longest time between two writes: {gap:.1?}");
+        Ok(())
     }
 }
 
