@@ -354,7 +354,8 @@ mod tests {
             *object.pointer_mut(pointer).expect("it is there") = value;
             assert_eq!(fields(&object), expected, "{pointer}");
         }
-        assert_eq!(fields(&json!({"spec": {}})).len(), 8);
+        // The missing name is reported by the metadata rules that all kinds share.
+        assert_eq!(fields(&json!({"spec": {}})).len(), 7);
     }
 
     #[test]
