@@ -107,7 +107,8 @@ pub fn eviction_rate(history: &History) -> Verdict {
 /// Whether a fault that is not a worker's was active between `from` and `to`. As upstream's, a new leader's rate limit starts afresh.
 fn masters_had_fault(history: &History, from: u64, to: u64) -> bool {
     let is_of_worker = |detail: &str| NODE_PARTS.iter().any(|part| detail.starts_with('n') && detail.ends_with(part));
-    let has_ended = |id| history.faults.iter().any(|end| end.id == id && end.phase == FaultPhase::End && end.time < from);
+    let has_ended =
+        |id| history.faults.iter().any(|end| end.id == id && end.phase == FaultPhase::End && end.time < from);
     let mut begun = history.faults.iter().filter(|fault| fault.phase != FaultPhase::End && fault.time <= to);
     begun.any(|fault| !is_of_worker(&fault.detail) && !has_ended(fault.id))
 }
