@@ -184,6 +184,8 @@ async fn kube_config(options: &ConnectOptions) -> Result<kube::Config, ConnectEr
     }
     if let Some(ca) = &options.ca_file {
         config.root_cert_file = Some(ca.clone());
+        // kube verifies by the file alone, but without a list it first loads the system's CAs, and fails on a machine that has none.
+        config.root_cert.get_or_insert_default();
     }
     if let Some(token) = &options.token {
         let info = serde_json::json!({ "token": token });
