@@ -70,7 +70,7 @@ fn configuration() -> [(String, String); 7] {
         ),
         file("etc/systemd/system/shell@.service", "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n".into()),
         file("etc/containerd/config.toml", containerd()),
-        file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("server = \"http://{REGISTRY}\"\n")),
+        file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("[host.\"http://{REGISTRY}\"]\n")),
     ]
 }
 
