@@ -55,3 +55,9 @@ pub fn means_here(program: &crate::stores::Program, has_upgrade: bool) -> Vec<cr
 pub fn means_of_plane(spec: &xebec_cluster::ClusterSpec) -> Vec<crate::faults::Requirement> {
     crate::faults::plane_capabilities(spec)
 }
+
+#[deprecated(note = "lacks newer faults; use `ALL_FAULTS`")]
+pub const FAULTS: [crate::faults::Fault; 47] = *crate::faults::ALL_FAULTS.first_chunk().expect("faults are only added");
+
+#[deprecated(note = "lacks newer kinds; use `WATCHED_KINDS`")]
+pub const KINDS: [crate::plane::Kind; 7] = *crate::plane::WATCHED_KINDS.first_chunk().expect("kinds are only added");

@@ -38,8 +38,12 @@ pub enum Failpoint {
 }
 
 impl Failpoint {
-    /// All of them.
-    pub const ALL: [Self; 16] = [
+    /// The failpoints of release 0.1.0.
+    #[deprecated(note = "lacks newer failpoints; use `LIST`")]
+    pub const ALL: [Self; 14] = *Self::LIST.first_chunk().expect("failpoints are only added");
+
+    /// Every failpoint. New ones go last.
+    pub const LIST: &[Self] = &[
         Self::SkipFsync,
         Self::AcknowledgeBeforeQuorum,
         Self::StaleRead,
@@ -84,7 +88,7 @@ impl Failpoint {
     /// The failpoint of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|bug| bug.name() == name)
+        Self::LIST.iter().copied().find(|bug| bug.name() == name)
     }
 }
 
@@ -94,7 +98,7 @@ mod tests {
 
     #[test]
     fn names_are_unique() {
-        for bug in Failpoint::ALL {
+        for &bug in Failpoint::LIST {
             assert_eq!(Failpoint::named(bug.name()), Some(bug));
         }
     }

@@ -1,5 +1,5 @@
 //! Faults. Pure code plans each one from a seed, and a [`FaultAction`] carries it out. A new fault is a file with its plans and an
-//! entry in [`FAULTS`].
+//! entry in [`ALL_FAULTS`].
 
 mod action;
 mod certificates;
@@ -34,7 +34,7 @@ pub use restore::Restore;
 pub use rolling::Rolling;
 
 #[allow(deprecated, reason = "keeps the released paths")]
-pub use crate::deprecated::{Deed, Needs, Scene, means_here, means_of_plane};
+pub use crate::deprecated::{Deed, FAULTS, Needs, Scene, means_here, means_of_plane};
 
 /// The state of the cluster that a fault is planned from.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +64,7 @@ impl ClusterState {
 }
 
 /// A kind of fault.
+#[derive(Clone, Copy)]
 pub struct Fault {
     /// As in `--faults`.
     pub name: &'static str,
@@ -88,8 +89,8 @@ pub enum Lasts {
     UntilMissed,
 }
 
-/// Every fault there is.
-pub const FAULTS: [Fault; 48] = [
+/// Every fault. New ones go last: the deprecated `FAULTS` is the beginning of this list.
+pub const ALL_FAULTS: &[Fault] = &[
     fault("kill-one", "SIGKILL for a member", Requirement::Processes, kill::one),
     fault("kill-leader", "SIGKILL for the leader", Requirement::Processes, kill::leader),
     fault("kill-minority", "SIGKILL for a minority", Requirement::Processes, kill::minority),
@@ -117,13 +118,6 @@ pub const FAULTS: [Fault; 48] = [
         Requirement::ControlPlane,
         pause::controllers,
     ),
-    fault(
-        QUORUM_LOST,
-        "SIGKILL for a majority, beyond the node monitor grace period",
-        Requirement::ControlPlane,
-        kill::majority,
-    )
-    .lasting(Lasts::UntilMissed),
     fault("agent-killed", "SIGKILL for a node agent", Requirement::Nodes, node::agent),
     fault("runtime-killed", "SIGKILL for a node's container runtime", Requirement::Containers, node::runtime),
     fault(LOST_NODE, "a whole worker host, until its pods run elsewhere", Requirement::Nodes, node::host)
@@ -212,6 +206,13 @@ pub const FAULTS: [Fault; 48] = [
         Requirement::Clocks,
         clock::drift,
     ),
+    fault(
+        QUORUM_LOST,
+        "SIGKILL for a majority, beyond the node monitor grace period",
+        Requirement::ControlPlane,
+        kill::majority,
+    )
+    .lasting(Lasts::UntilMissed),
 ];
 
 const fn fault(
@@ -231,7 +232,7 @@ impl Fault {
 
 /// The fault of a name.
 pub fn find(name: &str) -> Option<&'static Fault> {
-    FAULTS.iter().find(|fault| fault.name == name)
+    ALL_FAULTS.iter().find(|fault| fault.name == name)
 }
 
 /// `count` random members, sorted.

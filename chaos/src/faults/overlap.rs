@@ -21,12 +21,12 @@ pub fn goes_within(inner: &Fault, outer: &Fault) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faults::{FAULTS, LOST_NODE, find};
+    use crate::faults::{ALL_FAULTS, LOST_NODE, find};
 
     #[test]
     fn what_overlaps_has_means_of_its_own_and_what_is_measured_is_alone() {
         assert!([&KILLED[..], &PAUSED, &SLOWED].concat().into_iter().all(|name| find(name).is_some()));
-        let pairs = FAULTS.iter().flat_map(|outer| FAULTS.iter().map(move |inner| (inner, outer)));
+        let pairs = ALL_FAULTS.iter().flat_map(|outer| ALL_FAULTS.iter().map(move |inner| (inner, outer)));
         let pairs: Vec<_> = pairs.filter(|(inner, outer)| goes_within(inner, outer)).collect();
         assert!(pairs.iter().all(|(inner, outer)| inner.needs != outer.needs));
         let is_measured = |fault: &Fault| ["kill-leader", LOST_NODE].contains(&fault.name);

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use tokio::time::Instant;
 use xebec_chaos_core::history::{Event, Facts};
 
-use super::{InformerCaches, KINDS, informer, target::Target};
+use super::{InformerCaches, WATCHED_KINDS, informer, target::Target};
 use crate::{etcd::unsigned, run::Recorder};
 
 /// The cluster must have come to rest within this time after the last fault and the last request.
@@ -69,7 +69,7 @@ pub async fn end(target: &Target, world: &InformerCaches, namespace: &str, recor
 
 async fn look(target: &Target, world: &InformerCaches, namespace: &str) -> Result<Look> {
     let mut look = Look::default();
-    for kind in KINDS.iter().filter(|kind| kind.rests()) {
+    for kind in WATCHED_KINDS.iter().filter(|kind| kind.rests()) {
         let prefix = kind.prefix(namespace);
         for (server, api) in target.apis() {
             let (_, content) = informer::list(api, *kind, namespace).await?;

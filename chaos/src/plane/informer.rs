@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::history::{Event, KeyEvent, WatchMessage, WatchStep};
 
 use super::{
-    InformerCaches, KINDS, Kind,
+    InformerCaches, Kind, WATCHED_KINDS,
     caches::Cache,
     facts::{facts, name, revision},
 };
@@ -38,7 +38,7 @@ pub fn watch_all(
     tasks: &mut JoinSet<()>,
 ) {
     for (server, api) in apis {
-        for kind in KINDS {
+        for &kind in WATCHED_KINDS {
             let informer = Informer {
                 name: format!("{server}@{}", kind.prefix(namespace)),
                 collection: kind.collection(namespace),

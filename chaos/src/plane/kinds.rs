@@ -17,8 +17,8 @@ const fn kind(resource: &'static str, group: &'static str, stored: &'static str)
     Kind { resource, group, stored, elsewhere: None }
 }
 
-/// All of them.
-pub const KINDS: [Kind; 8] = [
+/// Every kind that a run watches. New ones go last: the deprecated `KINDS` is the beginning of this list.
+pub const WATCHED_KINDS: &[Kind] = &[
     kind("configmaps", "/api/v1", "/registry/configmaps"),
     kind("pods", "/api/v1", "/registry/pods"),
     kind("secrets", "/api/v1", "/registry/secrets"),
@@ -31,9 +31,9 @@ pub const KINDS: [Kind; 8] = [
 ];
 
 impl Kind {
-    /// The kind of a resource that stands in [`KINDS`].
+    /// The kind of a resource that stands in [`WATCHED_KINDS`].
     pub fn of(resource: &str) -> Self {
-        *KINDS.iter().find(|kind| kind.resource == resource).expect("every workload's kind stands in the table")
+        *WATCHED_KINDS.iter().find(|kind| kind.resource == resource).expect("every workload's kind stands in the table")
     }
 
     /// Whether all objects of the kind belong to the run, and so settle when it ends.

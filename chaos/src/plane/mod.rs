@@ -13,11 +13,11 @@ mod workloads;
 pub use caches::InformerCaches;
 pub use final_state::end;
 pub use informer::watch_all;
-pub use kinds::{KINDS, Kind};
+pub use kinds::{Kind, WATCHED_KINDS};
 pub use leaders::{Loops, observe_loops};
 pub use recovery::measure_recovery;
 pub use target::{Choice, Target};
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
 
 #[allow(deprecated, reason = "keeps the released paths")]
-pub use crate::deprecated::{Stage, World};
+pub use crate::deprecated::{KINDS, Stage, World};

@@ -8,7 +8,7 @@ use xebec_pki::ClientTls;
 
 use crate::{
     etcd::Etcd,
-    faults::{self, FAULTS, Fault, Requirement},
+    faults::{self, ALL_FAULTS, Fault, Requirement},
     plane::{self, Choice, PLANE_WORKLOADS, PlaneWorkload},
     workloads::{self, Pace, WORKLOADS, Workload},
 };
@@ -100,7 +100,7 @@ impl Flags {
     pub(super) fn chosen_faults(&self, available: &[Requirement]) -> Result<Vec<&'static Fault>> {
         let possible = |fault: &Fault| available.contains(&fault.needs);
         if self.faults.is_empty() {
-            return Ok(FAULTS.iter().filter(|fault| possible(fault)).collect());
+            return Ok(ALL_FAULTS.iter().filter(|fault| possible(fault)).collect());
         }
         if self.faults == ["none"] {
             return Ok(Vec::new());
@@ -108,7 +108,7 @@ impl Flags {
         let mut chosen = Vec::new();
         for name in &self.faults {
             // A family by the beginning of its names: kill, pause.
-            let named: Vec<_> = FAULTS
+            let named: Vec<_> = ALL_FAULTS
                 .iter()
                 .filter(|fault| fault.name == name || fault.name.split('-').next() == Some(name))
                 .collect();
@@ -212,7 +212,7 @@ impl Flags {
             rows.iter().map(|(name, about)| format!("{name:<23}{about}\n")).collect::<String>()
         };
         if self.faults == ["list"] {
-            return Some(lines(FAULTS.iter().map(|fault| (fault.name, fault.about)).collect()));
+            return Some(lines(ALL_FAULTS.iter().map(|fault| (fault.name, fault.about)).collect()));
         }
         let asked = self.workload == ["list"];
         asked.then(|| {
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!(names(&["--faults", "none"], true).unwrap(), Vec::<&str>::new());
         let of_planes =
             [Requirement::ControlPlane, Requirement::Nodes, Requirement::Containers, Requirement::NodeClocks];
-        let of_stores = FAULTS.iter().filter(|fault| !of_planes.contains(&fault.needs));
+        let of_stores = ALL_FAULTS.iter().filter(|fault| !of_planes.contains(&fault.needs));
         assert_eq!(names(&[], true).unwrap().len(), of_stores.count());
         names(&["--faults", "kill-scheduler"], true).expect_err("a store has no scheduler");
         assert!(!names(&[], false).unwrap().contains(&"halves"));

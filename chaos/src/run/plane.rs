@@ -82,7 +82,7 @@ async fn work(
     plane::measure_recovery(target, &world, &recorder, &observing, &mut observers);
     let stores = Arc::new(target.stores().to_vec());
     let leader = (!stores.is_empty()).then(|| observe(&stores, &names, &recorder, &observing, &mut observers));
-    informed(&world, target.apis().len() * plane::KINDS.len(), stop).await?;
+    informed(&world, target.apis().len() * plane::WATCHED_KINDS.len(), stop).await?;
 
     let stall_detector = stall_detector::start(&recorder)?;
     let listening = output::listen(&recorder, target.hosts().map(Hosts::logs).unwrap_or_default())?;

@@ -107,13 +107,13 @@ fn around(fault: &Fault, faults: &[&'static Fault], rng: &mut StdRng) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faults::FAULTS;
+    use crate::faults::ALL_FAULTS;
 
     /// Time for every fault.
     const LONG: Duration = Duration::from_secs(900);
 
     fn turns(seed: u64) -> Vec<ScheduledFault> {
-        schedule(&FAULTS.iter().collect::<Vec<_>>(), LONG, seed)
+        schedule(&ALL_FAULTS.iter().collect::<Vec<_>>(), LONG, seed)
     }
 
     fn names(seed: u64) -> Vec<(String, Duration)> {
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn every_fault_has_its_turn_and_they_end_in_time() {
         let turns = turns(5);
-        assert!(FAULTS.iter().all(|fault| turns.iter().any(|turn| turn.fault.name == fault.name)));
+        assert!(ALL_FAULTS.iter().all(|fault| turns.iter().any(|turn| turn.fault.name == fault.name)));
         assert!(turns.iter().all(|turn| turn.end() + LEAD_OUT <= LONG));
         assert!(schedule(&[], LONG, 1).is_empty());
     }
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn faults_of_one_family_do_not_overlap() {
-        let killed: Vec<_> = FAULTS.iter().filter(|fault| fault.name.starts_with("kill-")).collect();
+        let killed: Vec<_> = ALL_FAULTS.iter().filter(|fault| fault.name.starts_with("kill-")).collect();
         assert!(schedule(&killed, LONG, 5).iter().all(|turn| !turn.overlaps));
     }
 }

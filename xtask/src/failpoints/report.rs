@@ -32,7 +32,7 @@ pub fn run(extent: Extent, only: Option<&str>) -> Result<()> {
         None => extent == Extent::All || case.is_quick,
     };
     let chosen: Vec<&Case> = CASES.iter().filter(wanted).collect();
-    let names = Failpoint::ALL.map(Failpoint::name).join(", ");
+    let names = Failpoint::LIST.iter().map(|failpoint| failpoint.name()).collect::<Vec<_>>().join(", ");
     ensure!(!chosen.is_empty(), "unknown bug; the bugs are {names}");
     let detector = Detector::new(xebec(Profile::Dev)?, build::mutable()?, extent == Extent::All);
     if only.is_none() {

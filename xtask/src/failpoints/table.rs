@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn every_bug_has_a_run_that_finds_it() {
-        for bug in Failpoint::ALL {
+        for &bug in Failpoint::LIST {
             assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{}", bug.name());
         }
     }
