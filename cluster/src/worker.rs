@@ -47,6 +47,8 @@ impl Cluster {
             format!("--memory-dir={}", self.memory_dir(host).display()),
             format!("--pod-logs-dir={}", host.dir.join("log/pods").display()),
             format!("--container-logs-dir={}", host.dir.join("log/containers").display()),
+            format!("--pod-manifest-path={}", host.dir.join("manifests").display()),
+            format!("--device-plugin-dir={}", host.dir.join("device-plugins").display()),
             // The disk and the memory are the machine's: others fill them, and the nodes deserve no protection.
             "--image-gc-high-threshold=100".into(),
             "--oom-score-adj=0".into(),

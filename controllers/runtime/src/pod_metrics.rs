@@ -105,7 +105,7 @@ impl PodMetricsClient {
 }
 
 async fn ask(client: &kube::Client, node: &str) -> Result<Summary, kube::Error> {
-    let path = format!("/api/v1/nodes/{node}/proxy/stats/summary");
+    let path = format!("/api/v1/nodes/{node}/proxy/stats/summary?only_cpu_and_memory=true");
     client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
 }
 

@@ -17,7 +17,7 @@ use crate::{
     labels::container_hash,
     pod,
     probe::Kind,
-    resize,
+    resize, termination,
 };
 
 /// Why a pod ends.
@@ -182,8 +182,9 @@ pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
         let cause = if reason == Some("DeadlineExceeded") { Cause::Deadline } else { Cause::Finished };
         return Intent::Terminate { cause, grace_seconds: grace };
     }
-    if pod::is_evicted(pod) {
-        return Intent::Terminate { cause: Cause::Finished, grace_seconds: EVICTION_GRACE_SECONDS.min(grace) };
+    if termination::is_recorded(pod) {
+        let grace_seconds = if pod::is_evicted(pod) { EVICTION_GRACE_SECONDS.min(grace) } else { grace };
+        return Intent::Terminate { cause: Cause::Finished, grace_seconds };
     }
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };

@@ -13,7 +13,7 @@ use k8s_openapi::{
 use crate::{
     actual::{Actual, Container, State},
     plan::{Cause, Intent, WorkerState},
-    pod, resize,
+    pod, resize, termination,
 };
 
 /// The pod asks for resources that the node cannot give it now.
@@ -253,7 +253,7 @@ fn phase(inputs: &Inputs<'_>, mains: &[ContainerStatus], inits: &[ContainerStatu
         && inputs.actual.is_stopped()
     {
         let good = cause != Cause::Deadline
-            && !pod::is_evicted(inputs.pod)
+            && !termination::is_recorded(inputs.pod)
             && succeeded == mains.len()
             && ended == mains.len();
         return if good { "Succeeded" } else { "Failed" };

@@ -22,22 +22,24 @@ use xebec_client::{Cache, Connection, ObjectKey, Recorder};
 use xebec_node_core::{cni, image_gc::Policy, pod, resources, security::HostSecurity};
 
 use crate::{
-    Error, Flags,
+    DevicePlugins, Error, Flags,
     bootstrap::{self, CsrSpec, Identities},
     cgroups::CgroupOptions,
+    config_file,
     credentials::NodeCredentials,
     cri::CriRuntime,
     egress,
     hollow::HollowRuntime,
     kubelet::{
-        CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images, rotate_logs,
+        CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images,
+        evict_under_pressure, rotate_logs,
     },
     machine::{self, Machine},
     masters::Discovered,
     node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     runtime::Runtime,
-    server,
+    server, shutdown,
     volumes::{HollowVolumes, HostVolumes, Volumes},
 };
 
@@ -93,7 +95,6 @@ pub(crate) async fn run(
     let options = options(&flags, &machine)?;
     let listener = server::listen(&flags).await?;
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
-    let facts = node_config(&flags, &name, &settings, machine, port)?;
 
     // Real nodes need routes to all others; a hollow one only its own podCIDR.
     let nodes = Cache::builder(Api::<Node>::all(client.clone()));
@@ -129,13 +130,15 @@ pub(crate) async fn run(
         stop.clone(),
     );
     let mut tasks = JoinSet::new();
-    tasks.spawn(node_object::run(facts, heartbeat_client, nodes.clone(), runtime, stop.clone()));
+    let node = node_config(&flags, &kubelet, machine, port)?;
+    tasks.spawn(node_object::run(node, heartbeat_client, nodes.clone(), runtime, stop.clone()));
     let addresses = CsrSpec::serving(&name, node_ip(&flags)?);
     tasks.spawn(certificates(identity, client.clone(), CsrSpec::client(&name), addresses.clone(), stop.clone()));
     tasks.spawn(server::run(
         listener,
         kubelet.clone(),
         server_identity(&flags, &name, &addresses)?,
+        config_file::effective(&flags),
         client.clone(),
         stop.clone(),
     ));
@@ -147,6 +150,10 @@ pub(crate) async fn run(
         tasks.spawn(collect_images(kubelet.clone(), policy, flags.pod_infra_container_image.clone()));
     }
     if !hollow {
+        tasks.spawn(evict_under_pressure(kubelet.clone(), flags.eviction_policy()?));
+        if let Some(grace) = flags.shutdown_grace()? {
+            tasks.spawn(shutdown::run(kubelet.clone(), grace));
+        }
         tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
         tasks.spawn(rotate_logs(
             kubelet.clone(),
@@ -240,8 +247,8 @@ fn server_identity(flags: &Flags, name: &str, csr: &CsrSpec) -> Result<server::S
     Ok(server::ServerIdentity { identities, stem: csr.stem, common_name: csr.common_name(), node: name.to_owned() })
 }
 
-/// Starts with pods once the API server has told all of them, so that none counts as gone by mistake, and the node's addresses for
-/// them: a restarted agent that does not know these yet would report pods that run as pending.
+/// Follows the API server's pods once all caches are synced: before, a pod could count as gone by mistake, or a running one be
+/// reported as pending. Static pods start at once.
 async fn follow_pods(
     kubelet: Arc<Kubelet>,
     client: kube::Client,
@@ -249,21 +256,21 @@ async fn follow_pods(
     (nodes, services): (Cache<Node>, Option<Cache<Service>>),
     stop: CancellationToken,
 ) {
-    let pods = Cache::builder(Api::<Pod>::all(client)).fields(&format!("spec.nodeName={name}")).start(stop.clone());
-    let ready = async {
+    let pods =
+        Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());
+    let from_api = async {
         pods.synced().await;
         nodes.synced().await;
         if let Some(services) = &services {
             services.synced().await;
         }
+        kubelet.follow(&pods);
+        if kubelet.parts.runtime.is_real() {
+            kubelet.clone().mirror_static_pods(client, pods.clone(), nodes).await;
+        }
     };
-    tokio::select! {
-        () = stop.cancelled() => return,
-        () = ready => {}
-    }
-    kubelet.follow(&pods);
-    let known = move |uid: &str| pods.is_synced().then(|| pods.list().iter().any(|found| pod::uid(found) == uid));
-    kubelet.watch_runtime(known).await;
+    let known = |uid: &str| pods.is_synced().then(|| pods.list().iter().any(|found| pod::uid(found) == uid));
+    tokio::join!(stop.run_until_cancelled(from_api), kubelet.clone().watch_runtime(known));
 }
 
 async fn certificates(
@@ -312,6 +319,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         let loaded = credentials.with_providers(config, dir);
         credentials = loaded.map_err(|reason| Error::flag("image-credential-provider-config", reason))?;
     }
+    let devices = DevicePlugins::open(&flags.device_plugin_dir, &flags.data_dir);
     let cgroups = CgroupOptions {
         mount: "/sys/fs/cgroup".into(),
         systemd_root: flags.cgroup_root.is_none().then(|| "/kubepods".to_owned()),
@@ -329,6 +337,9 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         resolv_conf: Some(flags.resolv_conf.clone()),
         pod_logs_dir: Some(flags.pod_logs_dir.clone()),
         container_logs_dir: Some(flags.container_logs_dir.clone()),
+        static_pod_path: flags.pod_manifest_path.clone(),
+        device_plugins: Some(Arc::new(devices.map_err(|error| Error::io("failed to load device assignments", error))?)),
+        sandbox_image: Some(flags.pod_infra_container_image.clone()),
     })
 }
 
@@ -356,28 +367,22 @@ fn settings(flags: &Flags, name: &str, machine: &Machine) -> Result<Settings, Er
     })
 }
 
-fn node_config(
-    flags: &Flags,
-    name: &str,
-    settings: &Settings,
-    machine: Machine,
-    port: u16,
-) -> Result<NodeConfig, Error> {
+fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) -> Result<NodeConfig, Error> {
+    let settings = &kubelet.parts.settings;
     let pair = |text: &String| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         (key.to_owned(), value.to_owned())
     };
     let taints = flags.register_with_taints.iter().map(|text| parse_taint(text)).collect::<Result<Vec<_>, _>>();
     Ok(NodeConfig {
-        name: name.to_owned(),
+        name: settings.node_name.clone(),
         ip: settings.node_ip,
         labels: flags.node_labels.iter().map(pair).collect(),
         taints: taints.map_err(|reason| Error::flag("register-with-taints", reason))?,
         machine,
         port,
-        data_dir: flags.data_dir.clone(),
         lease_seconds: flags.node_lease_duration_seconds,
-        eviction: flags.eviction_hard,
+        state: kubelet.node_state(),
         provider_id: flags.provider_id.clone(),
         external_cloud: flags.cloud_provider.is_some(),
     })

@@ -13,11 +13,8 @@ use k8s_openapi::{
     api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec},
 };
 use kube::api::{Api, ObjectMeta, PostParams};
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
-use x509_parser::extensions::GeneralName;
-use xebec_pki::{Identity, Issued, KeyAndRequest, read_certificates, spki_sha256};
+use xebec_pki::{CertificateSummary, Identity, Issued, KeyAndRequest, read_certificates};
 
 /// Pause between attempts to reach a master, or to get a certificate.
 const RETRY: Duration = Duration::from_millis(500);
@@ -125,15 +122,9 @@ impl Identities {
     fn is_due(&self, csr: &CsrSpec, now: Timestamp) -> bool {
         let is_fresh = || {
             let chain = read_certificates(&self.pair(csr.stem).0).ok()?;
-            let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
-            let (start, end) =
-                (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
-            let names = certificate.subject_alternative_name().ok()?.map(|found| &found.value.general_names[..]);
-            let has = |octets: &[u8]| names.unwrap_or_default().contains(&GeneralName::IPAddress(octets));
-            let has_all = csr.addresses.iter().all(|address| match address {
-                IpAddr::V4(address) => has(&address.octets()),
-                IpAddr::V6(address) => has(&address.octets()),
-            });
+            let summary = CertificateSummary::from_der(chain.first()?).ok()?;
+            let (start, end) = (summary.not_before_unix_seconds, summary.not_after_unix_seconds);
+            let has_all = csr.addresses.iter().all(|address| summary.alternative_names.contains(&address.to_string()));
             Some(has_all && (end - now.as_second()) * 100 > (end - start) * RENEW_AT_REMAINING_PERCENT)
         };
         self.seconds_left(csr.stem, &csr.common_name()).is_none() || is_fresh() != Some(true)
@@ -233,27 +224,11 @@ async fn authority_of(server: &str, hash: &str) -> Result<String, BootstrapError
     let uri: http::Uri = server.parse().map_err(|error| unreachable(format!("{error}")))?;
     let host = uri.host().ok_or_else(|| unreachable("no host".into()))?.trim_matches(['[', ']']).to_owned();
     let port = uri.port_u16().unwrap_or(443);
-    let name = ServerName::try_from(host.clone()).map_err(|error| unreachable(error.to_string()))?;
-    let handshake = async {
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
-        // Nothing is sent over this connection: the hash decides, and every later one trusts only the CA that has it.
-        tokio_rustls::TlsConnector::from(xebec_pki::unverified_client_config()).connect(name, stream).await
-    };
-    let stream = match tokio::time::timeout(HANDSHAKE_MAX, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return Err(unreachable(error.to_string())),
-        Err(_) => return Err(unreachable(format!("no response within {HANDSHAKE_MAX:?}"))),
-    };
-    let expected = hash.strip_prefix("sha256:").unwrap_or(hash).to_ascii_lowercase();
-    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let found = chain.iter().find(|der| {
-        spki_sha256(der)
-            .is_ok_and(|digest| digest.iter().map(|byte| format!("{byte:02x}")).collect::<String>() == expected)
-    });
-    let der = found.ok_or_else(|| BootstrapError::WrongAuthority { server: server.to_owned() })?;
-    let text = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der);
-    let lines: Vec<&str> = text.as_bytes().chunks(64).filter_map(|line| std::str::from_utf8(line).ok()).collect();
-    Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
+    match tokio::time::timeout(HANDSHAKE_MAX, xebec_pki::discover_ca(&host, port, hash)).await {
+        Ok(Ok(found)) => found.ok_or_else(|| BootstrapError::WrongAuthority { server: server.to_owned() }),
+        Ok(Err(error)) => Err(unreachable(error.to_string())),
+        Err(_) => Err(unreachable(format!("no response within {HANDSHAKE_MAX:?}"))),
+    }
 }
 
 /// Gets a certificate and stores it; tries until `stop`, through masters that come and go.

@@ -6,8 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::Mutex;
-use xebec_node_core::cgroup::{Driver, Limits, Name, QOS_CLASSES, Version};
+use xebec_node_core::{
+    cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
+    pod,
+};
 
 use crate::process;
 
@@ -57,6 +61,11 @@ impl Cgroups {
     /// The `cgroup_parent` of a pod's sandbox.
     pub(crate) fn parent(&self, qos_class: &str, uid: &str) -> String {
         self.root.pod(qos_class, uid).path(self.driver)
+    }
+
+    /// A pod's cgroup in the hierarchy of a controller.
+    pub(crate) fn pod_dir(&self, controller: &str, pod: &Pod) -> PathBuf {
+        self.dir(&self.hierarchy(controller), &self.root.pod(pod::qos_class(pod), pod::uid(pod)))
     }
 
     /// Creates a pod's cgroup and those above it, and writes the settings that changed.

@@ -1,12 +1,25 @@
 //! The command line of `xebec node`, with upstream's kubelet flag names where upstream has the flag.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
 
-use xebec_node_core::{cgroup::Driver, eviction::Thresholds};
+use clap::{ArgMatches, Command, parser::ValueSource};
+use xebec_node_core::{
+    cgroup::Driver,
+    eviction::{Policy, Signals, Threshold, Thresholds},
+};
+
+use crate::{Error, ShutdownGrace};
 
 /// Flags of the node agent.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Flags {
+    // First, because parsing removes each later field's value from the matches.
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub given: GivenFlags,
+    /// `KubeletConfiguration` file. A flag on the command line wins over its field.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// URL of a master, with a host name or an IP, repeated or comma-separated; the agent balances over all of them.
     #[arg(long = "server", value_name = "URL", value_delimiter = ',')]
     pub servers: Vec<String>,
@@ -31,13 +44,42 @@ pub struct Flags {
     /// Directory for certificates, volumes and the agent's other state.
     #[arg(long, visible_alias = "root-dir", value_name = "DIR", default_value = "/var/lib/xebec/node")]
     pub data_dir: PathBuf,
-    /// Directory in memory for secrets and memory-backed volumes; `/run/xebec/<node-name>`, or `/dev/shm/...` where
+    /// Directory in memory for Secret volumes and tokens; `/run/xebec/<node-name>`, or `/dev/shm/...` where
     /// `/run` is on disk, by default.
     #[arg(long, value_name = "DIR")]
     pub memory_dir: Option<PathBuf>,
-    /// Thresholds for the MemoryPressure and DiskPressure conditions; a signal that is not listed keeps its default.
-    #[arg(long, value_name = "SIGNALS", default_value = "memory.available<100Mi,nodefs.available<10%")]
+    /// Thresholds at which pods are evicted at once. Signals: memory.available, nodefs.available, nodefs.inodesFree,
+    /// imagefs.available, imagefs.inodesFree, pid.available. One that is not listed keeps its default.
+    #[arg(long, value_name = "SIGNALS", default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%",
+        value_parser = |text: &str| text.parse().map(|signals: Signals<Threshold>| signals.main_thresholds()))]
     pub eviction_hard: Thresholds,
+    /// Thresholds at which pods are evicted after `--eviction-soft-grace-period`, such as `memory.available<1Gi`.
+    #[arg(long, value_name = "SIGNALS", default_value = "", hide_default_value = true)]
+    pub eviction_soft: Signals<Threshold>,
+    /// How long each soft threshold must be crossed, such as `memory.available=1m30s`.
+    #[arg(long, value_name = "SIGNALS", default_value = "", hide_default_value = true)]
+    pub eviction_soft_grace_period: Signals<GoDuration>,
+    /// How far above a crossed threshold a signal must get before evictions stop, such as `nodefs.available=1Gi`.
+    #[arg(long, value_name = "SIGNALS", default_value = "", hide_default_value = true)]
+    pub eviction_minimum_reclaim: Signals<Threshold>,
+    /// Longest grace period of a pod that a soft threshold evicts, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    pub eviction_max_pod_grace_period: u32,
+    /// How long a pressure condition stays after its thresholds are no longer crossed.
+    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    pub eviction_pressure_transition_period: GoDuration,
+    /// How long a shutdown of the machine is delayed to stop pods; 0s turns that off. It needs systemd-logind.
+    #[arg(long, value_name = "DURATION", default_value = "0s")]
+    pub shutdown_grace_period: GoDuration,
+    /// The last part of `--shutdown-grace-period`, in which critical pods are stopped.
+    #[arg(long, value_name = "DURATION", default_value = "0s")]
+    pub shutdown_grace_period_critical_pods: GoDuration,
+    /// Directory, or one file, of static pod manifests.
+    #[arg(long, value_name = "PATH")]
+    pub pod_manifest_path: Option<PathBuf>,
+    /// Directory of the device plugins' sockets.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet/device-plugins")]
+    pub device_plugin_dir: PathBuf,
     /// The container runtime's CRI v1 socket.
     #[arg(long, value_name = "URL", default_value = "unix:///run/containerd/containerd.sock")]
     pub container_runtime_endpoint: String,
@@ -159,4 +201,91 @@ pub struct Flags {
     /// Do not serve cluster DNS.
     #[arg(long)]
     pub disable_dns: bool,
+}
+
+impl Flags {
+    pub(crate) fn hard_thresholds(&self) -> Signals<Threshold> {
+        self.given.eviction_hard.clone().with_defaults(self.eviction_hard)
+    }
+
+    pub(crate) fn eviction_policy(&self) -> Result<Policy, Error> {
+        let (soft, periods) = (&self.eviction_soft.0, &self.eviction_soft_grace_period.0);
+        if !soft.keys().eq(periods.keys()) {
+            return Err(Error::flag("eviction-soft-grace-period", "it must list the same signals as --eviction-soft"));
+        }
+        Ok(Policy {
+            hard: self.hard_thresholds().0,
+            soft: soft.iter().map(|(signal, threshold)| (*signal, (*threshold, periods[signal].0))).collect(),
+            minimum_reclaim: self.eviction_minimum_reclaim.0.clone(),
+            transition_period: self.eviction_pressure_transition_period.0,
+            pod_grace_seconds_max: self.eviction_max_pod_grace_period.into(),
+        })
+    }
+
+    /// `None` if graceful shutdown is off.
+    pub(crate) fn shutdown_grace(&self) -> Result<Option<ShutdownGrace>, Error> {
+        let (total, critical) = (self.shutdown_grace_period.0, self.shutdown_grace_period_critical_pods.0);
+        if critical > total {
+            return Err(Error::flag(
+                "shutdown-grace-period-critical-pods",
+                "it must not exceed --shutdown-grace-period",
+            ));
+        }
+        Ok((!total.is_zero()).then_some(ShutdownGrace { total, critical }))
+    }
+}
+
+/// What the other fields of [`Flags`] cannot tell about the command line.
+#[derive(Clone, Debug, Default)]
+pub struct GivenFlags {
+    /// The IDs of the flags that were given, and that a configuration file therefore does not set.
+    pub(crate) ids: Vec<String>,
+    /// All signals of `--eviction-hard`; [`Thresholds`] has room for two.
+    pub(crate) eviction_hard: Signals<Threshold>,
+}
+
+impl clap::FromArgMatches for GivenFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let ids = matches.ids().map(ToString::to_string);
+        let ids: Vec<_> = ids.filter(|id| matches.value_source(id) != Some(ValueSource::DefaultValue)).collect();
+        let text = matches.get_raw("eviction_hard").and_then(|mut values| values.next()?.to_str());
+        // The flag's own parser has accepted the text.
+        Ok(Self { ids, eviction_hard: text.and_then(|text| text.parse().ok()).unwrap_or_default() })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let given = Self::from_arg_matches(matches)?;
+        self.ids.extend(given.ids);
+        self.eviction_hard.0.extend(given.eviction_hard.0);
+        Ok(())
+    }
+}
+
+impl clap::Args for GivenFlags {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
+/// A duration as Kubernetes components write it, such as `1m30s`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GoDuration(pub Duration);
+
+impl FromStr for GoDuration {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let duration = text.parse::<jiff::SignedDuration>().ok().and_then(|duration| duration.try_into().ok());
+        duration.map(Self).ok_or_else(|| format!("{text:?} is not a duration such as 30s or 1m30s"))
+    }
+}
+
+impl fmt::Display for GoDuration {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}s", self.0.as_secs_f64())
+    }
 }

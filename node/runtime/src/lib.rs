@@ -1,5 +1,5 @@
 //! The node agent: a kubelet that runs pods through CRI v1, the service proxy, cluster DNS, and a hollow runtime whose
-//! pods only pretend.
+//! pods are simulated.
 //!
 //! [`run`] is the component's entry, [`Flags`] its command line. The agent is fail-static: neither its own end nor the
 //! loss of every master touches a running container.
@@ -10,8 +10,10 @@ mod agent;
 mod bootstrap;
 pub mod cgroups;
 mod cluster_ca;
+mod config_file;
 pub mod credentials;
 pub mod cri;
+mod device_plugins;
 pub mod dns;
 mod egress;
 mod flags;
@@ -28,8 +30,12 @@ mod run;
 pub mod runtime;
 mod runtime_report;
 mod server;
+mod shutdown;
+mod stats;
 pub mod volumes;
 
 pub use bootstrap::BootstrapError;
-pub use flags::Flags;
+pub use device_plugins::DevicePlugins;
+pub use flags::{Flags, GivenFlags, GoDuration};
 pub use run::{Error, run};
+pub use shutdown::ShutdownGrace;

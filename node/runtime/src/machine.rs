@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use k8s_openapi::{api::core::v1::NodeSystemInfo, apimachinery::pkg::api::resource::Quantity};
-use xebec_node_core::{cgroup::Limits, eviction::Thresholds, resolv, resources, security::HostSecurity};
+use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
 
 use crate::Flags;
 
@@ -55,10 +55,8 @@ pub fn cpu_nanoseconds() -> u64 {
 
 /// Size and free space of a file system, in bytes; zeroes if it cannot be seen.
 pub fn disk(path: &Path) -> (u64, u64) {
-    nix::sys::statvfs::statvfs(path).map_or((0, 0), |stat| {
-        let block = stat.fragment_size();
-        (stat.blocks() * block, stat.blocks_available() * block)
-    })
+    let file_system = crate::stats::host::FileSystem::of(path);
+    (file_system.capacity.bytes, file_system.available.bytes)
 }
 
 /// The number of processes and threads that the kernel allows.
@@ -105,17 +103,18 @@ impl Machine {
             pids,
             ..Limits::weighted(amounts.get("cpu").copied().unwrap_or(0))
         };
+        // Pods are evicted at the hard thresholds, so the scheduler must not count on what lies beyond them.
+        let margins = [
+            ("memory", flags.eviction_hard.memory_available),
+            ("ephemeral-storage", flags.eviction_hard.nodefs_available),
+        ];
+        for (name, threshold) in margins.into_iter().filter(|_| flags.hollow.is_none()) {
+            let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
+            let left = amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity)));
+            allocatable.insert(name.to_owned(), Quantity(left.to_string()));
+        }
         Ok(Self { capacity, allocatable, all_pods })
     }
-}
-
-/// Whether the node runs short: `(memory, disk)`.
-pub fn pressure(data_dir: &Path, thresholds: &Thresholds) -> (bool, bool) {
-    let (size, free) = disk(data_dir);
-    (
-        thresholds.memory_available.is_crossed(meminfo("MemAvailable:"), meminfo("MemTotal:")),
-        thresholds.nodefs_available.is_crossed(free, size),
-    )
 }
 
 /// What a Node tells of its machine. `node` keeps nodes that share a machine apart.

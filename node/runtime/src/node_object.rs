@@ -1,6 +1,6 @@
 //! The Node object: registered once, its status written when it changes and every few minutes, its heartbeat a Lease.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -11,16 +11,20 @@ use k8s_openapi::{
             NodeStatus, Taint,
         },
     },
-    apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference, Time},
+    apimachinery::pkg::{
+        api::resource::Quantity,
+        apis::meta::v1::{MicroTime, OwnerReference, Time},
+    },
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, ObjectKey, failure};
-use xebec_node_core::eviction::Thresholds;
+use xebec_node_core::eviction::Pressure;
 
 use crate::{
+    kubelet::NodeState,
     machine::{self, Machine, Resources},
     runtime::Runtime,
     runtime_report::Reporter,
@@ -58,12 +62,10 @@ pub struct NodeConfig {
     pub machine: Machine,
     /// Where the kubelet listens.
     pub port: u16,
-    /// Where it keeps its data.
-    pub data_dir: PathBuf,
     /// How long a heartbeat is good.
     pub lease_seconds: u32,
-    /// When it counts as short of memory or disk.
-    pub eviction: Thresholds,
+    /// Its pressure conditions and devices.
+    pub state: watch::Receiver<NodeState>,
     /// Its ID at the cloud provider.
     pub provider_id: Option<String>,
     /// Whether a cloud controller initializes it and owns its addresses.
@@ -156,7 +158,7 @@ impl NodeUpdater {
             Err(_) => NodeStatus::default(),
         };
         let mut reported = None;
-        let marked_unknown = self.marked_unknown();
+        let (marked_unknown, mut state) = (self.marked_unknown(), self.config.state.clone());
         loop {
             // Controllers call a silent node's conditions unknown, and only the node takes that back. It asks the API server, as
             // upstream's kubelet does, and again soon if that does not answer: then it may be called silent right now.
@@ -192,6 +194,7 @@ impl NodeUpdater {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = marked_unknown.notified() => {}
+                Ok(()) = state.changed() => {}
             }
         }
     }
@@ -216,7 +219,7 @@ impl NodeUpdater {
         (status.capacity.unwrap_or_default(), status.allocatable.unwrap_or_default())
     }
 
-    /// Resources that people or device plugins write into the Node's capacity: pods may use all of them.
+    /// Extended resources that an operator has written into the Node's capacity: pods may use all of them.
     fn extended(&self) -> Resources {
         let (mut capacity, _) = self.told();
         capacity.retain(|name, _| !self.config.machine.capacity.contains_key(name));
@@ -226,39 +229,31 @@ impl NodeUpdater {
     /// Resources that were taken out of the Node's capacity again.
     fn withdrawn(&self) -> Vec<String> {
         let (capacity, allocatable) = self.told();
-        let own = &self.config.machine.allocatable;
-        allocatable.into_keys().filter(|name| !capacity.contains_key(name) && !own.contains_key(name)).collect()
+        let (own, state) = (&self.config.machine.allocatable, self.config.state.borrow());
+        let is_kept =
+            |name: &String| capacity.contains_key(name) || own.contains_key(name) || state.devices.contains_key(name);
+        allocatable.into_keys().filter(|name| !is_kept(name)).collect()
     }
 
     async fn status(&self, old: &NodeStatus) -> NodeStatus {
         let config = &self.config;
         let runtime = self.runtime.report().await;
-        let (memory, disk) = machine::pressure(&config.data_dir, &config.eviction);
-        let ready = match &runtime.not_ready {
-            None => (true, "KubeletReady", "kubelet is posting ready status".to_owned()),
-            Some(reason) => (false, "KubeletNotReady", reason.clone()),
+        let state = config.state.borrow().clone();
+        let ready = match runtime.not_ready.as_deref().or(state.is_shutting_down.then_some("node is shutting down")) {
+            None => ("Ready", true, "KubeletReady", "kubelet is posting ready status".to_owned()),
+            Some(reason) => ("Ready", false, "KubeletNotReady", reason.to_owned()),
         };
-        let word = |short: bool, yes: &'static str, no: &'static str| if short { yes } else { no };
-        let conditions = [
-            (
-                "MemoryPressure",
-                memory,
-                word(memory, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory"),
-                word(memory, "kubelet has insufficient memory available", "kubelet has sufficient memory available")
-                    .to_owned(),
-            ),
-            (
-                "DiskPressure",
-                disk,
-                word(disk, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure"),
-                word(disk, "kubelet has disk pressure", "kubelet has no disk pressure").to_owned(),
-            ),
-            ("PIDPressure", false, "KubeletHasSufficientPID", "kubelet has sufficient PID available".to_owned()),
-            ("Ready", ready.0, ready.1, ready.2),
-        ];
+        let pressures = [Pressure::Memory, Pressure::Disk, Pressure::Pid].map(|pressure| {
+            let holds = state.pressure.contains(&pressure);
+            let (reason, message) = pressure_text(pressure, holds);
+            (pressure.condition(), holds, reason, format!("kubelet has {message}"))
+        });
+        let conditions = pressures.into_iter().chain([ready]);
+        let devices = |count: fn(&(usize, usize)) -> usize| {
+            state.devices.iter().map(move |(name, counts)| (name.clone(), Quantity(count(counts).to_string())))
+        };
         let now = Time(Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default());
         let conditions = conditions
-            .into_iter()
             .map(|(type_, holds, reason, message)| condition(old, type_, holds, reason, message, &now))
             .collect();
         let images = runtime
@@ -272,8 +267,17 @@ impl NodeUpdater {
                 NodeAddress { type_: "InternalIP".into(), address: config.ip.to_string() },
                 NodeAddress { type_: "Hostname".into(), address: config.name.clone() },
             ]),
-            capacity: Some(config.machine.capacity.clone()),
-            allocatable: Some(config.machine.allocatable.clone().into_iter().chain(self.extended()).collect()),
+            capacity: Some(config.machine.capacity.clone().into_iter().chain(devices(|counts| counts.0)).collect()),
+            allocatable: Some(
+                config
+                    .machine
+                    .allocatable
+                    .clone()
+                    .into_iter()
+                    .chain(self.extended())
+                    .chain(devices(|counts| counts.1))
+                    .collect(),
+            ),
             conditions: Some(conditions),
             daemon_endpoints: Some(NodeDaemonEndpoints {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(config.port) }),
@@ -332,6 +336,18 @@ impl NodeUpdater {
             }),
         };
         api.create(&PostParams::default(), &lease).await.map(drop)
+    }
+}
+
+/// A pressure condition's reason, and the end of its message.
+fn pressure_text(pressure: Pressure, holds: bool) -> (&'static str, &'static str) {
+    match (pressure, holds) {
+        (Pressure::Memory, true) => ("KubeletHasInsufficientMemory", "insufficient memory available"),
+        (Pressure::Memory, false) => ("KubeletHasSufficientMemory", "sufficient memory available"),
+        (Pressure::Disk, true) => ("KubeletHasDiskPressure", "disk pressure"),
+        (Pressure::Disk, false) => ("KubeletHasNoDiskPressure", "no disk pressure"),
+        (Pressure::Pid, true) => ("KubeletHasInsufficientPID", "insufficient PID available"),
+        (Pressure::Pid, false) => ("KubeletHasSufficientPID", "sufficient PID available"),
     }
 }
 

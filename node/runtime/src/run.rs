@@ -11,6 +11,7 @@ use crate::{
     Flags,
     agent::{self, Identity},
     bootstrap::{self, BootstrapError, CsrSpec, Identities},
+    config_file,
     masters::{self, Discovered},
 };
 
@@ -70,7 +71,13 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
     run_until(flags, stop).boxed()
 }
 
-async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+    if let Some(path) = flags.config.clone() {
+        let file = std::fs::read(&path).map_err(|error| Error::io(path.display().to_string(), error))?;
+        flags = config_file::apply(flags, &file).map_err(|reason| Error::flag("config", reason))?;
+    }
+    // Before the node waits for its certificate, so that a mistake shows at once.
+    flags.eviction_policy().and(flags.shutdown_grace())?;
     if flags.servers.is_empty() && flags.kubeconfig.is_none() {
         return Err(Error::flag("server", "either --server or --kubeconfig is required"));
     }

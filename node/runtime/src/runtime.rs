@@ -83,6 +83,27 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
+/// A container's usage in detail.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ContainerStats {
+    /// Its ID in the runtime.
+    pub id: String,
+    /// Its CPU time and working set.
+    pub usage: Usage,
+    /// All its memory, the page cache included.
+    pub memory_usage_bytes: u64,
+    /// Its anonymous memory.
+    pub rss_bytes: u64,
+    /// Its page faults so far.
+    pub page_faults: u64,
+    /// Those of them that read from disk.
+    pub major_page_faults: u64,
+    /// The size of its writable layer.
+    pub layer_bytes: u64,
+    /// The inodes of its writable layer.
+    pub layer_inodes: u64,
+}
+
 /// How a runtime is configured, as far as it tells.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuntimeInfo {
@@ -176,9 +197,9 @@ pub trait Runtime: Send + Sync + 'static {
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError>;
     /// What containers use.
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError>;
-    /// The bytes in the writable layers of a pod's running containers, with their names.
-    async fn writable_layers(&self, _pod_uid: &str) -> Result<Vec<(String, i64)>, RuntimeError> {
-        Ok(Vec::new())
+    /// The detailed usage of running containers: at least those of the pod with this UID, or all.
+    async fn container_stats(&self, _pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
+        Ok(self.usage().await?.into_iter().map(|usage| ContainerStats { usage, ..ContainerStats::default() }).collect())
     }
     /// Whether probes and hooks can reach into containers; a hollow runtime's pods are ready by themselves.
     fn is_real(&self) -> bool {

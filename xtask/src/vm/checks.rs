@@ -14,6 +14,12 @@ const STEP_MAX: Duration = Duration::from_secs(300);
 const LIMITS: [(&str, &str, &str, &str); 2] =
     [("memory", "64Mi", "memory.max", "67108864"), ("cpu", "500m", "cpu.max", "50000 100000")];
 
+const KUBELET_CONFIG: &str = "apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+staticPodPath: /etc/manifests
+shutdownGracePeriod: 60s
+shutdownGracePeriodCriticalPods: 20s";
+
 struct Checks<'a> {
     kubectl: &'a Path,
     guest: &'a Guest,
@@ -25,7 +31,10 @@ pub fn run(cluster: &IsolatedCluster, kubectl: &Path, guest: &Guest) -> Result<(
     checks.pulls_with_a_password()?;
     checks.applies_limits()?;
     checks.resolves_names()?;
-    checks.keeps_containers_across_a_restart()
+    checks.keeps_containers_across_a_restart()?;
+    checks.reports_usage()?;
+    checks.runs_a_static_pod()?;
+    checks.stops_pods_before_a_shutdown()
 }
 
 impl Checks<'_> {
@@ -48,7 +57,8 @@ impl Checks<'_> {
     fn joins(&self, cluster: &IsolatedCluster) -> Result<()> {
         let (token, hash) = cluster.join_credentials()?;
         self.guest.run(&format!(
-            "systemd-run --unit=xebec --setenv=XEBEC_TOKEN={token} xebec node --node-ip={GUEST_ADDRESS} \
+            "echo '{KUBELET_CONFIG}' >/etc/kubelet.yaml
+             systemd-run --unit=xebec --setenv=XEBEC_TOKEN={token} xebec node --config=/etc/kubelet.yaml --node-ip={GUEST_ADDRESS} \
              --server=https://masters.example.test:6443 --ca-cert-hash={hash}"
         ))?;
         self.wait_ready("node/vm")?;
@@ -135,6 +145,44 @@ impl Checks<'_> {
         let after = container()?;
         ensure!(before == after, "the container changed from `{before}` to `{after}`");
         println!("the container outlived a restart of the agent");
+        Ok(())
+    }
+
+    fn reports_usage(&self) -> Result<()> {
+        wait::until("the pod's throttling and traffic are measured", STEP_MAX, || {
+            let metrics = self.kubectl(&["get", "--raw", "/api/v1/nodes/vm/proxy/metrics/cadvisor"])?;
+            for name in ["container_cpu_cfs_periods_total", "container_network_transmit_bytes_total"] {
+                let sample = metrics.lines().find(|line| line.starts_with(name) && line.contains(r#"pod="limited""#));
+                ensure!(sample.is_some_and(|line| !line.contains("} 0 ")), "{name} is missing or zero: {sample:?}");
+            }
+            Ok(())
+        })?;
+        println!("/metrics/cadvisor has the pod's CPU periods and network counters");
+        Ok(())
+    }
+
+    fn runs_a_static_pod(&self) -> Result<()> {
+        let spec = json!({"containers": [{"name": "main", "image": format!("{REGISTRY}/pause:1")}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "static"}, "spec": spec});
+        self.guest.run(&format!("mkdir /etc/manifests; echo '{pod}' >/etc/manifests/static.json"))?;
+        self.wait_ready("pod/static-vm")?;
+        let container = || self.field("pod/static-vm", ".status.containerStatuses[0].containerID");
+        let before = container()?;
+        self.kubectl(&["delete", "pod/static-vm"])?;
+        self.wait_ready("pod/static-vm")?;
+        ensure!(container()? == before, "deleting the mirror pod restarted the static pod");
+        println!("a static pod runs, and outlives the deletion of its mirror pod");
+        Ok(())
+    }
+
+    fn stops_pods_before_a_shutdown(&self) -> Result<()> {
+        self.guest.run("systemd-run --on-active=1 systemctl poweroff")?;
+        wait::until("the pod is reported as terminated by the shutdown", STEP_MAX, || {
+            let status = self.field("pod/limited", ".status['phase','reason']")?;
+            ensure!(status == "Failed Terminated", "the pod is `{status}`");
+            Ok(())
+        })?;
+        println!("a shutdown waited for the pods to stop");
         Ok(())
     }
 }

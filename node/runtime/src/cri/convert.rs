@@ -11,7 +11,7 @@ use xebec_node_core::{
 };
 use xebec_proto::runtime::v1 as cri;
 
-use crate::runtime::{ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
+use crate::runtime::{ContainerStats, ImageInfo, PodRef, RuntimeError, RuntimeInfo, Usage};
 
 pub(super) fn error(status: &tonic::Status) -> RuntimeError {
     let message = status.message().to_owned();
@@ -126,14 +126,25 @@ pub(super) fn image(found: cri::Image) -> ImageInfo {
     }
 }
 
-pub(super) fn usage(stats: cri::ContainerStats) -> Option<Usage> {
-    let attributes = stats.attributes?;
+pub(super) fn stats(stats: cri::ContainerStats) -> Option<ContainerStats> {
+    let (attributes, memory, layer) =
+        (stats.attributes?, stats.memory.unwrap_or_default(), stats.writable_layer.unwrap_or_default());
     let of = |value: Option<cri::UInt64Value>| value.map_or(0, |value| value.value);
-    Some(Usage {
+    let usage = Usage {
         pod_uid: attributes.labels.get(labels::POD_UID)?.clone(),
         container: attributes.labels.get(labels::CONTAINER_NAME)?.clone(),
         // containerd lists exited containers too, without CPU stats.
         cpu_nanoseconds: of(stats.cpu?.usage_core_nano_seconds),
-        memory_bytes: of(stats.memory.and_then(|memory| memory.working_set_bytes)),
+        memory_bytes: of(memory.working_set_bytes),
+    };
+    Some(ContainerStats {
+        id: attributes.id,
+        usage,
+        memory_usage_bytes: of(memory.usage_bytes),
+        rss_bytes: of(memory.rss_bytes),
+        page_faults: of(memory.page_faults),
+        major_page_faults: of(memory.major_page_faults),
+        layer_bytes: of(layer.used_bytes),
+        layer_inodes: of(layer.inodes_used),
     })
 }

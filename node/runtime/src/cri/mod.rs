@@ -16,7 +16,9 @@ use xebec_proto::runtime::v1::{
     self as cri, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
 };
 
-use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo, StreamRequest, Usage};
+use crate::runtime::{
+    ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo, StreamRequest, Usage,
+};
 
 /// Bound on ordinary calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -285,20 +287,14 @@ impl Runtime for CriRuntime {
         Ok(mountpoint.map(PathBuf::from))
     }
 
-    async fn writable_layers(&self, pod_uid: &str) -> Result<Vec<(String, i64)>, RuntimeError> {
-        let filter = Some(cri::ContainerStatsFilter { label_selector: by_pod(Some(pod_uid)), ..Default::default() });
+    async fn container_stats(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
+        let filter = Some(cri::ContainerStatsFilter { label_selector: by_pod(pod_uid), ..Default::default() });
         let request = cri::ListContainerStatsRequest { filter };
         let stats = bounded(CALL_TIMEOUT, self.runtime.clone().list_container_stats(request)).await?.stats;
-        let layer = |stats: cri::ContainerStats| {
-            let bytes = i64::try_from(stats.writable_layer.as_ref()?.used_bytes?.value).ok()?;
-            Some((convert::usage(stats)?.container, bytes))
-        };
-        Ok(stats.into_iter().filter_map(layer).collect())
+        Ok(stats.into_iter().filter_map(convert::stats).collect())
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, RuntimeError> {
-        let request = cri::ListContainerStatsRequest::default();
-        let answer = bounded(CALL_TIMEOUT, self.runtime.clone().list_container_stats(request)).await?;
-        Ok(answer.stats.into_iter().filter_map(convert::usage).collect())
+        Ok(self.container_stats(None).await?.into_iter().map(|stats| stats.usage).collect())
     }
 }

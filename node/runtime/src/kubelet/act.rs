@@ -1,4 +1,4 @@
-//! Doing what a plan says, but starting containers, which is in `start`.
+//! Carries out a plan's actions. Containers are started in `start`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::time::Instant;
 use xebec_node_core::{
     actual::Actual,
-    plan::{Action, KillReason},
+    plan::{Action, Intent, KillReason},
     pod, resize,
 };
 
@@ -25,8 +25,14 @@ const GRACE_AFTER_HOOK_MIN: Duration = Duration::from_secs(2);
 
 impl Worker {
     /// Kills side by side. If the pod's grace is shortened meanwhile, the kills start over with what it is then.
-    pub(super) async fn kill_all(&mut self, pod: &Pod, actual: &Actual, kills: Vec<Action>) -> Result<(), StepError> {
-        let mut updates = self.updates.clone();
+    pub(super) async fn kill_all(
+        &mut self,
+        pod: &Pod,
+        intent: Intent,
+        actual: &Actual,
+        kills: Vec<Action>,
+    ) -> Result<(), StepError> {
+        let (mut updates, mut termination) = (self.updates.clone(), self.termination.clone());
         let grace = pod.metadata.deletion_grace_period_seconds;
         let this = &*self;
         let all = join_all(kills.into_iter().map(|kill| this.kill(pod, actual, kill)));
@@ -46,6 +52,8 @@ impl Worker {
         tokio::select! {
             results = all => results.into_iter().collect(),
             () = shortened => Ok(()),
+            Ok(()) = termination.changed() => Ok(()),
+            () = this.report_while_stopping(intent) => Ok(()),
         }
     }
 

@@ -1,8 +1,13 @@
-//! Refusing pods that cannot run here, once, before anything is made for them.
+//! Node admission: rejects a pod that cannot run here, once, before anything is created for it.
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use xebec_client::ObjectKey;
-use xebec_node_core::{actual::Actual, admit, pod, resize, security::Rejection};
+use xebec_node_core::{
+    actual::Actual,
+    admit, eviction, pod, resize,
+    security::Rejection,
+    termination::{self, Termination},
+};
 
 use super::{Kubelet, worker::Handle};
 
@@ -28,6 +33,15 @@ impl Kubelet {
             if let Err(Rejection { reason, message }) = self.options.security.admit(pod) {
                 return Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
             }
+            // A pod with a start time was admitted before the agent restarted.
+            let has_started = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
+            let state = self.node_state.borrow().clone();
+            if state.is_shutting_down {
+                return Some(termination::shutdown_rejection());
+            }
+            if let Some(rejection) = eviction::rejection(pod, &state.pressure).filter(|_| !has_started(pod)) {
+                return Some(rejection);
+            }
             let others = self.pods();
             let running = others.iter().map(AsRef::as_ref).filter(|other: &&Pod| {
                 admitted.contains(pod::uid(other)) && !matches!(pod::phase(other), "Succeeded" | "Failed")
@@ -35,8 +49,6 @@ impl Kubelet {
             if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, running) {
                 return Some(Rejection { reason, message: message.to_owned() });
             }
-            // A pod with a start time was admitted before the agent restarted.
-            let has_started = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
             if let Some(node) = node.filter(|_| !has_started(pod)) {
                 // The scheduler no longer counts a pod whose object is gone.
                 let present: Vec<_> =
@@ -45,7 +57,13 @@ impl Kubelet {
                     |other: &&Pod| (admitted.contains(pod::uid(other)) || has_started(other)) && !pod::has_ended(other);
                 let others: Vec<&Pod> = present.iter().map(AsRef::as_ref).filter(counts).collect();
                 if let Some(rejection) = admit::misfit(pod, node, &others) {
-                    return Some(rejection);
+                    let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
+                    let victims = termination::preemption_victims(&others, fits).filter(|_| pod::is_critical(pod));
+                    let Some(victims) = victims else { return Some(rejection) };
+                    // The order is given at once; the critical pod does not wait for their grace periods.
+                    victims
+                        .into_iter()
+                        .for_each(|victim| drop(self.terminate(pod::uid(victim), Termination::preemption())));
                 }
             }
         }

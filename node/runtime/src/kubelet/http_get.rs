@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::{Uri, header, response::Parts};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{Request, client::conn::http1};
 use hyper_util::rt::TokioIo;
@@ -16,8 +17,11 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
+use tokio_util::task::AbortOnDropHandle;
 
-/// Most of an answer that is read (upstream's `maxRespBodyLength`).
+/// The most redirects that are followed.
+const REDIRECTS_MAX: usize = 10;
+/// The most of a response that is read (upstream's `maxRespBodyLength`).
 const BODY_BYTES_MAX: usize = 10 << 10;
 
 /// The number of a port, named or not.
@@ -35,59 +39,135 @@ pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, String> 
     number.and_then(|number| u16::try_from(number).ok()).ok_or_else(|| format!("no port {port:?}"))
 }
 
-/// Sends the request; an answer from 200 to 399 is a success, anything else an error that says what came.
+/// Sends the request, and follows redirects on the same host. A status from 200 to 399 is a success.
 pub(super) async fn http_get(
     get: &HTTPGetAction,
     spec: &Container,
     pod_ip: &str,
     limit: Duration,
 ) -> Result<(), String> {
-    let port = port(&get.port, spec)?;
-    let host = get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(pod_ip).to_owned();
+    let mut target = Target {
+        is_tls: get.scheme.as_deref() == Some("HTTPS"),
+        host: get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(pod_ip).to_owned(),
+        port: port(&get.port, spec)?,
+        path: format!("/{}", get.path.as_deref().map_or("", |path| path.strip_prefix('/').unwrap_or(path))),
+    };
     let attempt = async {
-        let stream = TcpStream::connect((host.as_str(), port))
-            .await
-            .map_err(|error| format!("Get \"{host}:{port}\": {error}"))?;
-        if get.scheme.as_deref() == Some("HTTPS") {
-            let name = ServerName::try_from(host.clone()).map_err(|error| error.to_string())?;
-            let connector = tokio_rustls::TlsConnector::from(xebec_pki::unverified_client_config());
-            let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
-            exchange(get, &host, port, stream).await
-        } else {
-            exchange(get, &host, port, stream).await
+        for _ in 0..REDIRECTS_MAX {
+            let response = target
+                .get(get)
+                .await
+                .map_err(|error| format!("Get \"{}{}\": {error}", target.authority(), target.path))?;
+            let (status, location) = (response.status, response.headers.get(header::LOCATION));
+            let location = location.and_then(|location| location.to_str().ok()).filter(|_| status.is_redirection());
+            match location.and_then(|location| target.redirected(location)) {
+                Some(next) => target = next,
+                None if status.is_success() || status.is_redirection() => return Ok(()),
+                None => return Err(format!("HTTP probe failed with statuscode: {}", status.as_u16())),
+            }
         }
+        Err(format!("stopped after {REDIRECTS_MAX} redirects"))
     };
     tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
 }
 
-async fn exchange<S>(get: &HTTPGetAction, host: &str, port: u16, stream: S) -> Result<(), String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    let driver = tokio::spawn(connection);
-    let path = get.path.as_deref().unwrap_or("/");
-    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let mut request =
-        Request::get(path).header(http::header::USER_AGENT, "kube-probe/1.35").header(http::header::ACCEPT, "*/*");
-    let own_host = get.http_headers.iter().flatten().find(|header| header.name.eq_ignore_ascii_case("host"));
-    request =
-        request.header(http::header::HOST, own_host.map_or(format!("{host}:{port}"), |header| header.value.clone()));
-    for header in get.http_headers.iter().flatten().filter(|header| !header.name.eq_ignore_ascii_case("host")) {
-        request = request.header(&header.name, &header.value);
+#[derive(Clone, Debug)]
+struct Target {
+    is_tls: bool,
+    host: String,
+    port: u16,
+    /// With the query.
+    path: String,
+}
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+impl Target {
+    fn authority(&self) -> String {
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
     }
-    let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-    let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
-    let status = answer.status();
-    let body = Limited::new(answer.into_body(), BODY_BYTES_MAX)
-        .collect()
-        .await
-        .map(|body| body.to_bytes())
-        .unwrap_or_default();
-    driver.abort();
-    if (200..400).contains(&status.as_u16()) {
-        return Ok(());
+
+    /// Where a `Location` leads; `None` for another host, to which a container must not be able to send the node.
+    fn redirected(&self, location: &str) -> Option<Self> {
+        let location = location.split('#').next()?;
+        let absolute = match location {
+            _ if location.starts_with("//") => format!("{}:{location}", if self.is_tls { "https" } else { "http" }),
+            _ if location.starts_with('/') => return Some(Self { path: location.to_owned(), ..self.clone() }),
+            _ if location.split(['/', '?']).next()?.ends_with(':') => location.to_owned(),
+            _ => {
+                let (dir, _) = self.path.split('?').next()?.rsplit_once('/')?;
+                return Some(Self { path: format!("{dir}/{location}"), ..self.clone() });
+            }
+        };
+        let uri: Uri = absolute.parse().ok()?;
+        let is_tls = uri.scheme_str() == Some("https");
+        (uri.host()?.trim_matches(['[', ']']) == self.host).then(|| Self {
+            is_tls,
+            host: self.host.clone(),
+            port: uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }),
+            path: uri.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
+        })
     }
-    tracing::debug!(body_bytes = body.len(), %status, "HTTP probe failed");
-    Err(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
+
+    async fn get(&self, get: &HTTPGetAction) -> Result<Parts, BoxError> {
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        if !self.is_tls {
+            return self.exchange(get, stream).await;
+        }
+        let connector = tokio_rustls::TlsConnector::from(xebec_pki::unverified_client_config());
+        self.exchange(get, connector.connect(ServerName::try_from(self.host.clone())?, stream).await?).await
+    }
+
+    async fn exchange<S>(&self, get: &HTTPGetAction, stream: S) -> Result<Parts, BoxError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let _driver = AbortOnDropHandle::new(tokio::spawn(connection));
+        let own = get.http_headers.as_deref().unwrap_or_default();
+        let defaults = [("host", &*self.authority()), ("user-agent", "kube-probe/1.35"), ("accept", "*/*")]
+            .map(|(name, value)| (name, value.to_owned()));
+        let defaults =
+            defaults.into_iter().filter(|(name, _)| !own.iter().any(|own| own.name.eq_ignore_ascii_case(name)));
+        let headers = defaults.chain(own.iter().map(|own| (own.name.as_str(), own.value.clone())));
+        let request = headers.fold(Request::get(&self.path), |request, (name, value)| request.header(name, value));
+        let (parts, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
+        // Read, so that the server sees no reset connection; only the status counts.
+        Limited::new(body, BODY_BYTES_MAX).collect().await.ok();
+        Ok(parts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Router, http::StatusCode, response::Redirect, routing::get};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn redirects_are_followed_on_the_same_host_only() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let to = |location: String| get(move || std::future::ready(Redirect::to(&location)));
+        let routes = Router::new()
+            .route("/a/down", get(async || StatusCode::INTERNAL_SERVER_ERROR))
+            .route("/a/relative", to("down".into()))
+            .route("/absolute", to(format!("http://127.0.0.1:{port}/a/relative")))
+            .route("/other-host", to(format!("http://localhost:{port}/a/down")))
+            .route("/loop", to("/loop".into()));
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        for (path, expected) in [
+            ("absolute", Err("HTTP probe failed with statuscode: 500".to_owned())),
+            ("/other-host", Ok(())),
+            ("/loop", Err("stopped after 10 redirects".to_owned())),
+        ] {
+            let action =
+                HTTPGetAction { path: Some(path.into()), port: IntOrString::Int(port.into()), ..Default::default() };
+            assert_eq!(http_get(&action, &Container::default(), "127.0.0.1", Duration::from_secs(60)).await, expected);
+        }
+    }
 }

@@ -15,7 +15,7 @@ use xebec_node_core::{
 use super::Kubelet;
 use crate::{machine, runtime::RuntimeError};
 
-/// How often the disk is looked at (upstream's `ImageGCPeriod`).
+/// Time between two checks of the disk (upstream's `ImageGCPeriod`).
 const PERIOD: Duration = Duration::from_secs(300);
 
 /// When an image was first seen, and last in use.
@@ -35,7 +35,29 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
     }
 }
 
+/// Removes every image that no pod uses, to relieve disk pressure.
+pub(super) async fn remove_all_unused(kubelet: &Kubelet) -> Result<(), RuntimeError> {
+    let kept = kubelet.options.sandbox_image.as_deref().unwrap_or_default();
+    remove(kubelet, unused(kubelet, kept, &mut Seen::new()).await?.into_iter().map(|image| image.id).collect()).await
+}
+
 async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen) -> Result<(), RuntimeError> {
+    let unused = unused(kubelet, kept, seen).await?;
+    let Some(path) = kubelet.parts.runtime.image_dir().await? else { return Ok(()) };
+    let (size, free) = machine::disk(&path);
+    remove(kubelet, image_gc::collect(policy, size, free, unused, kubelet.parts.clock.now())).await
+}
+
+async fn remove(kubelet: &Kubelet, ids: Vec<String>) -> Result<(), RuntimeError> {
+    for id in ids {
+        tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
+        kubelet.parts.runtime.remove_image(&id).await?;
+        kubelet.puller.update(|records| records.forget(&id))?;
+    }
+    Ok(())
+}
+
+async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Unused>, RuntimeError> {
     let runtime = &kubelet.parts.runtime;
     let mut names: BTreeSet<String> = BTreeSet::from([kept.to_owned()]);
     names.extend(kubelet.detected().await?.info.sandbox_image.clone());
@@ -66,12 +88,5 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
             unused.push(Unused { id: image.id, size_bytes: image.size_bytes, since: entry.0, used: entry.1 });
         }
     }
-    let Some(path) = runtime.image_dir().await? else { return Ok(()) };
-    let (size, free) = machine::disk(&path);
-    for id in image_gc::collect(policy, size, free, unused, now) {
-        tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
-        runtime.remove_image(&id).await?;
-        kubelet.puller.update(|records| records.forget(&id))?;
-    }
-    Ok(())
+    Ok(unused)
 }

@@ -9,14 +9,18 @@ mod http_get;
 mod image_gc;
 mod images;
 mod logs;
+mod mirror;
 mod observe;
 mod options;
+mod pressure;
 mod probes;
 mod pull;
 mod relist;
 mod report;
 mod start;
+mod static_pods;
 mod storage;
+mod terminate;
 mod worker;
 
 use std::{
@@ -26,21 +30,31 @@ use std::{
     sync::Arc,
 };
 
+use futures::TryFutureExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Recorder};
-use xebec_node_core::{env::DownwardValues, pod, resolv::Resolv, security::HostSecurity, validate::path_component};
+use xebec_node_core::{
+    env::DownwardValues, labels, pod, resolv::Resolv, security::HostSecurity, static_pod, validate::path_component,
+};
 
 pub use archives::{CtrImporter, ImageImporter};
 pub use image_gc::collect_images;
 pub use logs::{LogPaths, rotate_logs};
 pub use options::Options;
+pub use pressure::evict_under_pressure;
+pub use terminate::NodeState;
 use worker::Handle;
 
 use self::options::Detected;
-use crate::{objects::ObjectSource, runtime::Runtime, volumes::Volumes};
+use crate::{
+    objects::ObjectSource,
+    runtime::Runtime,
+    server::Counters,
+    volumes::{Mounts, Volumes},
+};
 
 /// The time, so that tests can pass their own.
 pub trait Clock: Send + Sync + 'static {
@@ -156,6 +170,12 @@ pub struct Kubelet {
     admitted: Mutex<HashSet<String>>,
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
+    /// The volumes of each pod, by UID.
+    pub(crate) mounts: Mutex<HashMap<String, Mounts>>,
+    /// The pods of the manifest files; `None` until those have been read.
+    static_pods: Mutex<Option<Vec<Arc<Pod>>>>,
+    node_state: tokio::sync::watch::Sender<NodeState>,
+    pub(crate) counters: Counters,
     pub(crate) stop: CancellationToken,
 }
 
@@ -175,8 +195,12 @@ impl Kubelet {
         Arc::new(Self {
             puller: pull::Puller::new(&parts.settings.data_dir, options.parallel_pulls_max),
             detected: tokio::sync::OnceCell::new(),
+            static_pods: Mutex::new(options.static_pod_path.is_none().then(Vec::new)),
             parts,
             options,
+            mounts: Mutex::default(),
+            node_state: Default::default(),
+            counters: Counters::default(),
             workers: Mutex::default(),
             admitted: Mutex::default(),
             addresses: Mutex::default(),
@@ -186,6 +210,9 @@ impl Kubelet {
 
     /// Takes the newest object of a pod.
     pub fn update(self: &Arc<Self>, update: PodUpdate) {
+        if static_pod::mirrored_uid(&update.pod).is_some() {
+            return;
+        }
         let uid = pod::uid(&update.pod).to_owned();
         let mut workers = self.workers.lock();
         if let Some(handle) = workers.get(&uid) {
@@ -216,10 +243,32 @@ impl Kubelet {
         });
     }
 
-    /// Watches the runtime until stopped; `known` says whether the API server (still) has a pod, `None` if that is not
-    /// known yet.
+    /// Watches the runtime, the static pod manifests and the device plugins until stopped. `known` says whether the API
+    /// server has the pod with a UID, or `None` if that is not known yet.
     pub async fn watch_runtime(self: Arc<Self>, known: impl Fn(&str) -> Option<bool> + Send) {
+        if let Some(path) = self.options.static_pod_path.clone() {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(static_pods::run(self.clone(), path)));
+        }
+        if let Some(devices) = self.options.device_plugins.clone() {
+            let served = crate::device_plugins::serve(self.clone(), devices);
+            tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
+        }
+        let kubelet = self.clone();
+        let known = move |uid: &str| match labels::is_static_uid(uid) {
+            true => kubelet.static_pods.lock().as_ref().map(|pods| pods.iter().any(|pod| pod::uid(pod) == uid)),
+            false => known(uid),
+        };
         relist::run(self, known).await;
+    }
+
+    /// Keeps the mirror pods until stopped. `pods` holds this node's pods, and is synced.
+    pub(crate) async fn mirror_static_pods(
+        self: Arc<Self>,
+        client: kube::Client,
+        pods: Cache<Pod>,
+        nodes: Cache<Node>,
+    ) {
+        self.stop.clone().run_until_cancelled_owned(mirror::run(self, client, pods, nodes)).await;
     }
 
     /// The pods this kubelet cares for.
@@ -245,6 +294,7 @@ impl Kubelet {
         self.workers.lock().remove(uid);
         self.admitted.lock().remove(uid);
         self.addresses.lock().remove(uid);
+        self.counters.forget_pod(uid);
     }
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {

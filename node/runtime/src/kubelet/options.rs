@@ -1,6 +1,6 @@
 //! The optional duties of a kubelet, and what it detects from its runtime.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_node_core::{
@@ -9,6 +9,7 @@ use xebec_node_core::{
 
 use super::Kubelet;
 use crate::{
+    DevicePlugins,
     cgroups::{CgroupOptions, Cgroups},
     credentials::NodeCredentials,
     machine,
@@ -34,6 +35,12 @@ pub struct Options {
     pub pod_logs_dir: Option<PathBuf>,
     /// Where a symlink to each container's log is kept.
     pub container_logs_dir: Option<PathBuf>,
+    /// The directory, or the file, of static pod manifests.
+    pub static_pod_path: Option<PathBuf>,
+    /// Where device plugins register.
+    pub device_plugins: Option<Arc<DevicePlugins>>,
+    /// An image that is never garbage-collected, beside the runtime's own sandbox image.
+    pub sandbox_image: Option<String>,
 }
 
 /// What depends on the runtime's configuration. It is read once: a change of cgroup driver needs a restart of the node.
@@ -67,7 +74,7 @@ impl Kubelet {
         self.parts.settings.node_ip.to_string()
     }
 
-    pub(super) fn cgroup_parent(&self, pod: &Pod) -> String {
+    pub(crate) fn cgroup_parent(&self, pod: &Pod) -> String {
         match self.cgroups() {
             Some(cgroups) => cgroups.parent(pod::qos_class(pod), pod::uid(pod)),
             None => {

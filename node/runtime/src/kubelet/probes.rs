@@ -1,4 +1,4 @@
-//! Asking containers how they are: one task per probe of a running container, verdicts into the pod's knowledge.
+//! Probes: one task for each probe of a running container, which writes its results into the worker's state.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_node_core::{
     actual::{Actual, State},
     env::expand,
-    plan::WorkerState,
+    plan::{Intent, WorkerState},
     pod,
     probe::{KINDS, Kind, Machine},
 };
@@ -49,13 +49,8 @@ impl Probes {
         }
     }
 
-    /// Stops all probing.
-    pub(super) fn clear(&mut self) {
-        self.tasks.clear();
-    }
-
-    /// Starts what is missing, stops what is over. Liveness and readiness wait for the startup probe.
-    pub(super) fn sync(&mut self, pod: &Pod, actual: &Actual) {
+    /// Starts and stops probe tasks. Liveness and readiness wait for the startup probe; a terminating pod has only readiness.
+    pub(super) fn sync(&mut self, pod: &Pod, actual: &Actual, intent: Intent) {
         let mut wanted = HashMap::new();
         for container in actual.containers.iter().filter(|container| container.state == State::Running) {
             let Some(spec) = pod::container(pod, &container.name) else { continue };
@@ -63,6 +58,7 @@ impl Probes {
             for kind in KINDS {
                 if let Some(probe) = kind.of(spec)
                     && (kind == Kind::Startup) != started
+                    && (intent == Intent::Run || kind == Kind::Readiness)
                 {
                     wanted.insert((container.id.clone(), kind), (container, spec, probe));
                 }
@@ -74,7 +70,7 @@ impl Probes {
                 continue;
             }
             if !self.kubelet.parts.runtime.is_real() {
-                // Nobody is there to ask: a hollow container is as well as it says.
+                // A hollow container passes every probe.
                 let changed = self.knowledge.lock().verdicts.insert(key.clone(), true) != Some(true);
                 if changed {
                     self.wake.notify_one();
@@ -129,7 +125,11 @@ impl ProbeTask {
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
             let limit = Duration::try_from(self.machine.timeout()).unwrap_or(Duration::from_secs(1));
-            let result = match self.attempt(limit).await {
+            let attempt = self.attempt(limit).await;
+            self.count(
+                attempt.as_ref().map_or("unknown", |result| if result.is_ok() { "successful" } else { "failed" }),
+            );
+            let result = match attempt {
                 Ok(result) => result,
                 Err(error) => {
                     let message = format!("{} probe errored: {error}", self.kind.name());
@@ -148,6 +148,18 @@ impl ProbeTask {
                 self.wake.notify_one();
             }
         }
+    }
+
+    fn count(&self, result: &str) {
+        let labels = [
+            ("container", self.spec.name.as_str()),
+            ("namespace", pod::namespace(&self.pod)),
+            ("pod", pod::name(&self.pod)),
+            ("pod_uid", pod::uid(&self.pod)),
+            ("probe_type", self.kind.name()),
+            ("result", result),
+        ];
+        self.kubelet.counters.count("prober_probe_total", &labels);
     }
 
     /// The outer error means that the runtime could not run the probe, which says nothing about the container.

@@ -42,6 +42,12 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         for uid in before.keys().filter(|uid| !found.contains_key(*uid)) {
             kubelet.wake(uid);
         }
+        if let Some(devices) = &kubelet.options.device_plugins {
+            // A pod that was deleted while the agent was away, and that the runtime has lost too, gets no worker.
+            devices.release(|uid| {
+                known(uid) == Some(false) && !found.contains_key(uid) && !kubelet.workers.lock().contains_key(uid)
+            });
+        }
         before = found;
     }
 }

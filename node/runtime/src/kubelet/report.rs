@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_node_core::{pod, status::RESIZE_PENDING};
+use xebec_client::failure;
+use xebec_node_core::{pod, status::RESIZE_PENDING, termination::DISRUPTION_REASON};
 
 /// First and longest pause between attempts to write.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
@@ -20,8 +21,11 @@ const OVERRULED_PAUSE: Duration = Duration::from_millis(500);
 const OWN_CONDITIONS: [&str; 6] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", RESIZE_PENDING];
 
-pub(super) fn is_own(condition: &str) -> bool {
-    OWN_CONDITIONS.contains(&condition)
+/// How long a shutdown waits for the last statuses to be written.
+pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn is_own(condition: &PodCondition) -> bool {
+    OWN_CONDITIONS.contains(&condition.type_.as_str()) || condition.reason.as_deref() == Some(DISRUPTION_REASON)
 }
 
 #[derive(Clone, Default)]
@@ -34,13 +38,17 @@ struct Wanted {
 
 pub(super) struct Reporter {
     wanted: watch::Sender<Wanted>,
+    /// True while no status waits to be written.
+    pub(super) is_idle: watch::Sender<bool>,
 }
 
 impl Reporter {
     pub(super) fn spawn(client: Option<kube::Client>, pod: &Pod, stop: CancellationToken) -> Self {
         let (wanted, receiver) = watch::channel(Wanted::default());
+        let is_idle = watch::Sender::new(true);
         if let Some(client) = client {
             let writer = Writer {
+                is_idle: is_idle.clone(),
                 api: Api::namespaced(client, pod::namespace(pod)),
                 name: pod::name(pod).to_owned(),
                 uid: pod::uid(pod).to_owned(),
@@ -54,7 +62,7 @@ impl Reporter {
                 }
             });
         }
-        Self { wanted }
+        Self { wanted, is_idle }
     }
 
     /// Has this status written, instead of any that still waits, unless it is what the API server told.
@@ -63,6 +71,9 @@ impl Reporter {
             let changed = wanted.status.as_ref() != Some(&status) || version(&wanted.told) != version(told);
             wanted.status = Some(status);
             wanted.told = Arc::clone(told);
+            if changed && !self.wanted.is_closed() {
+                self.is_idle.send_replace(false);
+            }
             changed
         });
     }
@@ -81,6 +92,7 @@ enum Outcome {
 }
 
 struct Writer {
+    is_idle: watch::Sender<bool>,
     api: Api<Pod>,
     name: String,
     uid: String,
@@ -96,7 +108,7 @@ fn version(pod: &Pod) -> u64 {
 /// Whether a pod says something else of a condition than the status that its node wrote.
 fn contradicts(told: &Pod, written: &PodStatus) -> bool {
     let told = told.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let mut own = told.filter(|condition| is_own(&condition.type_));
+    let mut own = told.filter(|condition| is_own(condition));
     let ours = |type_: &str| written.conditions.iter().flatten().find(|condition| condition.type_ == type_);
     own.any(|theirs| ours(&theirs.type_).is_some_and(|ours| ours.status != theirs.status))
 }
@@ -111,6 +123,7 @@ impl Writer {
                 Outcome::Gone => return,
                 Outcome::Written => {
                     pause = RETRY_FIRST;
+                    self.is_idle.send_replace(wanted.has_changed().is_ok_and(|has_changed| !has_changed));
                     if wanted.changed().await.is_err() {
                         return;
                     }
@@ -133,7 +146,7 @@ impl Writer {
         if let Some(status) = wanted.status.as_ref().filter(|status| is_overruled || **status != self.written) {
             let mut own = status.clone();
             // Conditions of others stay theirs: a strategic merge patch leaves out what it does not name.
-            own.conditions.iter_mut().for_each(|list| list.retain(|condition| is_own(&condition.type_)));
+            own.conditions.iter_mut().for_each(|list| list.retain(|condition| is_own(condition)));
             let patch = json!({"metadata": {"uid": self.uid}, "status": own});
             match self.api.patch_status(&self.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 Ok(pod) => (self.written, self.version) = (status.clone(), version(&pod)),
@@ -152,11 +165,8 @@ impl Writer {
 }
 
 fn classify(error: kube::Error) -> Outcome {
-    match &error {
-        // 404: it is gone. 409 on a UID: another pod has the name.
-        kube::Error::Api(status) if status.code == 404 || status.code == 409 => Outcome::Gone,
-        _ => Outcome::Failed(error),
-    }
+    // A conflict means that another pod has the name.
+    if failure::is_not_found(&error) || failure::is_conflict(&error) { Outcome::Gone } else { Outcome::Failed(error) }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const CONFIG_RETRY: Duration = Duration::from_secs(2);
 /// Bound on a postStart hook.
 const POST_START_MAX: Duration = Duration::from_secs(300);
 
-/// The reason of a start that was given up, during its image pull, because the pod is being deleted.
+/// The reason of a start that was given up, during its image pull, because the pod is ending.
 const INTERRUPTED: &str = "PodDeleted";
 
 /// Why a container was not started: what `kubectl get` shows as its reason.
@@ -115,12 +115,13 @@ impl Worker {
             .map_err(|rejection| NotStarted::config(rejection.message))?;
         let mut updates = self.updates.clone();
         let deleted = updates.wait_for(|update| update.gone || update.pod.metadata.deletion_timestamp.is_some());
+        let mut termination = self.termination.clone();
         let image = tokio::select! {
-            image = kubelet.ensure_image(pod, spec, &self.knowledge, now) => image,
-            true = async { deleted.await.is_ok() } => {
-                return Err(NotStarted { reason: INTERRUPTED, ..NotStarted::config(String::new()) });
-            }
+            image = kubelet.ensure_image(pod, spec, &self.knowledge, now) => Some(image),
+            true = async { deleted.await.is_ok() } => None,
+            true = async { termination.wait_for(Option::is_some).await.is_ok() } => None,
         };
+        let image = image.ok_or(NotStarted { reason: INTERRUPTED, ..NotStarted::config(String::new()) })?;
         let image = image.map_err(|failure| match failure {
             ImageFailure::BackOff { message, until } => {
                 NotStarted { reason: "ImagePullBackOff", message, event: "BackOff", retry_at: Some(until) }
@@ -154,7 +155,10 @@ impl Worker {
             target_container: pod::target_container(pod, &spec.name)
                 .and_then(|name| Some(actual.newest(name)?.id.clone())),
         };
-        let config = config::container(&inputs).map_err(NotStarted::config)?;
+        let mut config = config::container(&inputs).map_err(NotStarted::config)?;
+        if let Some(devices) = &kubelet.options.device_plugins {
+            devices.allocate(pod, spec, &mut config).await.map_err(NotStarted::config)?;
+        }
         let failed = |reason: &'static str| {
             move |error: RuntimeError| NotStarted {
                 reason,

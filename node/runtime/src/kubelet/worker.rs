@@ -14,13 +14,19 @@ use tokio_util::sync::CancellationToken;
 use xebec_node_core::{
     actual::Actual,
     cgroup::Limits,
+    labels,
     plan::{self, Action, Cause, Desired, Intent, WorkerState},
     pod, resize,
     status::{self, Inputs},
     storage_limits,
+    termination::{self, Termination},
 };
 
-use super::{Kubelet, PodUpdate, probes::Probes, report::Reporter};
+use super::{
+    Kubelet, PodUpdate,
+    probes::Probes,
+    report::{Reporter, is_own},
+};
 use crate::{
     cgroups::PodCgroup,
     runtime::RuntimeError,
@@ -46,6 +52,9 @@ pub(super) struct Handle {
     updates: watch::Sender<PodUpdate>,
     wake: Arc<Notify>,
     status: Arc<ArcSwapOption<PodStatus>>,
+    termination: watch::Sender<Option<Termination>>,
+    finished: watch::Receiver<bool>,
+    status_written: watch::Receiver<bool>,
     _stop: tokio_util::sync::DropGuard,
 }
 
@@ -56,6 +65,22 @@ impl Handle {
 
     pub(super) fn is_gone(&self) -> bool {
         self.updates.borrow().gone
+    }
+
+    /// Orders the pod to end, and returns whether it has.
+    pub(super) fn terminate(&self, termination: Termination) -> watch::Receiver<bool> {
+        self.termination.send_replace(Some(termination));
+        self.wake();
+        self.finished.clone()
+    }
+
+    pub(super) fn is_terminated(&self) -> bool {
+        self.termination.borrow().is_some()
+    }
+
+    pub(super) fn status_written(&self) -> impl Future<Output = ()> + use<> {
+        let mut written = self.status_written.clone();
+        async move { drop(written.wait_for(|is_written| *is_written).await) }
     }
 
     pub(super) fn wake(&self) {
@@ -85,12 +110,13 @@ pub(super) struct Worker {
     pub(super) kubelet: Arc<Kubelet>,
     pub(super) uid: String,
     pub(super) updates: watch::Receiver<PodUpdate>,
+    pub(super) termination: watch::Receiver<Option<Termination>>,
     pub(super) wake: Arc<Notify>,
     pub(super) knowledge: Arc<Mutex<WorkerState>>,
     pub(super) mounts: Option<Mounts>,
     reporter: Reporter,
     probes: Probes,
-    last_status: Option<PodStatus>,
+    /// The status that was last computed.
     published: Arc<ArcSwapOption<PodStatus>>,
     refreshed_at: Instant,
     /// When the pod's local storage is measured next.
@@ -100,7 +126,8 @@ pub(super) struct Worker {
     failures: u32,
     /// Whether it was decided that the pod may run here, or not.
     admission_done: bool,
-    finished: bool,
+    /// True once its containers have stopped and its volumes are gone.
+    finished: watch::Sender<bool>,
     /// The last step stopped a container in order to replace it.
     replacing: bool,
     /// Back-offs already told in an event: container and restart count.
@@ -116,7 +143,11 @@ enum Next {
 pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop: CancellationToken) -> Handle {
     let wake = Arc::new(Notify::new());
     let knowledge = Arc::new(Mutex::new(WorkerState::default()));
-    let reporter = Reporter::spawn(kubelet.parts.client.clone(), &update.pod, stop.clone());
+    // A static pod's status goes to its mirror pod.
+    let client = kubelet.parts.client.clone().filter(|_| !labels::is_static_uid(&uid));
+    let reporter = Reporter::spawn(client, &update.pod, stop.clone());
+    let (termination, finished) = (watch::Sender::new(None), watch::Sender::new(false));
+    let (is_finished, status_written) = (finished.subscribe(), reporter.is_idle.subscribe());
     let (sender, updates) = watch::channel(update);
     let published = Arc::new(ArcSwapOption::empty());
     let worker = Worker {
@@ -128,14 +159,14 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         knowledge,
         mounts: None,
         reporter,
-        last_status: None,
         published: published.clone(),
         refreshed_at: Instant::now(),
         storage_due: Instant::now(),
         grace_ends: None,
         failures: 0,
         admission_done: false,
-        finished: false,
+        finished,
+        termination: termination.subscribe(),
         replacing: false,
         told: BTreeSet::new(),
     };
@@ -146,7 +177,15 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
             () = worker.run() => {}
         }
     });
-    Handle { updates: sender, wake, status: published, _stop: stop.drop_guard() }
+    Handle {
+        updates: sender,
+        wake,
+        status: published,
+        termination,
+        finished: is_finished,
+        status_written,
+        _stop: stop.drop_guard(),
+    }
 }
 
 impl Worker {
@@ -216,12 +255,13 @@ impl Worker {
             // Gone without a farewell: ended with the grace its specification gives.
             pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(self.now()));
         }
-        if let Some(own) = &self.last_status {
-            let foreign = pod.status.take().unwrap_or_default().conditions.unwrap_or_default();
-            let mut merged = own.clone();
+        if let Some(own) = self.published.load_full() {
+            let mut foreign = pod.status.take().unwrap_or_default().conditions.unwrap_or_default();
+            let mut merged = (*own).clone();
             let conditions = merged.conditions.get_or_insert_default();
-            conditions.retain(|condition| super::report::is_own(&condition.type_));
-            conditions.extend(foreign.into_iter().filter(|condition| !super::report::is_own(&condition.type_)));
+            conditions.retain(is_own);
+            foreign.retain(|condition| !is_own(condition) && conditions.iter().all(|own| own.type_ != condition.type_));
+            conditions.extend(foreign);
             pod.status = Some(merged);
         }
         pod
@@ -229,9 +269,10 @@ impl Worker {
 
     async fn step(&mut self) -> Result<Next, StepError> {
         let update = self.updates.borrow_and_update().clone();
+        let ordered = self.termination.borrow_and_update().clone();
+        ordered.iter().for_each(|termination| self.begin_termination(&update, termination));
         let pod = self.pod_with_status(&update);
-        let kubelet = self.kubelet.clone();
-        let host = &kubelet.detected().await?.host;
+        self.kubelet.detected().await?;
         let actual = self.kubelet.observe(&pod).await?;
         if !std::mem::replace(&mut self.admission_done, true)
             && let Some(refusal) = self.kubelet.admit(&pod, &actual).await
@@ -239,36 +280,30 @@ impl Worker {
             self.kubelet.event(&pod, None, true, refusal.reason, refusal.message.to_owned());
             let status = super::admit::refused(&pod, &refusal);
             self.reporter.send(status.clone(), &update.pod);
-            self.published.store(Some(Arc::new(status.clone())));
-            self.last_status = Some(status);
+            self.published.store(Some(Arc::new(status)));
             return Ok(Next::Again);
         }
         let now = self.now();
-        let intent = self.with_remaining_grace(plan::intent(&pod, &actual, now));
+        let intent = self.with_remaining_grace(match (plan::intent(&pod, &actual, now), ordered) {
+            (Intent::Terminate { cause, grace_seconds }, Some(ordered)) => {
+                let limit = if cause == Cause::Deleted { grace_seconds } else { i64::MAX };
+                Intent::Terminate { cause, grace_seconds: ordered.grace_seconds(&pod).min(limit) }
+            }
+            (intent, _) => intent,
+        });
         let mut knowledge = self.knowledge.lock().clone();
         if resize::is_due(&pod, &actual, &knowledge) {
             knowledge.resize_refused = self.kubelet.refuse_resize(&pod);
         }
         let actions = plan::plan(&Desired { pod: &pod, intent, now }, &actual, &knowledge);
-        let whole_seconds = Timestamp::from_second(now.as_second()).unwrap_or(now);
         // Upstream stops and starts a replaced container in one sync, so the pod is never reported as not ready in between.
         let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
         let mid_replacement = std::mem::replace(&mut self.replacing, actions.iter().any(replaces)) && starts;
-        if !(self.finished || mid_replacement || is_settled(&pod, &actual)) {
-            let inputs = Inputs { pod: &pod, intent, actual: &actual, knowledge: &knowledge, host, now: whole_seconds };
-            let computed = status::pod_status(&inputs);
-            if !update.gone {
-                self.reporter.send(computed.clone(), &update.pod);
-            }
+        if !(*self.finished.borrow() || mid_replacement || is_settled(&pod, &actual)) {
+            let computed = self.publish_status(&pod, intent, &actual, &knowledge).await?;
             self.record_back_offs(&pod, &computed);
-            self.published.store(Some(Arc::new(computed.clone())));
-            self.last_status = Some(computed);
         }
-        if matches!(intent, Intent::Run) {
-            self.probes.sync(&pod, &actual);
-        } else {
-            self.probes.clear();
-        }
+        self.probes.sync(&pod, &actual, intent);
         if actions.contains(&Action::Finish) {
             return self.finish(&update, &pod, intent, &actions).await;
         }
@@ -284,12 +319,13 @@ impl Worker {
             actions.extend(now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
         }
         if intent == Intent::Run && storage_limits::exist(&pod) && !pod::is_critical(&pod) {
-            if self.evict_over_storage_limit(&pod).await {
+            if let Some(eviction) = self.exceeded_storage(&pod).await {
+                self.begin_termination(&update, &eviction);
                 return Ok(Next::Again);
             }
             actions.extend(now.checked_add(STORAGE_PERIOD).ok().map(Action::WakeAt));
         }
-        self.act(&pod, &actual, actions, now).await
+        self.act(&pod, intent, &actual, actions, now).await
     }
 
     /// The intent with what is left of its grace period, in whole seconds rounded up.
@@ -302,15 +338,55 @@ impl Worker {
         Intent::Terminate { cause, grace_seconds: left.max(GRACE_LEFT_SECONDS_MIN.min(grace_seconds)) }
     }
 
-    /// Marks the pod as evicted if it exceeds a limit of local storage; the next plan ends it.
-    async fn evict_over_storage_limit(&mut self, pod: &Pod) -> bool {
-        let Some(mounts) = self.mounts.as_ref().filter(|_| Instant::now() >= self.storage_due) else { return false };
+    /// Computes the pod's status, and hands it to the reporter and to the rest of the kubelet.
+    async fn publish_status(
+        &self,
+        pod: &Pod,
+        intent: Intent,
+        actual: &Actual,
+        knowledge: &WorkerState,
+    ) -> Result<PodStatus, RuntimeError> {
+        let (host, now) = (&self.kubelet.detected().await?.host, self.now());
+        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+        let computed = status::pod_status(&Inputs { pod, intent, actual, knowledge, host, now });
+        let update = self.updates.borrow().clone();
+        if !update.gone {
+            self.reporter.send(computed.clone(), &update.pod);
+        }
+        self.published.store(Some(Arc::new(computed.clone())));
+        Ok(computed)
+    }
+
+    /// Keeps the status current while containers stop, which may take the whole grace period. Never returns.
+    pub(super) async fn report_while_stopping(&self, intent: Intent) {
+        loop {
+            self.wake.notified().await;
+            let pod = self.pod_with_status(&self.updates.borrow());
+            let Ok(actual) = self.kubelet.observe(&pod).await else { continue };
+            let knowledge = self.knowledge.lock().clone();
+            if intent != Intent::Run && !actual.is_stopped() {
+                // A failure shows again in the step that follows the kills.
+                self.publish_status(&pod, intent, &actual, &knowledge).await.ok();
+            }
+        }
+    }
+
+    /// Records the order in the pod's status, which makes every later plan end the pod.
+    fn begin_termination(&self, update: &PodUpdate, termination: &Termination) {
+        let pod = self.pod_with_status(update);
+        if !pod::has_ended(&pod) && !termination::is_recorded(&pod) {
+            self.kubelet.event(&pod, None, true, termination.reason, termination.message.clone());
+            let mut status = pod.status.unwrap_or_default();
+            termination.record(&mut status, self.now());
+            self.published.store(Some(Arc::new(status)));
+        }
+    }
+
+    /// The pod's eviction, if it is time to measure its local storage and that exceeds a limit.
+    async fn exceeded_storage(&mut self, pod: &Pod) -> Option<Termination> {
+        self.mounts.as_ref().filter(|_| Instant::now() >= self.storage_due)?;
         self.storage_due = Instant::now() + STORAGE_PERIOD / 2;
-        let Some(message) = self.kubelet.exceeded_storage(pod, mounts).await else { return false };
-        self.kubelet.event(pod, None, true, "Evicted", message.clone());
-        let status = self.last_status.get_or_insert_default();
-        (status.reason, status.message) = (Some("Evicted".to_owned()), Some(message));
-        true
+        self.kubelet.exceeded_storage(pod).await
     }
 
     /// Brings the pod's cgroup in line: it grows before its containers do, and shrinks after them.
@@ -340,6 +416,7 @@ impl Worker {
     async fn act(
         &mut self,
         pod: &Pod,
+        intent: Intent,
         actual: &Actual,
         actions: Vec<Action>,
         now: Timestamp,
@@ -349,7 +426,7 @@ impl Worker {
         let (kills, others): (Vec<_>, Vec<_>) =
             actions.into_iter().partition(|action| matches!(action, Action::KillContainer { .. }));
         if !kills.is_empty() {
-            self.kill_all(pod, actual, kills).await?;
+            self.kill_all(pod, intent, actual, kills).await?;
             acted = true;
         }
         for action in others {
@@ -383,7 +460,9 @@ impl Worker {
         let objects = parts.objects.objects(pod).await.map_err(VolumeError::Objects)?;
         let tokens = parts.objects.tokens(pod).await.map_err(VolumeError::Objects)?;
         let facts = parts.settings.facts(ips);
-        self.mounts = Some(parts.volumes.mount(pod, &objects, &tokens, &facts).await?);
+        let mounts = parts.volumes.mount(pod, &objects, &tokens, &facts).await?;
+        self.kubelet.mounts.lock().insert(self.uid.clone(), mounts.clone());
+        self.mounts = Some(mounts);
         Ok(())
     }
 
@@ -395,7 +474,7 @@ impl Worker {
         actions: &[Action],
     ) -> Result<Next, StepError> {
         let deleted = matches!(intent, Intent::Terminate { cause: Cause::Deleted, .. });
-        if !self.finished {
+        if !*self.finished.borrow() {
             let pinned = self.kubelet.parts.settings.sub_paths_dir(&self.uid);
             sub_path::unpin_all(&pinned)
                 .map_err(|source| VolumeError::File { volume: pinned.display().to_string(), source })?;
@@ -406,9 +485,11 @@ impl Worker {
                 tracing::warn!(pod = pod::name(pod), %error, "failed to remove a pod's cgroup");
             }
             self.mounts = None;
-            self.finished = true;
+            self.kubelet.mounts.lock().remove(&self.uid);
+            self.kubelet.options.device_plugins.iter().for_each(|devices| devices.release(|uid| uid == self.uid));
         }
         if !deleted && !pod::is_evicted(pod) {
+            self.finished.send_replace(true);
             return Ok(Next::Wait(None));
         }
         for action in actions {
@@ -419,6 +500,7 @@ impl Worker {
             }
         }
         self.kubelet.remove_pod_files(pod);
+        self.finished.send_replace(true);
         if !deleted {
             return Ok(Next::Wait(None));
         }

@@ -49,6 +49,8 @@ impl Permission {
             "metrics" => "metrics",
             "stats" => "stats",
             "healthz" => "healthz",
+            "configz" => "configz",
+            "logs" => "log",
             "pods" | "runningpods" => "pods",
             _ => "proxy",
         };

@@ -1,92 +1,102 @@
-//! What the kubelet tells about its pods: `/pods`, `/metrics` and `/metrics/resource`.
+//! `/pods`, and the paths below `/metrics`.
 
-use std::{fmt::Write as _, sync::Arc};
+use std::sync::Arc;
 
-use http::{Response, header};
+use http::{Response, StatusCode};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use xebec_node_core::pod;
 
-use super::{Body, full};
-use crate::{kubelet::Kubelet, machine, runtime::Usage};
+use super::{Body, Context, cadvisor, exposition::Exposition, plain};
+use crate::{
+    kubelet::Kubelet,
+    machine,
+    runtime::{RuntimeError, Usage},
+    stats::Snapshot,
+};
 
 pub(super) fn pods(kubelet: &Kubelet) -> Response<Body> {
     let items: Vec<Value> = kubelet.pods().iter().filter_map(|pod| serde_json::to_value(&**pod).ok()).collect();
     super::json(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items}))
 }
 
-pub(super) async fn metrics(kubelet: &Kubelet) -> Response<Body> {
-    let usage = kubelet.parts.runtime.usage().await.unwrap_or_default();
-    let pods = kubelet.pods();
-    let mut text = String::new();
-    let mut line = |arguments: std::fmt::Arguments<'_>| {
-        text.write_fmt(arguments).and_then(|()| text.write_char('\n')).expect("a String takes all text");
-    };
-    line(format_args!("# TYPE kubelet_running_pods gauge"));
-    line(format_args!("kubelet_running_pods {}", pods.len()));
-    line(format_args!("# TYPE kubelet_running_containers gauge"));
-    line(format_args!("kubelet_running_containers {}", usage.len()));
-    line(format_args!("# TYPE container_cpu_usage_seconds_total counter"));
-    for found in &usage {
-        let Some(pod) = pods.iter().find(|pod| pod::uid(pod) == found.pod_uid) else { continue };
-        let labels = format!(
-            "container=\"{}\",namespace=\"{}\",pod=\"{}\"",
-            found.container,
-            pod::namespace(pod),
-            pod::name(pod)
-        );
-        line(format_args!("container_cpu_usage_seconds_total{{{labels}}} {}", found.cpu_nanoseconds as f64 / 1e9));
-        line(format_args!("container_memory_working_set_bytes{{{labels}}} {}", found.memory_bytes));
+pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<Body>, RuntimeError> {
+    let (kubelet, mut metrics) = (&context.kubelet, Exposition::default());
+    match path {
+        [] => {
+            // The kubelet's own metrics matter most when the runtime is down.
+            let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
+            metrics = own(&kubelet.parts.settings.node_name, &snapshot);
+            kubelet.counters.expose("kubelet_", &mut metrics);
+        }
+        ["probes"] => kubelet.counters.expose("prober_", &mut metrics),
+        ["cadvisor"] => {
+            let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+            metrics = cadvisor::render(&*context.stats.snapshot(kubelet).await?, cores, machine::memory_bytes());
+        }
+        ["resource"] => {
+            let (cpu_nanoseconds, memory_bytes) = (machine::cpu_nanoseconds(), machine::memory_used_bytes());
+            let node = Usage { cpu_nanoseconds, memory_bytes, ..Usage::default() };
+            metrics = resource(&node, &kubelet.pods(), &kubelet.parts.runtime.usage().await?, Timestamp::now());
+        }
+        _ => return Ok(plain(StatusCode::NOT_FOUND, "404 page not found")),
     }
-    exposition(text)
+    Ok(metrics.response())
 }
 
-/// The CPU and memory usage that metrics-server scrapes.
-pub(super) async fn resource(kubelet: &Kubelet) -> Response<Body> {
-    let node = Usage {
-        cpu_nanoseconds: machine::cpu_nanoseconds(),
-        memory_bytes: machine::memory_used_bytes(),
-        ..Usage::default()
-    };
-    match kubelet.parts.runtime.usage().await {
-        Ok(usage) => exposition(resource_text(&node, &kubelet.pods(), &usage, jiff::Timestamp::now().as_millisecond())),
-        Err(error) => {
-            super::plain(http::StatusCode::INTERNAL_SERVER_ERROR, format!("failed to get container stats: {error}"))
+fn own(node: &str, snapshot: &Snapshot) -> Exposition {
+    let mut metrics = Exposition::default();
+    metrics.add("kubelet_node_name", &[("node", node)], 1.0);
+    metrics.add("kubelet_running_pods", &[], snapshot.pods.len() as f64);
+    let running: usize = snapshot.pods.iter().map(|stats| stats.containers.len()).sum();
+    metrics.add("kubelet_running_containers", &[("container_state", "running")], running as f64);
+    let mut claims = std::collections::BTreeMap::new();
+    for stats in &snapshot.pods {
+        let namespace = pod::namespace(&stats.pod);
+        // Release 0.1.0 has these two here.
+        stats.containers.iter().for_each(|each| add_container(&mut metrics, &stats.pod, &each.stats.usage));
+        claims.extend(
+            stats.volumes.iter().filter_map(|volume| Some(((namespace, volume.claim.as_deref()?), volume.file_system))),
+        );
+    }
+    for ((namespace, claim), file_system) in claims {
+        for (name, value) in [
+            ("capacity_bytes", file_system.capacity.bytes),
+            ("available_bytes", file_system.available.bytes),
+            ("used_bytes", file_system.used.bytes),
+            ("inodes", file_system.capacity.inodes),
+            ("inodes_free", file_system.available.inodes),
+            ("inodes_used", file_system.used.inodes),
+        ] {
+            let labels = [("namespace", namespace), ("persistentvolumeclaim", claim)];
+            metrics.add(&format!("kubelet_volume_stats_{name}"), &labels, value as f64);
         }
     }
+    metrics
 }
 
-/// metrics-server needs a timestamp on each sample, and the labels in this order.
-fn resource_text(node: &Usage, pods: &[Arc<Pod>], usage: &[Usage], unix_millis: i64) -> String {
-    let mut samples = vec![("node", String::new(), node.cpu_nanoseconds, node.memory_bytes)];
+/// What metrics-server scrapes. It needs a timestamp on each sample, and the labels in this order.
+fn resource(node: &Usage, pods: &[Arc<Pod>], usage: &[Usage], now: Timestamp) -> Exposition {
+    let mut metrics = Exposition::at(now);
+    add_usage(&mut metrics, "node", &[], &[node]);
     for pod in pods {
         let own: Vec<&Usage> = usage.iter().filter(|each| each.pod_uid == pod::uid(pod)).collect();
-        let labels = format!("namespace={:?},pod={:?}", pod::namespace(pod), pod::name(pod));
-        for each in &own {
-            let labels = format!("{{container={:?},{labels}}}", each.container);
-            samples.push(("container", labels, each.cpu_nanoseconds, each.memory_bytes));
-        }
-        let sum = |of: fn(&Usage) -> u64| own.iter().copied().map(of).sum();
-        samples.push(("pod", format!("{{{labels}}}"), sum(|each| each.cpu_nanoseconds), sum(|each| each.memory_bytes)));
+        own.iter().for_each(|each| add_container(&mut metrics, pod, each));
+        add_usage(&mut metrics, "pod", &[("namespace", pod::namespace(pod)), ("pod", pod::name(pod))], &own);
     }
-    let mut text = String::new();
-    for level in ["container", "node", "pod"] {
-        for (metric, kind) in [("cpu_usage_seconds_total", "counter"), ("memory_working_set_bytes", "gauge")] {
-            text += &format!("# TYPE {level}_{metric} {kind}\n");
-            for (_, labels, cpu, memory) in samples.iter().filter(|sample| sample.0 == level) {
-                let value = if kind == "counter" { *cpu as f64 / 1e9 } else { *memory as f64 };
-                text += &format!("{level}_{metric}{labels} {value} {unix_millis}\n");
-            }
-        }
-    }
-    text
+    metrics
 }
 
-fn exposition(text: String) -> Response<Body> {
-    let mut answer = Response::new(full(text));
-    let kind = header::HeaderValue::from_static("text/plain; version=0.0.4");
-    answer.headers_mut().insert(header::CONTENT_TYPE, kind);
-    answer
+fn add_container(metrics: &mut Exposition, pod: &Pod, usage: &Usage) {
+    let labels = [("container", usage.container.as_str()), ("namespace", pod::namespace(pod)), ("pod", pod::name(pod))];
+    add_usage(metrics, "container", &labels, &[usage]);
+}
+
+fn add_usage(metrics: &mut Exposition, level: &str, labels: &[(&str, &str)], usage: &[&Usage]) {
+    let sum = |of: fn(&Usage) -> u64| usage.iter().copied().map(of).sum::<u64>() as f64;
+    metrics.add(&format!("{level}_cpu_usage_seconds_total"), labels, sum(|each| each.cpu_nanoseconds) / 1e9);
+    metrics.add(&format!("{level}_memory_working_set_bytes"), labels, sum(|each| each.memory_bytes));
 }
 
 #[cfg(test)]
@@ -102,7 +112,8 @@ mod tests {
             memory_bytes: 7,
         };
         let pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d", "uid": "u"}})).unwrap();
-        let text = resource_text(&usage(""), &[Arc::new(pod)], &[usage("a"), usage("b")], 99);
+        let now = Timestamp::from_millisecond(99).unwrap();
+        let text = resource(&usage(""), &[Arc::new(pod)], &[usage("a"), usage("b")], now).text();
         for line in [
             "node_cpu_usage_seconds_total 1.5 99",
             r#"container_memory_working_set_bytes{container="a",namespace="d",pod="p"} 7 99"#,

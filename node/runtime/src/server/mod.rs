@@ -4,12 +4,16 @@
 //! SubjectAccessReview decides (`pkg/kubelet/server/auth.go`).
 
 mod access;
+mod cadvisor;
+mod exposition;
 mod log_socket;
 mod logs;
 mod metrics;
+mod node_logs;
 mod spdy;
 mod stats;
 mod stream;
+mod summary_details;
 mod tunnel;
 mod websocket;
 
@@ -25,6 +29,7 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
 use xebec_pki::{ServerTls, server_config};
 
+pub(crate) use self::exposition::Counters;
 use crate::{Error, Flags, bootstrap::Identities, kubelet::Kubelet};
 
 /// Most connections served at a time.
@@ -38,6 +43,9 @@ const KEEPALIVE_SECONDS: u32 = 15;
 const KEEPALIVE_PROBES: u32 = 4;
 /// How often a missing serving certificate is looked for.
 const CERTIFICATE_POLL: Duration = Duration::from_millis(200);
+
+/// What `/logs/` serves.
+const LOG_DIR: &str = "/var/log";
 
 pub(crate) type Body = BoxBody<Bytes, std::io::Error>;
 
@@ -55,6 +63,8 @@ pub(crate) struct Context {
     pub(crate) access: access::Access,
     tunnels: Arc<Semaphore>,
     stats: stats::Sampler,
+    /// The `KubeletConfiguration` in effect.
+    config: serde_json::Value,
 }
 
 /// Listens where the flags say; hollow nodes take any port.
@@ -69,6 +79,7 @@ pub(crate) async fn run(
     listener: TcpListener,
     kubelet: Arc<Kubelet>,
     identity: ServerIdentity,
+    kubelet_config: serde_json::Value,
     client: kube::Client,
     stop: CancellationToken,
 ) {
@@ -98,6 +109,7 @@ pub(crate) async fn run(
         kubelet,
         access: access::Access::new(client, identity.node),
         stats: stats::Sampler::default(),
+        config: kubelet_config,
         tunnels: Arc::new(Semaphore::new(tunnel::TUNNELS_MAX)),
     });
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -181,9 +193,14 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebe
     match (request.method(), parts.as_slice()) {
         (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,
         (&Method::GET, ["healthz" | "livez" | "readyz"]) => plain(StatusCode::OK, "ok"),
-        (&Method::GET, ["metrics"]) => metrics::metrics(&context.kubelet).await,
-        (&Method::GET, ["metrics", "resource"]) => metrics::resource(&context.kubelet).await,
-        (&Method::GET, ["stats", "summary"]) => context.stats.summary(&context.kubelet).await,
+        (&Method::GET, ["metrics", rest @ ..]) => stats_response(metrics::serve(context, rest).await),
+        (&Method::GET, ["stats", "summary"]) => {
+            let pairs = query_pairs(request.uri().query().unwrap_or_default());
+            let is_brief = pairs.iter().any(|(name, value)| name == "only_cpu_and_memory" && value == "true");
+            stats_response(context.stats.summary(&context.kubelet, is_brief).await.map(|summary| json(&summary)))
+        }
+        (&Method::GET, ["configz"]) => json(&serde_json::json!({"kubeletconfig": context.config})),
+        (&Method::GET, ["logs", rest @ ..]) => node_logs::serve(LOG_DIR.as_ref(), rest, request.uri().query()).await,
         (&Method::GET, ["pods" | "runningpods"]) => metrics::pods(&context.kubelet),
         (&Method::GET, ["containerLogs", namespace, pod, container]) => {
             logs::serve(&context.kubelet, namespace, pod, container, request).await
@@ -199,6 +216,12 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebe
         }
         _ => plain(StatusCode::NOT_FOUND, "404 page not found"),
     }
+}
+
+fn stats_response(result: Result<Response<Body>, crate::runtime::RuntimeError>) -> Response<Body> {
+    result.unwrap_or_else(|error| {
+        plain(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to get container stats: {error}"))
+    })
 }
 
 pub(crate) fn full(content: impl Into<Bytes>) -> Body {

@@ -1,19 +1,17 @@
-//! `/stats/summary`: CPU and memory usage of the node, its pods and their containers.
+//! `/stats/summary`: the usage of the node, its pods and their containers.
 //!
 //! Usage is sampled on request, so an idle node costs nothing. A CPU rate needs two samples: the previous request's
 //! serves as the first if it is recent.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use http::{Response, StatusCode};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::Instant};
 use xebec_node_core::pod;
 
-use super::{Body, plain};
-use crate::{kubelet::Kubelet, machine, runtime::RuntimeError};
+use crate::{kubelet::Kubelet, machine, runtime::RuntimeError, stats::Snapshot};
 
 /// Shortest time over which a CPU rate is measured.
 const WINDOW_MIN: Duration = Duration::from_millis(250);
@@ -21,6 +19,9 @@ const WINDOW_MIN: Duration = Duration::from_millis(250);
 const WINDOW_MAX: Duration = Duration::from_secs(60);
 /// Requests within this time share one measurement.
 const CACHE_TTL: Duration = Duration::from_secs(1);
+
+/// Likewise for a snapshot, which walks directories.
+const SNAPSHOT_TTL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Default)]
 struct Counters {
@@ -47,20 +48,35 @@ impl Sample {
     }
 }
 
-/// The last two samples.
 #[derive(Default)]
-pub(super) struct Sampler(Mutex<Option<(Sample, Sample)>>);
+pub(super) struct Sampler {
+    /// The last two samples.
+    window: Mutex<Option<(Sample, Sample)>>,
+    snapshot: Mutex<Option<(Instant, Arc<Snapshot>)>>,
+}
 
 impl Sampler {
-    pub(super) async fn summary(&self, kubelet: &Kubelet) -> Response<Body> {
-        let mut window = self.0.lock().await;
-        match advance(window.take(), kubelet).await {
-            Ok(next) => {
-                let (first, last) = window.insert(next);
-                super::json(&summary(&kubelet.parts.settings.node_name, &kubelet.pods(), first, last))
-            }
-            Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to get container stats: {error}")),
+    /// The summary; only CPU and memory if it `is_brief`.
+    pub(super) async fn summary(&self, kubelet: &Arc<Kubelet>, is_brief: bool) -> Result<Value, RuntimeError> {
+        let mut window = self.window.lock().await;
+        let next = advance(window.take(), kubelet).await?;
+        let (first, last) = window.insert(next);
+        let mut summary = summary(&kubelet.parts.settings.node_name, &kubelet.pods(), first, last);
+        drop(window);
+        if !is_brief {
+            super::summary_details::add(&mut summary, &*self.snapshot(kubelet).await?);
         }
+        Ok(summary)
+    }
+
+    pub(super) async fn snapshot(&self, kubelet: &Arc<Kubelet>) -> Result<Arc<Snapshot>, RuntimeError> {
+        let mut cached = self.snapshot.lock().await;
+        if let Some((_, snapshot)) = cached.as_ref().filter(|(at, _)| at.elapsed() < SNAPSHOT_TTL) {
+            return Ok(snapshot.clone());
+        }
+        let snapshot = Arc::new(kubelet.snapshot().await?);
+        *cached = Some((Instant::now(), snapshot.clone()));
+        Ok(snapshot)
     }
 }
 

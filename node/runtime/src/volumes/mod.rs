@@ -1,10 +1,11 @@
 //! Volumes on the host.
 //!
-//! Volumes are plain directories: Secrets and `medium: Memory` under a directory that is already a tmpfs (`/run`),
-//! everything else under the data directory. The agent's only mounts are those of `subPath`s.
+//! Volumes are directories: those with Secrets or tokens under a directory that is already a tmpfs (`/run`), the others
+//! under the data directory. An `emptyDir` in memory gets a tmpfs of its own.
 
 mod atomic;
 pub(crate) mod sub_path;
+mod tmpfs;
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec, Pod
 use xebec_node_core::{
     env::{DownwardValues, Objects},
     files::{self, Files, ProjectedToken},
-    pod,
+    pod, resources,
     validate::path_component,
 };
 
@@ -124,6 +125,7 @@ impl HostVolumes {
         volume: &Volume,
         content: Option<Files>,
         objects: &Objects,
+        node_memory_bytes: i64,
     ) -> Result<Mounted, VolumeError> {
         let failed = |source: io::Error| VolumeError::File { volume: volume.name.clone(), source };
         let group = pod::spec(pod).security_context.as_ref().and_then(|context| context.fs_group);
@@ -153,8 +155,14 @@ impl HostVolumes {
         let Some(source) = &volume.empty_dir else {
             return Err(VolumeError::Unsupported(volume.name.clone()));
         };
-        let path = self.dir(pod, source.medium.as_deref() == Some("Memory"), "empty-dir", &volume.name);
-        if !path.exists() {
+        // A pod that release 0.1.0 started has its memory volumes in the shared directory.
+        let shared = Some(self.dir(pod, true, "empty-dir", &volume.name)).filter(|path| path.exists());
+        let path = shared.clone().unwrap_or_else(|| self.dir(pod, false, "empty-dir", &volume.name));
+        if source.medium.as_deref() == Some("Memory") && shared.is_none() {
+            let limits = [source.size_limit.as_ref().map(resources::whole_value), resources::pod_limit(pod, "memory")];
+            let size_bytes = limits.into_iter().flatten().chain([node_memory_bytes]).filter(|limit| *limit > 0).min();
+            tmpfs::ensure(&path, size_bytes.unwrap_or(0)).map_err(failed)?;
+        } else if !path.exists() {
             fs::create_dir_all(&path).map_err(failed)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).map_err(failed)?;
         }
@@ -201,7 +209,7 @@ impl Volumes for HostVolumes {
         for volume in pod::spec(pod).volumes.iter().flatten() {
             let content = files::volume_files(pod, volume, objects, tokens, facts)
                 .map_err(|source| VolumeError::Content { volume: volume.name.clone(), source })?;
-            mounts.insert(volume.name.clone(), self.mount_one(pod, volume, content, objects)?);
+            mounts.insert(volume.name.clone(), self.mount_one(pod, volume, content, objects, facts.node_memory_bytes)?);
         }
         Ok(mounts)
     }
@@ -209,7 +217,7 @@ impl Volumes for HostVolumes {
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError> {
         let uid = &*path_component(pod::uid(pod));
         for dir in [self.pods_dir.join(uid).join("volumes"), self.memory_dir.join(uid)] {
-            match fs::remove_dir_all(&dir) {
+            match tmpfs::unmount_all(&dir.join("empty-dir")).and_then(|()| fs::remove_dir_all(&dir)) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {
                     return Err(VolumeError::File { volume: dir.display().to_string(), source });
                 }

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
+mod device_plugin;
 mod images;
 mod lifecycle;
+mod node_duties;
 mod runtime_config;
 mod server;
 

@@ -1,10 +1,11 @@
-//! When a node counts as short of memory or disk: the thresholds of `--eviction-hard`
-//! (kubernetes `pkg/kubelet/eviction/defaults_linux.go` has the same defaults and syntax).
+//! An eviction threshold, in the syntax of `--eviction-hard`.
 
-use std::str::FromStr;
+use std::{fmt, str::FromStr};
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use xebec_api::quantity::Format;
 
+use super::{Signal, Signals};
 use crate::resources;
 
 /// How much must be free.
@@ -28,9 +29,41 @@ impl Threshold {
                 Self::Bytes(bytes) => free < bytes,
             }
     }
+
+    /// The threshold as an amount of a resource with this capacity.
+    #[must_use]
+    pub fn amount(self, capacity: u64) -> u64 {
+        match self {
+            Self::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
+            Self::Bytes(amount) => amount as u64,
+        }
+    }
 }
 
-/// The thresholds of a node.
+impl fmt::Display for Threshold {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Percent(percent) => write!(formatter, "{percent}%"),
+            Self::Bytes(amount) => xebec_api::Quantity::from_i64(amount as i64, Format::BinarySi).fmt(formatter),
+        }
+    }
+}
+
+impl FromStr for Threshold {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || format!("{text:?} is neither a percentage nor a quantity");
+        if let Some(percent) = text.strip_suffix('%') {
+            let percent = percent.parse().ok().filter(|percent| (0.0..=100.0).contains(percent)).ok_or_else(invalid)?;
+            // As upstream, 100% turns a threshold off.
+            return Ok(Self::Percent(if percent < 100.0 { percent } else { 0.0 }));
+        }
+        resources::value(&Quantity(text.to_owned())).filter(|bytes| *bytes >= 0.0).map(Self::Bytes).ok_or_else(invalid)
+    }
+}
+
+/// The hard thresholds of memory and of the node's file system. [`Signals`] holds those of any signal.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Thresholds {
     /// Of memory (`memory.available`).
@@ -50,29 +83,12 @@ impl FromStr for Thresholds {
 
     /// Reads `memory.available<100Mi,nodefs.available<10%`; what is not named keeps its default.
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut thresholds = Self::default();
-        for part in text.split(',').filter(|part| !part.is_empty()) {
-            let (signal, amount) =
-                part.split_once('<').ok_or_else(|| format!("{part:?} is not of the form signal<amount"))?;
-            let threshold = parse_amount(amount)?;
-            match signal {
-                "memory.available" => thresholds.memory_available = threshold,
-                "nodefs.available" => thresholds.nodefs_available = threshold,
-                _ => return Err(format!("unknown signal {signal:?}; use memory.available or nodefs.available")),
-            }
+        let signals: Signals<Threshold> = text.parse()?;
+        match signals.0.keys().find(|signal| !matches!(signal, Signal::Memory | Signal::NodeFsBytes)) {
+            Some(other) => Err(format!("unknown signal {:?}; use memory.available or nodefs.available", other.name())),
+            None => Ok(signals.main_thresholds()),
         }
-        Ok(thresholds)
     }
-}
-
-fn parse_amount(text: &str) -> Result<Threshold, String> {
-    let invalid = || format!("{text:?} is neither a percentage nor a quantity");
-    if let Some(percent) = text.strip_suffix('%') {
-        let percent = percent.parse().map_err(|_| invalid())?;
-        return if (0.0..=100.0).contains(&percent) { Ok(Threshold::Percent(percent)) } else { Err(invalid()) };
-    }
-    let bytes = resources::value(&Quantity(text.to_owned())).filter(|bytes| *bytes >= 0.0).ok_or_else(invalid)?;
-    Ok(Threshold::Bytes(bytes))
 }
 
 #[cfg(test)]

@@ -1,0 +1,259 @@
+//! `--config`: a `KubeletConfiguration` file. Each field stands for a flag, and a flag on the command line wins.
+
+use clap::{Args, Command, FromArgMatches};
+use serde_json::{Map, Value, json};
+use xebec_node_core::{
+    cgroup::Driver,
+    eviction::{Signals, Threshold},
+    resources,
+};
+
+use crate::{Flags, flags::GoDuration, node_object::parse_taint};
+
+/// A field, the ID of its flag, and a function that copies the flag's value.
+type Field = (&'static str, &'static str, fn(&mut Flags, &Flags));
+
+macro_rules! fields {
+    ($($key:literal => $flag:ident),* $(,)?) => {
+        &[$(($key, stringify!($flag), |to, from| to.$flag.clone_from(&from.$flag))),*]
+    };
+}
+
+const FIELDS: &[Field] = fields! {
+    "address" => address,
+    "allowedUnsafeSysctls" => allowed_unsafe_sysctls,
+    "cgroupDriver" => cgroup_driver,
+    "cgroupRoot" => cgroup_root,
+    "clusterDNS" => cluster_dns,
+    "clusterDomain" => cluster_domain,
+    "containerLogMaxFiles" => container_log_max_files,
+    "containerLogMaxSize" => container_log_max_bytes,
+    "containerRuntimeEndpoint" => container_runtime_endpoint,
+    "evictionHard" => eviction_hard,
+    "evictionMaxPodGracePeriod" => eviction_max_pod_grace_period,
+    "evictionMinimumReclaim" => eviction_minimum_reclaim,
+    "evictionPressureTransitionPeriod" => eviction_pressure_transition_period,
+    "evictionSoft" => eviction_soft,
+    "evictionSoftGracePeriod" => eviction_soft_grace_period,
+    "imageGCHighThresholdPercent" => image_gc_high_threshold,
+    "imageGCLowThresholdPercent" => image_gc_low_threshold,
+    "kubeReserved" => kube_reserved,
+    "maxParallelImagePulls" => max_parallel_image_pulls,
+    "maxPods" => max_pods,
+    "nodeLeaseDurationSeconds" => node_lease_duration_seconds,
+    "oomScoreAdj" => oom_score_adj,
+    "podLogsDir" => pod_logs_dir,
+    "podPidsLimit" => pod_max_pids,
+    "port" => port,
+    "providerID" => provider_id,
+    "registerWithTaints" => register_with_taints,
+    "resolvConf" => resolv_conf,
+    "shutdownGracePeriod" => shutdown_grace_period,
+    "shutdownGracePeriodCriticalPods" => shutdown_grace_period_critical_pods,
+    "staticPodPath" => pod_manifest_path,
+    "systemReserved" => system_reserved,
+};
+
+/// The fields that are no settings here, with the one value that describes what the agent does.
+fn fixed() -> Value {
+    json!({
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "kind": "KubeletConfiguration",
+        "authentication": {"anonymous": {"enabled": false}, "webhook": {"enabled": true}},
+        "authorization": {"mode": "Webhook"},
+        "cgroupsPerQOS": true,
+        "cpuCFSQuota": true,
+        "cpuManagerPolicy": "none",
+        "enableDebuggingHandlers": true,
+        "enableSystemLogHandler": true,
+        "enforceNodeAllocatable": ["pods"],
+        "failSwapOn": false,
+        "healthzPort": 0,
+        "memoryManagerPolicy": "None",
+        "mergeDefaultEvictionSettings": true,
+        "protectKernelDefaults": false,
+        "readOnlyPort": 0,
+        "registerNode": true,
+        "rotateCertificates": true,
+        "seccompDefault": false,
+        "serializeImagePulls": false,
+        "serverTLSBootstrap": true,
+        "topologyManagerPolicy": "none",
+    })
+}
+
+/// `flags` with the settings of the file, where the command line has none.
+pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
+    let document = xebec_yaml::read(file).map_err(|error| error.to_string())?;
+    if let Some(duplicate) = document.duplicate_keys.first() {
+        return Err(duplicate.clone());
+    }
+    let (fixed, mut errors) = (fixed(), Vec::new());
+    let Some(config) = document.value.as_object().filter(|config| config.contains_key("kind")) else {
+        return Err("the file must have `kind: KubeletConfiguration`".into());
+    };
+    for (key, value) in config {
+        match FIELDS.iter().find(|(name, ..)| name == key) {
+            Some((_, id, _)) if is_unset(value) || flags.given.ids.iter().any(|given| given == id) => {}
+            Some((_, id, copy)) => match parse(id, &flag_text(key, value)) {
+                Ok(parsed) => {
+                    copy(&mut flags, &parsed);
+                    flags.given.eviction_hard.0.extend(parsed.given.eviction_hard.0);
+                }
+                Err(error) => errors.push(format!("{key}: {error}")),
+            },
+            None => check_fixed(key, value, &fixed[key], &mut errors),
+        }
+    }
+    if errors.is_empty() { Ok(flags) } else { Err(errors.join("; ")) }
+}
+
+/// Tools that write the file from Go's types leave these for fields without a value.
+fn is_unset(value: &Value) -> bool {
+    value.is_null() || *value == "" || *value == "0s"
+}
+
+/// The recursion is bounded by the YAML reader's depth limit.
+fn check_fixed(path: &str, value: &Value, expected: &Value, errors: &mut Vec<String>) {
+    match value {
+        Value::Object(fields) => {
+            fields.iter().for_each(|(key, value)| check_fixed(&format!("{path}.{key}"), value, &expected[key], errors));
+        }
+        _ if value == expected || is_unset(value) || expected.is_null() && (*value == 0 || *value == "0") => {}
+        _ if expected.is_null() => errors.push(format!("{path}: unknown or unsupported field; remove it")),
+        _ => errors.push(format!("{path}: only {expected} is supported")),
+    }
+}
+
+/// A field's value as the value of its flag.
+fn flag_text(key: &str, value: &Value) -> String {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let taint = |taint: &Value| {
+        let part = |name: &str| taint[name].as_str().unwrap_or_default();
+        format!("{}={}:{}", part("key"), part("value"), part("effect")).replace("=:", ":")
+    };
+    let words: Vec<String> = match value {
+        Value::Array(items) if key == "registerWithTaints" => items.iter().map(taint).collect(),
+        Value::Array(items) => items.iter().map(text).collect(),
+        Value::Object(entries) => entries.iter().map(|(name, value)| format!("{name}={}", text(value))).collect(),
+        _ if key == "containerLogMaxSize" => {
+            let bytes = resources::value(&k8s_openapi::apimachinery::pkg::api::resource::Quantity(text(value)));
+            vec![bytes.map_or_else(|| text(value), |bytes| bytes.to_string())]
+        }
+        _ => vec![text(value)],
+    };
+    words.join(",")
+}
+
+/// The default flags, with this value for one. An empty list or map leaves the default.
+fn parse(id: &str, value: &str) -> Result<Flags, String> {
+    let command = Flags::augment_args(Command::new("node").no_binary_name(true));
+    let name = command.get_arguments().find(|flag| flag.get_id() == id).and_then(clap::Arg::get_long);
+    let argument = name.filter(|_| !value.is_empty()).map(|name| format!("--{name}={value}"));
+    let parsed = command.try_get_matches_from(argument).and_then(|matches| Flags::from_arg_matches(&matches));
+    parsed.map_err(|error| error.to_string().lines().next().unwrap_or_default().replace("error: ", ""))
+}
+
+/// The configuration in effect, for `/configz`.
+pub(crate) fn effective(flags: &Flags) -> Value {
+    fn signals<T: ToString>(signals: &Signals<T>) -> Map<String, Value> {
+        signals.0.iter().map(|(signal, value)| (signal.name().to_owned(), value.to_string().into())).collect()
+    }
+    let hard: Signals<Threshold> = flags.hard_thresholds();
+    let duration = GoDuration::to_string;
+    let mut config = fixed();
+    let settings = json!({
+        "address": flags.address,
+        "allowedUnsafeSysctls": flags.allowed_unsafe_sysctls,
+        "cgroupDriver": flags.cgroup_driver.map(|driver| if driver == Driver::Systemd { "systemd" } else { "cgroupfs" }),
+        "cgroupRoot": flags.cgroup_root,
+        "clusterDNS": flags.cluster_dns,
+        "clusterDomain": flags.cluster_domain,
+        "containerLogMaxFiles": flags.container_log_max_files,
+        "containerLogMaxSize": flags.container_log_max_bytes.to_string(),
+        "containerRuntimeEndpoint": flags.container_runtime_endpoint,
+        "evictionHard": signals(&hard),
+        "evictionMaxPodGracePeriod": flags.eviction_max_pod_grace_period,
+        "evictionMinimumReclaim": signals(&flags.eviction_minimum_reclaim),
+        "evictionPressureTransitionPeriod": duration(&flags.eviction_pressure_transition_period),
+        "evictionSoft": signals(&flags.eviction_soft),
+        "evictionSoftGracePeriod": signals(&flags.eviction_soft_grace_period),
+        "imageGCHighThresholdPercent": flags.image_gc_high_threshold,
+        "imageGCLowThresholdPercent": flags.image_gc_low_threshold,
+        "kubeReserved": resources::parse_list(&flags.kube_reserved).ok(),
+        "maxParallelImagePulls": flags.max_parallel_image_pulls,
+        "maxPods": flags.max_pods,
+        "nodeLeaseDurationSeconds": flags.node_lease_duration_seconds,
+        "oomScoreAdj": flags.oom_score_adj,
+        "podLogsDir": flags.pod_logs_dir.to_string_lossy(),
+        "podPidsLimit": flags.pod_max_pids,
+        "port": flags.port,
+        "providerID": flags.provider_id,
+        "registerWithTaints": flags.register_with_taints.iter().flat_map(|text| parse_taint(text)).collect::<Vec<_>>(),
+        "resolvConf": flags.resolv_conf.to_string_lossy(),
+        "shutdownGracePeriod": duration(&flags.shutdown_grace_period),
+        "shutdownGracePeriodCriticalPods": duration(&flags.shutdown_grace_period_critical_pods),
+        "staticPodPath": flags.pod_manifest_path.as_ref().map(|path| path.to_string_lossy()),
+        "systemReserved": resources::parse_list(&flags.system_reserved).ok(),
+    });
+    for (key, ..) in FIELDS.iter().filter(|(key, ..)| !settings[key].is_null()) {
+        config[key] = settings[key].clone();
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(flags: Flags, fields: &str) -> Result<Value, String> {
+        let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{fields}");
+        apply(flags, file.as_bytes()).map(|flags| effective(&flags))
+    }
+
+    #[test]
+    fn the_command_line_wins_over_the_file_and_the_file_over_defaults() {
+        let fields = "maxPods: 5\nport: 1\ncontainerLogMaxSize: 1Ki\nevictionHard: {pid.available: 10%, memory.available: 1Gi}\n\
+            shutdownGracePeriod: 1m30s\nsyncFrequency: 0s\nlogging: {verbosity: 0}\nauthorization: {mode: Webhook}";
+        let config = read(parse("max_pods", "110").unwrap(), fields).unwrap();
+        let picked = [
+            "/maxPods",
+            "/port",
+            "/containerLogMaxSize",
+            "/evictionHard/pid.available",
+            "/evictionHard/memory.available",
+            "/shutdownGracePeriod",
+        ];
+        assert_eq!(json!(picked.map(|path| config.pointer(path))), json!([110, 1, "1024", "10%", "1Gi", "90s"]));
+    }
+
+    #[test]
+    fn every_field_reaches_its_flag_and_configz() {
+        let fields = "address: 192.0.2.1\nallowedUnsafeSysctls: [net.*]\ncgroupDriver: systemd\ncgroupRoot: /r\nclusterDNS: [192.0.2.2]\n\
+            clusterDomain: d\ncontainerLogMaxFiles: 9\ncontainerLogMaxSize: '9'\ncontainerRuntimeEndpoint: /e\nevictionMaxPodGracePeriod: 9\n\
+            evictionMinimumReclaim: {pid.available: '9'}\nevictionPressureTransitionPeriod: 9s\nevictionSoft: {pid.available: 9%}\n\
+            evictionSoftGracePeriod: {pid.available: 9s}\nimageGCHighThresholdPercent: 9\nimageGCLowThresholdPercent: 8\nkubeReserved: {cpu: 9m}\n\
+            maxParallelImagePulls: 9\nmaxPods: 9\nnodeLeaseDurationSeconds: 9\noomScoreAdj: -9\npodLogsDir: /l\npodPidsLimit: 9\nport: 9\n\
+            providerID: p\nregisterWithTaints: [{key: k, effect: NoSchedule}]\nresolvConf: /c\nshutdownGracePeriod: 9s\n\
+            shutdownGracePeriodCriticalPods: 8s\nstaticPodPath: /s\nsystemReserved: {memory: 9Mi}";
+        let (config, given) =
+            (read(parse("port", "").unwrap(), fields).unwrap(), xebec_yaml::read(fields.as_bytes()).unwrap().value);
+        for (key, ..) in FIELDS.iter().filter(|(key, ..)| *key != "evictionHard") {
+            assert!(config[key] == given[key] && !given[key].is_null(), "{key}: {}", config[key]);
+        }
+    }
+
+    #[test]
+    fn all_fields_that_cannot_be_honored_are_named() {
+        let error =
+            read(parse("port", "").unwrap(), "authentication: {anonymous: {enabled: true}}\nmaxPod: 1\nport: high")
+                .unwrap_err();
+        for part in [
+            "authentication.anonymous.enabled: only false is supported",
+            "maxPod: unknown or unsupported",
+            "port: invalid value 'high'",
+        ] {
+            assert!(error.contains(part), "{error}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Gives a container its devices.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use xebec_node_core::{devices::Choice, pod};
+use xebec_proto::{
+    runtime::v1 as cri,
+    v1beta1::{
+        AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
+        PreStartContainerRequest, PreferredAllocationRequest,
+    },
+};
+
+use super::{DevicePlugins, Plugin};
+
+/// Time for a plugin to respond (upstream's `KubeletPreStartContainerRPCTimeoutInSecs`).
+const RPC_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl DevicePlugins {
+    /// Assigns the devices that a container asks for, and adds what their plugins return to its configuration. A restarted
+    /// container gets the same devices.
+    pub(crate) async fn allocate(
+        &self,
+        pod: &Pod,
+        spec: &Container,
+        config: &mut cri::ContainerConfig,
+    ) -> Result<(), String> {
+        let requests = self.inventory.lock().requests(spec);
+        for (resource, count) in requests {
+            let plugin = self.plugins.lock().get(&resource).cloned();
+            let mut plugin = plugin.ok_or_else(|| format!("the device plugin of {resource} has not registered"))?;
+            let devices_ids = self.assign(&mut plugin, pod, &spec.name, &resource, count).await?;
+            let container_requests = vec![ContainerAllocateRequest { devices_ids: devices_ids.clone() }];
+            let response = call(&resource, plugin.client.allocate(AllocateRequest { container_requests })).await?;
+            let response = response.container_responses.into_iter().next();
+            extend(config, response.ok_or_else(|| format!("the device plugin of {resource} returned no allocation"))?);
+            if plugin.options.pre_start_required {
+                call(&resource, plugin.client.pre_start_container(PreStartContainerRequest { devices_ids })).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn assign(
+        &self,
+        plugin: &mut Plugin,
+        pod: &Pod,
+        container: &str,
+        resource: &str,
+        count: usize,
+    ) -> Result<Vec<String>, String> {
+        let _exclusive = self.allocation.lock().await;
+        let choice = self.inventory.lock().choice(pod, container, resource, count)?;
+        let picked = choice.pick(&preferred(plugin, resource, &choice).await?);
+        let mut inventory = self.inventory.lock();
+        inventory.assign(pod::uid(pod), container, resource, picked.clone());
+        self.save(&inventory).map_err(|error| format!("failed to save device assignments: {error}"))?;
+        Ok(picked.into_iter().collect())
+    }
+}
+
+async fn preferred(plugin: &mut Plugin, resource: &str, choice: &Choice) -> Result<Vec<String>, String> {
+    if !plugin.options.get_preferred_allocation_available || choice.required.len() >= choice.count {
+        return Ok(Vec::new());
+    }
+    let container_requests = vec![ContainerPreferredAllocationRequest {
+        available_device_ids: choice.required.union(&choice.free).cloned().collect(),
+        must_include_device_ids: choice.required.iter().cloned().collect(),
+        allocation_size: i32::try_from(choice.count).unwrap_or(i32::MAX),
+    }];
+    let response =
+        call(resource, plugin.client.get_preferred_allocation(PreferredAllocationRequest { container_requests }));
+    Ok(response.await?.container_responses.into_iter().flat_map(|each| each.device_ids).collect())
+}
+
+async fn call<T>(resource: &str, rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
+    match tokio::time::timeout(RPC_TIMEOUT, rpc).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(format!("the device plugin of {resource} failed: {}", status.message())),
+        Err(_) => Err(format!("the device plugin of {resource} did not respond within {RPC_TIMEOUT:?}")),
+    }
+}
+
+/// The pod's own variables, and the agent's annotations, win over a plugin's.
+fn extend(config: &mut cri::ContainerConfig, allocation: ContainerAllocateResponse) {
+    let variables =
+        allocation.envs.into_iter().map(|(key, value)| cri::KeyValue { key, value: value.into_bytes().into() });
+    let variables: Vec<_> = variables.filter(|new| config.envs.iter().all(|old| old.key != new.key)).collect();
+    config.envs.extend(variables);
+    config.annotations = allocation.annotations.into_iter().chain(std::mem::take(&mut config.annotations)).collect();
+    config.mounts.extend(allocation.mounts.into_iter().map(|mount| cri::Mount {
+        container_path: mount.container_path,
+        host_path: mount.host_path,
+        readonly: mount.read_only,
+        ..Default::default()
+    }));
+    config.devices.extend(allocation.devices.into_iter().map(|device| cri::Device {
+        container_path: device.container_path,
+        host_path: device.host_path,
+        permissions: device.permissions,
+    }));
+    config.cdi_devices.extend(allocation.cdi_devices.into_iter().map(|device| cri::CdiDevice { name: device.name }));
+}

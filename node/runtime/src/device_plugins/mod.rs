@@ -1,0 +1,82 @@
+//! Device plugins (KEP-3573): they register on a unix socket, list their devices, and prepare them for containers.
+
+mod allocate;
+mod registration;
+
+use std::{
+    collections::HashMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use parking_lot::Mutex;
+use tonic::transport::Channel;
+use xebec_node_core::devices::Inventory;
+use xebec_proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
+
+pub(crate) use registration::serve;
+
+/// The file in the data directory that keeps the inventory.
+const CHECKPOINT: &str = "devices.json";
+
+/// A registered plugin.
+#[derive(Clone)]
+struct Plugin {
+    client: DevicePluginClient<Channel>,
+    options: DevicePluginOptions,
+    /// Cancelled when another plugin registers for its resource.
+    replaced: tokio_util::sync::CancellationToken,
+}
+
+/// The plugins of a node, and their devices.
+pub struct DevicePlugins {
+    dir: PathBuf,
+    checkpoint: PathBuf,
+    inventory: Mutex<Inventory>,
+    /// By resource name.
+    plugins: Mutex<HashMap<String, Plugin>>,
+    /// Held from choosing devices until they are recorded.
+    allocation: tokio::sync::Mutex<()>,
+}
+
+impl DevicePlugins {
+    /// Loads the assignments that were saved in `data_dir`. Plugins have their sockets in `dir`.
+    ///
+    /// # Errors
+    /// The saved file cannot be read. Starting without it could give one device to two containers.
+    pub fn open(dir: &Path, data_dir: &Path) -> io::Result<Self> {
+        let checkpoint = data_dir.join(CHECKPOINT);
+        let inventory = match fs::read(&checkpoint) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Inventory::default()),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        let remedy =
+            |error| io::Error::other(format!("{}: {error}; drain the node and delete the file", checkpoint.display()));
+        let inventory = Mutex::new(inventory.map_err(remedy)?);
+        Ok(Self {
+            dir: dir.to_owned(),
+            checkpoint,
+            inventory,
+            plugins: Mutex::default(),
+            allocation: Default::default(),
+        })
+    }
+
+    /// Frees the devices of the pods whose UID `is_gone`.
+    pub(crate) fn release(&self, is_gone: impl Fn(&str) -> bool) {
+        let mut inventory = self.inventory.lock();
+        if inventory.release(is_gone)
+            && let Err(error) = self.save(&inventory)
+        {
+            tracing::warn!(%error, "failed to save device assignments");
+        }
+    }
+
+    fn save(&self, inventory: &Inventory) -> io::Result<()> {
+        let staged = self.checkpoint.with_extension("new");
+        fs::write(&staged, serde_json::to_vec(inventory)?)?;
+        // Unsynced, a power failure could leave an empty file, with which the agent does not start.
+        fs::File::open(&staged)?.sync_all()?;
+        fs::rename(staged, &self.checkpoint)
+    }
+}

@@ -1,0 +1,124 @@
+//! The `Registration` service, and the stream of devices from each plugin.
+
+use std::{fs, io, os::unix::fs::FileTypeExt, sync::Arc, time::Duration};
+
+use tokio::net::UnixListener;
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::{Request, Response, Status};
+use xebec_node_core::devices::{self, Inventory};
+use xebec_proto::v1beta1::{
+    Empty, RegisterRequest,
+    device_plugin_client::DevicePluginClient,
+    registration_server::{Registration, RegistrationServer},
+};
+
+use super::{DevicePlugins, Plugin};
+use crate::{cri::unix_channel, kubelet::Kubelet};
+
+/// The socket's name, which plugins have built in.
+const SOCKET: &str = "kubelet.sock";
+const API_VERSION: &str = "v1beta1";
+/// Time for a plugin that has registered to serve its own socket, and the pause between attempts to reach it.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+const CONNECT_RETRY: Duration = Duration::from_millis(200);
+/// The most resources that plugins may register.
+const RESOURCES_MAX: usize = 256;
+
+#[derive(Clone)]
+struct Registry {
+    kubelet: Arc<Kubelet>,
+    devices: Arc<DevicePlugins>,
+}
+
+/// Takes registrations until the kubelet stops.
+pub(crate) async fn serve(kubelet: Arc<Kubelet>, devices: Arc<DevicePlugins>) -> io::Result<()> {
+    let registry = Registry { kubelet, devices };
+    registry.publish(|_| {});
+    let dir = &registry.devices.dir;
+    fs::create_dir_all(dir)?;
+    if tokio::net::UnixStream::connect(dir.join(SOCKET)).await.is_ok() {
+        return Err(io::Error::other(format!("another kubelet serves {}; set --device-plugin-dir", dir.display())));
+    }
+    // A plugin learns of the kubelet's restart from the deletion of its socket, and registers again.
+    for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket())) {
+        fs::remove_file(entry.path())?;
+    }
+    let incoming = UnixListenerStream::new(UnixListener::bind(dir.join(SOCKET))?);
+    let stop = registry.kubelet.stop.clone();
+    let server = tonic::transport::Server::builder().add_service(RegistrationServer::new(registry));
+    server.serve_with_incoming_shutdown(incoming, stop.cancelled()).await.map_err(io::Error::other)
+}
+
+#[tonic::async_trait]
+impl Registration for Registry {
+    async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
+        let RegisterRequest { version, endpoint, resource_name, options } = request.into_inner();
+        if version != API_VERSION {
+            return Err(Status::invalid_argument(format!(
+                "requested API version {version:?} is not supported; use {API_VERSION}"
+            )));
+        }
+        if !devices::is_extended_resource(&resource_name) {
+            return Err(Status::invalid_argument(format!("the ResourceName {resource_name:?} is invalid")));
+        }
+        if endpoint.is_empty() || endpoint.contains('/') {
+            return Err(Status::invalid_argument(format!("the endpoint {endpoint:?} is not a file name")));
+        }
+        let plugin = Plugin {
+            client: DevicePluginClient::new(unix_channel(self.devices.dir.join(endpoint))),
+            options: options.unwrap_or_default(),
+            replaced: self.kubelet.stop.child_token(),
+        };
+        let mut plugins = self.devices.plugins.lock();
+        if plugins.len() >= RESOURCES_MAX && !plugins.contains_key(&resource_name) {
+            return Err(Status::resource_exhausted(format!("a node has at most {RESOURCES_MAX} device plugins")));
+        }
+        if let Some(old) = plugins.insert(resource_name.clone(), plugin.clone()) {
+            old.replaced.cancel();
+        }
+        tracing::info!(resource = resource_name, "device plugin registered");
+        tokio::spawn(self.clone().follow(resource_name, plugin));
+        Ok(Response::new(Empty {}))
+    }
+}
+
+impl Registry {
+    async fn follow(self, resource: String, plugin: Plugin) {
+        let Some(result) = plugin.replaced.run_until_cancelled(self.list_and_watch(&resource, &plugin)).await else {
+            return;
+        };
+        tracing::warn!(resource, error = result.err().as_ref().map(Status::message), "device plugin disconnected");
+        self.publish(|inventory| inventory.disconnect(&resource));
+    }
+
+    async fn list_and_watch(&self, resource: &str, plugin: &Plugin) -> Result<(), Status> {
+        let (mut client, deadline) = (plugin.client.clone(), tokio::time::Instant::now() + CONNECT_MAX);
+        let options = loop {
+            match tokio::time::timeout_at(deadline, client.get_device_plugin_options(Empty {})).await {
+                Ok(Ok(options)) => break options.into_inner(),
+                Ok(Err(error)) if tokio::time::Instant::now() + CONNECT_RETRY >= deadline => return Err(error),
+                Ok(Err(_)) => tokio::time::sleep(CONNECT_RETRY).await,
+                Err(_) => return Err(Status::deadline_exceeded("GetDevicePluginOptions timed out")),
+            }
+        };
+        self.devices.plugins.lock().entry(resource.to_owned()).and_modify(|plugin| plugin.options = options);
+        let mut lists = client.list_and_watch(Empty {}).await?.into_inner();
+        while let Some(list) = lists.message().await? {
+            let devices: Vec<_> =
+                list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
+            self.publish(|inventory| {
+                inventory.update(resource, &devices);
+                if let Err(error) = self.devices.save(inventory) {
+                    tracing::warn!(%error, "failed to save the device list");
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn publish(&self, change: impl FnOnce(&mut Inventory)) {
+        let mut inventory = self.devices.inventory.lock();
+        change(&mut inventory);
+        self.kubelet.set_node_state(|state| state.devices = inventory.counts());
+    }
+}

@@ -1,0 +1,83 @@
+//! The node's own state, and the pods that the kubelet ends because of it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
+use xebec_node_core::{eviction::Pressure, pod, termination::Termination};
+
+use super::{Kubelet, worker::Handle};
+use crate::ShutdownGrace;
+
+/// What the kubelet contributes to its Node's status, and admits pods by.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeState {
+    /// The pressure conditions that are true.
+    pub pressure: BTreeSet<Pressure>,
+    /// Whether the machine is shutting down.
+    pub is_shutting_down: bool,
+    /// The capacity and allocatable of each device plugin's resource.
+    pub devices: BTreeMap<String, (usize, usize)>,
+}
+
+impl Kubelet {
+    /// The node's state, and its changes.
+    pub fn node_state(&self) -> tokio::sync::watch::Receiver<NodeState> {
+        self.node_state.subscribe()
+    }
+
+    pub(crate) fn set_node_state(&self, change: impl FnOnce(&mut NodeState)) {
+        self.node_state.send_if_modified(|state| {
+            let before = state.clone();
+            change(state);
+            *state != before
+        });
+    }
+
+    /// The pods that run or are about to, and that have no order to end.
+    pub(super) fn active_pods(&self) -> Vec<Arc<Pod>> {
+        let workers = self.workers.lock();
+        workers
+            .values()
+            .filter(|handle| !handle.is_terminated())
+            .map(Handle::pod)
+            .filter(|pod| !pod::has_ended(pod))
+            .collect()
+    }
+
+    /// Orders a pod to end. The future is ready when its containers have stopped and its volumes are gone.
+    pub(super) fn terminate(&self, uid: &str, termination: Termination) -> impl Future<Output = ()> + use<> {
+        let finished = self.workers.lock().get(uid).map(|handle| handle.terminate(termination));
+        async move {
+            if let Some(mut finished) = finished {
+                // An error means that the worker is gone, and so is its pod.
+                finished.wait_for(|is_finished| *is_finished).await.ok();
+            }
+        }
+    }
+
+    /// Rejects new pods from now on, and stops the running ones: critical pods last. Returns within `grace.total`.
+    pub async fn shut_down(&self, grace: ShutdownGrace) {
+        self.set_node_state(|state| state.is_shutting_down = true);
+        for (critical, time) in [(false, grace.total.saturating_sub(grace.critical)), (true, grace.critical)] {
+            let pods = self.active_pods();
+            let group = pods.iter().filter(|pod| pod::is_critical(pod) == critical);
+            let stopped = join_all(group.map(|pod| self.terminate(pod::uid(pod), Termination::shutdown(time))));
+            if tokio::time::timeout(time, stopped).await.is_err() {
+                tracing::warn!(critical, "pods have not stopped within the shutdown grace period");
+            }
+        }
+        self.statuses_written(super::report::FLUSH_MAX).await;
+    }
+
+    /// Waits until the API server has every pod's status, which the machine's power-off would otherwise lose.
+    async fn statuses_written(&self, limit: std::time::Duration) {
+        let pending: Vec<_> = self.workers.lock().values().map(Handle::status_written).collect();
+        if tokio::time::timeout(limit, join_all(pending)).await.is_err() {
+            tracing::warn!("failed to report the status of all pods before the shutdown");
+        }
+    }
+}

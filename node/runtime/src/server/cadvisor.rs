@@ -1,0 +1,94 @@
+//! `/metrics/cadvisor`: the container metrics that dashboards and alerts read, under cAdvisor's names and labels.
+
+use xebec_node_core::{pod, resources};
+
+use super::exposition::Exposition;
+use crate::stats::{Container, PodStats, Snapshot};
+
+/// The order of an interface's counters.
+const NETWORK_COUNTERS: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
+
+pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Exposition {
+    let mut metrics = Exposition::at(snapshot.time);
+    metrics.add("machine_cpu_cores", &[], cores as f64);
+    metrics.add("machine_memory_bytes", &[], memory_bytes as f64);
+    for stats in &snapshot.pods {
+        stats.containers.iter().for_each(|each| container(&mut metrics, stats, each, memory_bytes));
+        for interface in &stats.interfaces {
+            let (namespace, name) = (pod::namespace(&stats.pod), pod::name(&stats.pod));
+            let labels =
+                [("id", &*stats.cgroup), ("interface", &interface.name), ("namespace", namespace), ("pod", name)];
+            for (direction, values) in [("receive", interface.received), ("transmit", interface.transmitted)] {
+                for (counter, value) in NETWORK_COUNTERS.into_iter().zip(values) {
+                    metrics.add(&format!("container_network_{direction}_{counter}_total"), &labels, value as f64);
+                }
+            }
+        }
+    }
+    metrics
+}
+
+fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container, machine_memory_bytes: i64) {
+    let (pod, stats) = (&*of_pod.pod, &container.stats);
+    let Some(spec) = pod::container(pod, &stats.usage.container) else { return };
+    let id = format!("{}/{}", of_pod.cgroup, stats.id);
+    let labels = [
+        ("container", spec.name.as_str()),
+        ("id", &id),
+        ("image", spec.image.as_deref().unwrap_or_default()),
+        ("name", &stats.id),
+        ("namespace", pod::namespace(pod)),
+        ("pod", pod::name(pod)),
+    ];
+    let limits = resources::cgroup(pod, spec, machine_memory_bytes);
+    let mut values = vec![
+        ("cpu_usage_seconds_total", stats.usage.cpu_nanoseconds as f64 / 1e9),
+        ("memory_working_set_bytes", stats.usage.memory_bytes as f64),
+        ("memory_usage_bytes", stats.memory_usage_bytes as f64),
+        ("memory_rss", stats.rss_bytes as f64),
+        ("memory_cache", stats.memory_usage_bytes.saturating_sub(stats.rss_bytes) as f64),
+        ("fs_usage_bytes", stats.layer_bytes as f64),
+        ("spec_cpu_shares", limits.cpu_shares as f64),
+        ("spec_cpu_period", resources::CPU_PERIOD_MICROS as f64),
+        ("spec_memory_limit_bytes", limits.memory_limit_bytes as f64),
+    ];
+    if limits.cpu_quota_micros > 0 {
+        let stat = |key: &str| container.cpu_stat.get(key).copied().unwrap_or(0) as f64;
+        values.extend([
+            ("spec_cpu_quota", limits.cpu_quota_micros as f64),
+            ("cpu_cfs_periods_total", stat("nr_periods")),
+            ("cpu_cfs_throttled_periods_total", stat("nr_throttled")),
+            // cgroup v1 has the first key, and v2 the second.
+            ("cpu_cfs_throttled_seconds_total", stat("throttled_time") / 1e9 + stat("throttled_usec") / 1e6),
+        ]);
+    }
+    values.into_iter().for_each(|(name, value)| metrics.add(&format!("container_{name}"), &labels, value));
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::stats::host::Interface;
+
+    #[test]
+    fn a_limited_container_has_throttling_and_its_pod_network_counters() {
+        let spec = json!({"containers": [{"name": "c", "image": "i", "resources": {"limits": {"cpu": "500m"}}}]});
+        let pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "d"}, "spec": spec})).unwrap();
+        let mut container =
+            Container { cpu_stat: [("throttled_usec".into(), 1_500_000)].into(), ..Container::default() };
+        (container.stats.id, container.stats.usage.container) = ("1f".into(), "c".into());
+        let interfaces = vec![Interface { name: "eth0".into(), received: [9, 0, 0, 0], transmitted: [0, 0, 0, 4] }];
+        let stats =
+            PodStats { pod, cgroup: "/g".into(), containers: vec![container], interfaces, ..PodStats::default() };
+        let text = render(&Snapshot { pods: vec![stats], ..Snapshot::default() }, 2, 1 << 30).text();
+        for line in [
+            r#"container_cpu_cfs_throttled_seconds_total{container="c",id="/g/1f",image="i",name="1f",namespace="d",pod="p"} 1.5 0"#,
+            r#"container_network_transmit_packets_dropped_total{id="/g",interface="eth0",namespace="d",pod="p"} 4 0"#,
+            "machine_cpu_cores 2 0",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} in {text}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The parts of `/stats/summary` beyond CPU and the working set: file systems, volumes, network and processes.
+
+use serde_json::{Value, json};
+use xebec_node_core::pod;
+
+use crate::{
+    machine,
+    stats::{
+        PodStats, Snapshot,
+        host::{self, DiskUsage, FileSystem, Interface},
+    },
+};
+
+pub(super) fn add(summary: &mut Value, snapshot: &Snapshot) {
+    let (node, time) = (&mut summary["node"], snapshot.time.to_string());
+    let available = u64::try_from(machine::memory_bytes()).unwrap_or(0).saturating_sub(machine::memory_used_bytes());
+    node["memory"]["availableBytes"] = available.into();
+    node["fs"] = fs(&time, snapshot.node_fs, snapshot.node_fs.used);
+    let images = DiskUsage { bytes: snapshot.images_bytes, ..snapshot.image_fs.used };
+    node["runtime"] = json!({"imageFs": fs(&time, snapshot.image_fs, images)});
+    node["network"] = network(&time, &snapshot.interfaces);
+    node["rlimit"] = json!({"time": time, "maxpid": machine::pids_max(), "curproc": host::processes()});
+    for entry in summary["pods"].as_array_mut().into_iter().flatten() {
+        if let Some(stats) = snapshot.pods.iter().find(|stats| entry["podRef"]["uid"] == pod::uid(&stats.pod)) {
+            add_pod(entry, stats, snapshot, &time);
+        }
+    }
+}
+
+fn add_pod(entry: &mut Value, stats: &PodStats, snapshot: &Snapshot, time: &str) {
+    let (usage, status) = (stats.usage(), stats.pod.status.clone().unwrap_or_default());
+    entry["startTime"] = json!(status.start_time);
+    entry["network"] = network(time, &stats.interfaces);
+    entry["ephemeral-storage"] =
+        fs(time, snapshot.node_fs, DiskUsage { bytes: usage.disk_bytes, inodes: usage.inodes });
+    entry["process_stats"] = json!({"process_count": stats.processes});
+    let volumes = stats.volumes.iter().map(|volume| {
+        let mut entry = fs(time, volume.file_system, volume.used);
+        entry["name"] = json!(volume.name);
+        if let Some(claim) = &volume.claim {
+            entry["pvcRef"] = json!({"name": claim, "namespace": pod::namespace(&stats.pod)});
+        }
+        entry
+    });
+    entry["volume"] = volumes.collect();
+    let statuses: Vec<_> =
+        [status.container_statuses, status.init_container_statuses].into_iter().flatten().flatten().collect();
+    for entry in entry["containers"].as_array_mut().into_iter().flatten() {
+        let Some(container) = stats.containers.iter().find(|each| entry["name"] == each.stats.usage.container) else {
+            continue;
+        };
+        let (own, state) = (&container.stats, statuses.iter().find(|each| entry["name"] == each.name));
+        entry["startTime"] =
+            json!(state.and_then(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref()));
+        entry["rootfs"] = fs(time, snapshot.image_fs, DiskUsage { bytes: own.layer_bytes, inodes: own.layer_inodes });
+        entry["logs"] = fs(time, snapshot.node_fs, container.logs);
+        for (name, value) in [
+            ("usageBytes", own.memory_usage_bytes),
+            ("rssBytes", own.rss_bytes),
+            ("pageFaults", own.page_faults),
+            ("majorPageFaults", own.major_page_faults),
+        ] {
+            entry["memory"][name] = value.into();
+        }
+    }
+}
+
+fn fs(time: &str, file_system: FileSystem, used: DiskUsage) -> Value {
+    let FileSystem { capacity, available, .. } = file_system;
+    json!({"time": time, "capacityBytes": capacity.bytes, "availableBytes": available.bytes, "usedBytes": used.bytes,
+        "inodes": capacity.inodes, "inodesFree": available.inodes, "inodesUsed": used.inodes})
+}
+
+/// All interfaces, and the default one's counters at the top.
+fn network(time: &str, interfaces: &[Interface]) -> Value {
+    let entry = |Interface { name, received, transmitted }: &Interface| json!({"name": name, "rxBytes": received[0], "rxErrors": received[2], "txBytes": transmitted[0], "txErrors": transmitted[2]});
+    let default = interfaces.iter().find(|each| each.name == "eth0").or(interfaces.first());
+    let Some(mut network) = default.map(entry) else { return Value::Null };
+    (network["time"], network["interfaces"]) = (time.into(), interfaces.iter().map(entry).collect());
+    network
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stats::{Container, Volume};
+
+    #[test]
+    fn ephemeral_storage_is_logs_layers_and_local_volumes() {
+        let used = |bytes| DiskUsage { bytes, inodes: 1 };
+        let mut container = Container { logs: used(1), ..Container::default() };
+        (container.stats.usage.container, container.stats.layer_bytes) = ("c".into(), 20);
+        let volumes = vec![
+            Volume { name: "scratch".into(), used: used(300), is_ephemeral: true, ..Volume::default() },
+            Volume { name: "data".into(), used: used(4000), claim: Some("claim".into()), ..Volume::default() },
+        ];
+        let interfaces = vec![Interface { name: "eth0".into(), received: [7, 0, 0, 0], ..Interface::default() }];
+        let pods = vec![PodStats { containers: vec![container], volumes, interfaces, ..PodStats::default() }];
+        let mut summary = json!({"pods": [{"podRef": {"uid": ""}, "containers": [{"name": "c"}]}]});
+        add(&mut summary, &Snapshot { pods, ..Snapshot::default() });
+        let paths = [
+            "/ephemeral-storage/usedBytes",
+            "/containers/0/rootfs/usedBytes",
+            "/volume/1/pvcRef/name",
+            "/network/rxBytes",
+        ];
+        assert_eq!(json!(paths.map(|path| summary["pods"][0].pointer(path))), json!([321, 20, "claim", 7]));
+    }
+}
