@@ -18,9 +18,13 @@ pub fn is_not_found(error: &Error) -> bool {
     matches!(status(error), Some((404, _)))
 }
 
-/// Somebody else changed the object since it was read.
+/// The object has changed since it was read, or has been replaced: a patch with another UID is rejected as invalid.
 pub fn is_conflict(error: &Error) -> bool {
+    let names_uid = |details: &kube::core::response::StatusDetails| {
+        details.causes.iter().any(|cause| cause.field == "metadata.uid")
+    };
     matches!(status(error), Some((409, "Conflict")))
+        || matches!(error, Error::Api(status) if status.code == 422 && status.details.as_ref().is_some_and(names_uid))
 }
 
 /// An object of this name exists already.

@@ -12,6 +12,7 @@ pub fn selectable(group: &str, kind: &str) -> &'static [&'static str] {
     match (group, kind) {
         ("", "Pod") => &[
             "spec.nodeName",
+            "spec.host",
             "spec.restartPolicy",
             "spec.schedulerName",
             "spec.serviceAccountName",
@@ -75,6 +76,7 @@ pub fn of_stored(group: &str, kind: &str, object: &Value) -> BTreeMap<String, St
 pub fn value<'a>(object: &'a Value, field: &str) -> Cow<'a, str> {
     let path: Vec<&str> = match field {
         "status.successful" => vec!["status", "succeeded"],
+        "spec.host" => vec!["spec", "nodeName"],
         "source" => vec!["source", "component"],
         // Events are stored with the names of the core group.
         "reportingController" => vec!["reportingComponent"],

@@ -42,6 +42,8 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// Longest lifetime of a ServiceAccount token in seconds; 0: no bound.
     pub max_token_seconds: u64,
+    /// Where the control plane's status is read from.
+    pub control_plane: crate::nonresource::ControlPlane,
 }
 
 /// An API server.

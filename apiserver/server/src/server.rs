@@ -131,6 +131,7 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
+        control_plane: crate::nonresource::ControlPlane::new(flags),
     };
     Ok(App::new(AppParts {
         objects,

@@ -7,6 +7,7 @@ mod guards;
 mod limits;
 mod lists;
 mod policies;
+mod protocol;
 mod proxying;
 mod security;
 mod silence;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use xebec_api::{Status, meta, time};
 
 use super::descriptor::ResourceDescriptor;
-use super::preconditions::check_resource_version;
+use super::preconditions::check_delete_preconditions;
 use crate::context::RequestContext;
 use crate::custom;
 use crate::request::{DeleteOptions, Propagation};
@@ -40,7 +40,7 @@ pub fn decide(
     options: &DeleteOptions,
     ctx: &RequestContext,
 ) -> Result<Deletion, Status> {
-    check_resource_version(descriptor, object, options.uid.as_deref(), options.resource_version.as_deref())?;
+    check_delete_preconditions(descriptor, object, options)?;
     let is_core = |kind: &str| descriptor.gvk.group.is_empty() && descriptor.gvk.kind == kind;
     if descriptor.is("scheduling.k8s.io", "PriorityClass")
         && SYSTEM_PRIORITIES.iter().any(|(name, _)| *name == meta::name(object))

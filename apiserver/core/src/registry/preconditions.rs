@@ -4,6 +4,7 @@ use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
 
 use super::descriptor::ResourceDescriptor;
+use crate::request::DeleteOptions;
 
 /// Checks a PUT's or PATCH's own `metadata.resourceVersion` and `metadata.uid` against the stored object (apiserver
 /// `registry/generic/registry/store.go`, `Update`).
@@ -52,6 +53,27 @@ pub fn check_resource_version(
             meta::resource_version(object)
         );
         return Err(Status::conflict(&descriptor.resource, meta::name(object), &why));
+    }
+    Ok(())
+}
+
+/// The same check in the words of upstream's `BeforeDelete`, which names the kind.
+pub(super) fn check_delete_preconditions(
+    descriptor: &ResourceDescriptor,
+    object: &Value,
+    options: &DeleteOptions,
+) -> Result<(), Status> {
+    for (field, wanted, found, cause) in [
+        ("UID", &options.uid, meta::uid(object), "deleted and then recreated"),
+        ("ResourceVersion", &options.resource_version, meta::resource_version(object), "modified"),
+    ] {
+        if let Some(wanted) = wanted.as_ref().filter(|wanted| *wanted != found) {
+            let why = format!(
+                "the {field} in the precondition ({wanted}) does not match the {field} in record ({found}). The object might have been {cause}"
+            );
+            let kind = xebec_api::GroupResource::new(&*descriptor.gvk.group, &*descriptor.gvk.kind);
+            return Err(Status::conflict(&kind, meta::name(object), &why));
+        }
     }
     Ok(())
 }

@@ -2,12 +2,14 @@
 
 mod accept;
 mod info;
+mod log_options;
 mod options;
 
 pub use accept::{
     MediaType, NegotiationError, Transform, Wanted, negotiate_discovery, negotiate_input, negotiate_output,
 };
 pub use info::{RequestInfo, Verb};
+pub use log_options::check_log_options;
 pub use options::{
     DeleteOptions, FieldValidation, ListOptions, OptionsError, Propagation, Query, ResourceVersionMatch, WriteOptions,
 };

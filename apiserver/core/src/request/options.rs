@@ -83,7 +83,7 @@ impl Query {
         self.get(key).map(|v| v != "false" && v != "0")
     }
 
-    fn integer(&self, key: &str) -> Result<Option<i64>, OptionsError> {
+    pub(super) fn integer(&self, key: &str) -> Result<Option<i64>, OptionsError> {
         match self.get(key) {
             None | Some("") => Ok(None),
             Some(text) => text

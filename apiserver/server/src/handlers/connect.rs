@@ -3,7 +3,7 @@
 use super::ResourceRequest;
 use crate::admission::Admission;
 use crate::egress::Tls;
-use crate::http::{Reply, text_reply};
+use crate::http::{Reply, bytes_reply, text_reply};
 use crate::proxy::{Target, forward, forward_log, is_websocket, rewrite_links, stream_path};
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -13,20 +13,32 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options, connect_options};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
 use xebec_apiserver_core::proxy_links::LinkRewriter;
-use xebec_apiserver_core::request::RequestInfo;
+use xebec_apiserver_core::request::{RequestInfo, check_log_options};
 
 /// Serves log, exec, attach, portforward and proxy.
 pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
     if request.info.is_connect() {
         admit(request).await?;
     }
-    match request.info.subresource.as_str() {
-        "proxy" => proxy(request, http_request).await,
-        "log" if is_websocket(http_request.headers()) => {
-            forward_log(http_request, stream_target(request, "log").await?).await
-        }
-        subresource => forward(http_request, stream_target(request, subresource).await?).await,
+    let subresource = request.info.subresource.as_str();
+    if subresource == "proxy" {
+        return proxy(request, http_request).await;
     }
+    if subresource == "log" {
+        check_log_options(&request.query, &request.info.name)?;
+    }
+    let pod = object(request, "pods", &request.info.name).await?;
+    let path = stream_path(&pod, subresource, &request.query)?;
+    let target = match meta::str_at(&pod, &["spec", "nodeName"]) {
+        // A pod without a node has an empty log.
+        "" if subresource == "log" => return Ok(bytes_reply(StatusCode::NO_CONTENT, "text/plain", "")),
+        "" => return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod)))),
+        node => kubelet_target(request, node, path).await?,
+    };
+    if subresource == "log" && is_websocket(http_request.headers()) {
+        return forward_log(http_request, target).await;
+    }
+    forward(http_request, target).await
 }
 
 async fn proxy(request: &ResourceRequest, mut http_request: Request<Incoming>) -> Result<Reply, Status> {
@@ -68,16 +80,6 @@ async fn admit(request: &ResourceRequest) -> Result<(), Status> {
     }
     let admission = Admission::new(request, Operation::Connect, Options::Connect, None);
     admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await
-}
-
-async fn stream_target(request: &ResourceRequest, subresource: &str) -> Result<Target, Status> {
-    let pod = object(request, "pods", &request.info.name).await?;
-    let path = stream_path(&pod, subresource, &request.query)?;
-    let node = meta::str_at(&pod, &["spec", "nodeName"]);
-    if node.is_empty() {
-        return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod))));
-    }
-    kubelet_target(request, node, path).await
 }
 
 async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, Status> {

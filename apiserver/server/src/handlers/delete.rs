@@ -2,7 +2,7 @@
 
 use super::body::Payload;
 use super::read::collect;
-use super::{ResourceRequest, options_status, respond};
+use super::{ResourceRequest, list_body, options_status, respond};
 use crate::http::{Reply, json_reply};
 use crate::storage::{Deleted, delete_object};
 use http::StatusCode;
@@ -53,7 +53,7 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
         let object = entry.value();
         let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
         match delete_object(&one, meta::name(&object), &options).await {
-            Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(object),
+            Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(list_body::item(&request.served, object)),
             // Somebody else was faster.
             Err(status) if status.code == 404 => {}
             Err(status) => return Err(status),

@@ -31,6 +31,9 @@ struct Form {
 /// A collection as a reply.
 pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> {
     let mut metadata = json!({"resourceVersion": listed.revision.to_string()});
+    if request.served.descriptor.custom.is_some() && request.wanted.transform == Transform::None {
+        metadata["continue"] = "".into();
+    }
     if !listed.rest.is_empty() {
         metadata["continue"] = Value::from(listed.rest);
         if let Some(remaining) = listed.remaining {
@@ -76,7 +79,7 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
         Transform::None => Form {
             head: json!({"apiVersion": served.descriptor.gvk.api_version(), "kind": served.list_kind, "metadata": metadata}),
             items_key: "items",
-            item: Box::new(move |entry| served.typed(entry.value())),
+            item: Box::new(move |entry| item(&served, served.typed(entry.value()))),
         },
         Transform::PartialMetadata { version } => Form {
             head: json!({"apiVersion": format!("meta.k8s.io/{version}"), "kind": "PartialObjectMetadataList", "metadata": metadata}),
@@ -95,7 +98,15 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
     }
 }
 
-/// Items of built-in lists have no `apiVersion` and `kind`; custom resources do, as upstream's.
+/// An object as an item of a list: only custom resources keep `apiVersion` and `kind`, as upstream's.
+pub fn item(served: &ServedResource, mut object: Value) -> Value {
+    if served.descriptor.custom.is_none() {
+        ["apiVersion", "kind"].into_iter().for_each(|field| drop(meta::remove(&mut object, &[field])));
+    }
+    object
+}
+
+/// An [`item`] from the cached bytes.
 fn cached_json(served: Arc<ServedResource>) -> impl Fn(&Entry) -> [Bytes; 2] + Send + 'static {
     let typed = served.descriptor.custom.is_some().then(|| typed_json(&served.descriptor.gvk));
     move |entry| match &typed {

@@ -43,6 +43,7 @@ use xebec_apiserver_core::request::{
     ListOptions, MediaType, NegotiationError, OptionsError, Query, RequestInfo, Transform, Verb, Wanted, WriteOptions,
     negotiate_output,
 };
+use xebec_apiserver_core::table::IncludeObject;
 use xebec_apiserver_core::{Recorder, RequestContext, User};
 
 /// Which objects of a collection are meant.
@@ -100,6 +101,7 @@ impl ResourceRequest {
         let accept = if info.is_connect() { "" } else { accept };
         let has_table = tables::has_table(&served, &info.subresource);
         let mut wanted = negotiate_output(accept, query.get("pretty"), agent, has_table).map_err(negotiation_status)?;
+        check_transform(accept, wanted, &info, &query)?;
         let has_protobuf =
             served.descriptor.custom.is_none() || info.subresource == "scale" || wanted.transform != Transform::None;
         if wanted.media == MediaType::Protobuf && !has_protobuf {
@@ -314,6 +316,29 @@ fn known_verb(request: &ResourceRequest) -> Result<(), Status> {
     // A proxy passes on every method, OPTIONS too.
     let known = verbs.contains(&info.verb.as_str()) || info.subresource == "proxy";
     if known && !(of_one && info.name.is_empty()) { Ok(()) } else { Err(Status::method_not_allowed()) }
+}
+
+/// Rejects a Table or a metadata-only response that cannot be given as it was asked for.
+fn check_transform(accept: &str, wanted: Wanted, info: &RequestInfo, query: &Query) -> Result<(), Status> {
+    let not_acceptable = |message: &str| Err(Status::failure(406, "NotAcceptable", message));
+    let kinds = || accept.split([';', ',']).filter_map(|parameter| parameter.trim().strip_prefix("as="));
+    let is_asked = |kind: &str| kinds().any(|asked| asked == kind);
+    let include = query.get("includeObject").unwrap_or_default();
+    match (wanted.transform, info.verb) {
+        (Transform::Table { .. }, _) if wanted.media == MediaType::Protobuf && !accept.contains("json") => {
+            Err(Status::not_acceptable(&["application/json", "application/yaml", MediaType::Protobuf.as_str()]))
+        }
+        (Transform::Table { .. }, _) if IncludeObject::parse(include).is_none() => Err(Status::bad_request(format!(
+            "Unable to convert to Table as requested: includeObject: Invalid value: {include:?}: must be 'Metadata', 'Object', 'None', or empty"
+        ))),
+        (Transform::PartialMetadata { .. }, Verb::List) if !is_asked("PartialObjectMetadataList") => {
+            not_acceptable("you requested PartialObjectMetadata, but the requested object is a list")
+        }
+        (Transform::PartialMetadata { .. }, Verb::Get) if !is_asked("PartialObjectMetadata") => {
+            not_acceptable("you requested PartialObjectMetadataList, but the requested object is not a list")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// 406 and 415.

@@ -57,6 +57,13 @@ impl Patch<'_> {
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
+        if !["", &gvk.kind].contains(&meta::kind(&patched)) && descriptor.custom.is_none() {
+            return Err(invalid_patch(&format!(
+                "a patch cannot change the kind {} to {}",
+                gvk.kind,
+                meta::kind(&patched)
+            )));
+        }
         let mut strict = self.body.strict.clone();
         let validation = self.options.field_validation;
         let decoded = descriptor.decode(&patched).map_err(|error| invalid_patch(&error))?;
@@ -69,6 +76,11 @@ impl Patch<'_> {
         // Decoding drops an empty list, which here asks to clear the managed fields.
         if patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
             meta::set(&mut new, &["metadata", "managedFields"], Value::Array(Vec::new()));
+        }
+        // Only a PUT's UID is a precondition.
+        if !["", meta::uid(stored)].contains(&meta::uid(&new)) {
+            let error = field::Error::invalid(&field::Path::new("metadata.uid"), meta::uid(&new), "field is immutable");
+            descriptor.invalid_unless_empty(stored, &[error])?;
         }
         let mut new = of_subresource(self.request, stored, new)?;
         track(self.request, &mut new, Some(stored));

@@ -22,7 +22,8 @@ pub fn object(request: &ResourceRequest, code: StatusCode, object: &Value) -> Re
     match request.wanted.transform {
         Transform::None => value(request, code, object),
         Transform::Table { version } => {
-            let metadata = json!({"resourceVersion": meta::resource_version(object)});
+            let revision = meta::resource_version(object);
+            let metadata = if revision.is_empty() { json!({}) } else { json!({"resourceVersion": revision}) };
             // A subresource may be exchanged as another kind: a Scale.
             let gvk = meta::gvk(object).unwrap_or_else(|_| request.served.descriptor.gvk.clone());
             let own = request.served.descriptor.printer();

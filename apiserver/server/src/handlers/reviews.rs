@@ -19,7 +19,10 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     request.served.descriptor.invalid_unless_empty(&Value::Null, &xebec_apiserver_core::validate::object(&review))?;
     match request.served.descriptor.gvk.kind.as_str() {
         "TokenReview" => token_review(request, &mut review).await?,
-        "SelfSubjectReview" => review["status"] = json!({"userInfo": request.ctx.user.to_user_info()}),
+        "SelfSubjectReview" => {
+            review["metadata"] = json!({"creationTimestamp": request.ctx.now_text()});
+            review["status"] = json!({"userInfo": request.ctx.user.to_user_info()});
+        }
         "SelfSubjectRulesReview" => rules_review(request, &mut review)?,
         "SelfSubjectAccessReview" => access_review(request, &mut review, false).await?,
         "SubjectAccessReview" => access_review(request, &mut review, true).await?,
@@ -83,6 +86,7 @@ fn rules_review(request: &ResourceRequest, review: &mut Value) -> Result<(), Sta
     let (paths, resources): (Vec<_>, Vec<_>) = rules.iter().partition(|rule| !rule.non_resource_urls.is_empty());
     let values =
         |rules: Vec<&xebec_apiserver_core::rbac::Rule>| rules.iter().map(|rule| rule.to_value()).collect::<Vec<_>>();
+    (review["metadata"], review["spec"]) = (json!({}), json!({}));
     review["status"] =
         json!({"resourceRules": values(resources), "nonResourceRules": values(paths), "incomplete": is_incomplete});
     if is_incomplete {

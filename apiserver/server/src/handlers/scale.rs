@@ -6,7 +6,7 @@ use super::patch_body::PatchBody;
 use super::update::writer;
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, update_object};
+use crate::storage::{ObjectUpdater, check_name, update_object};
 use http::StatusCode;
 use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
@@ -32,8 +32,7 @@ fn scale_of(request: &ResourceRequest, object: &Value) -> Result<Value, Status> 
 pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
     let stored = request.app.objects.get(&request.served, &request.info.namespace, &request.info.name).await?;
     let stored = stored.ok_or_else(|| Status::not_found(&request.served.descriptor.resource, &request.info.name))?;
-    let scale = scale_of(request, &stored.object)?;
-    respond::object(request, StatusCode::OK, &scale)
+    reply(request, &stored.object)
 }
 
 /// PUT or PATCH of the scale.
@@ -43,11 +42,20 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let sent = if is_patch {
         Sent::Patch(PatchBody::read(request, &scale_gvk(), payload, &options)?)
     } else {
-        Sent::Whole(payload.object_of(&scale_gvk(), options.field_validation)?)
+        let (scale, warnings) = payload.object_of(&scale_gvk(), options.field_validation)?;
+        check_name(&scale, &request.info.name)?;
+        Sent::Whole((scale, warnings))
     };
     let mut change = Scale { request, sent, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut change).await?;
-    let scale = scale_of(request, &written.object)?;
+    reply(request, &written.object)
+}
+
+fn reply(request: &ResourceRequest, object: &Value) -> Result<Reply, Status> {
+    let mut scale = scale_of(request, object)?;
+    if scale["spec"]["replicas"] == 0 {
+        meta::remove(&mut scale, &["spec", "replicas"]);
+    }
     respond::object(request, StatusCode::OK, &scale)
 }
 

@@ -7,7 +7,7 @@ use crate::authn::{Audiences, Binding, Claims, ObjectName, sign};
 use crate::http::Reply;
 use http::StatusCode;
 use serde_json::{Value, json};
-use xebec_api::{GroupResource, GroupVersionKind, Status, meta, time};
+use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta, time};
 use xebec_apiserver_core::admission::{Operation, Options};
 
 /// Shortest lifetime of a token, in seconds.
@@ -58,6 +58,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
     let end = jiff::Timestamp::from_second(claims.exp).map_err(|error| Status::internal_error(&error.to_string()))?;
     meta::set_namespace(&mut token_request, namespace);
+    meta::set_uid(&mut token_request, meta::uid(&account));
     meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
     meta::set(&mut token_request, &["spec", "audiences"], json!(audiences));
     meta::set(&mut token_request, &["spec", "expirationSeconds"], json!(lifetime));
@@ -69,10 +70,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Status> {
     let wanted = meta::i64_at(token_request, &["spec", "expirationSeconds"]).unwrap_or(LIFETIME_SECONDS_DEFAULT);
     let invalid = |why: &str| {
-        let message = format!(
-            "TokenRequest.authentication.k8s.io \"\" is invalid: spec.expirationSeconds: Invalid value: {wanted}: {why}"
-        );
-        Err(Status::failure(422, "Invalid", message))
+        let error = field::Error::invalid(&field::Path::new("spec.expirationSeconds"), wanted, why);
+        Err(Status::invalid(&GroupKind::new("authentication.k8s.io", "TokenRequest"), "", &[error]))
     };
     if wanted < LIFETIME_SECONDS_MIN {
         return invalid("may not specify a duration less than 10 minutes");

@@ -3,10 +3,11 @@
 use super::body::Payload;
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, create_object, update_object};
+use crate::storage::{ObjectUpdater, check_name, create_object, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
+use xebec_apiserver_core::request::WriteOptions;
 use xebec_apiserver_core::subresource;
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
 
@@ -24,30 +25,33 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     if !has_labels && request.served.descriptor.is("batch", "Job") {
         meta::remove(&mut object, &["metadata", "labels"]);
     }
-    let written = create_object(request, object, &options).await?;
+    // An object with a resourceVersion is admitted and validated like any other, and only then rejected, as upstream's store does.
+    let version = meta::resource_version(&object).to_owned();
+    let is_versioned = version.parse::<u64>().is_ok_and(|revision| revision > 0);
+    let mut written =
+        create_object(request, object, &WriteOptions { dry_run: options.dry_run || is_versioned, ..options }).await?;
+    if is_versioned && !options.dry_run {
+        return Err(Status::failure(500, "", "resourceVersion should not be set on objects to be created"));
+    }
+    if options.dry_run && !version.is_empty() {
+        meta::set(&mut written.object, &["metadata", "resourceVersion"], version.into());
+    }
     respond::written(request, &written)
 }
 
 /// PUT of an object or of a subresource that has the object's shape.
 pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("UpdateOptions")?;
-    let (mut object, warnings) = payload.object(request, options.field_validation)?;
+    let (object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
     let name = request.info.name.as_str();
-    match meta::name(&object) {
-        "" => meta::set_name(&mut object, name),
-        given if given != name => {
-            let message = format!("the name of the object ({given}) does not match the name on the URL ({name})");
-            return Err(Status::bad_request(message));
-        }
-        _ => {}
-    }
+    check_name(&object, name)?;
     let mut change = Replace { request, object };
     let written = update_object(request, name, &options, &mut change).await?;
     respond::written(request, &written)
 }
 
-/// Under whose name fields are owned.
+/// The field manager of a request.
 pub fn writer(request: &ResourceRequest) -> Writer<'_> {
     Writer { manager: &request.ctx.field_manager, subresource: &request.info.subresource }
 }

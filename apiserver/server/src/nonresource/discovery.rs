@@ -7,13 +7,16 @@ use crate::handlers::negotiation_status;
 use crate::http::{Reply, bytes_reply, json_reply};
 use crate::metrics_api;
 use crate::registry::ServedResource;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use xebec_api::resource::preference;
-use xebec_api::{GroupVersion, Status, codec, meta};
+use xebec_api::{GroupVersion, GroupVersionKind, Status, codec, meta};
 use xebec_apiserver_core::aggregation::registration::Priority;
 use xebec_apiserver_core::request::{MediaType, negotiate_discovery};
 
@@ -25,6 +28,8 @@ pub struct Discovery {
     metrics: Vec<ApiResource>,
     /// Aggregated servers; they replace local resources of their group versions.
     backends: Backends,
+    /// Where clients reach this server.
+    address: SocketAddr,
 }
 
 impl Discovery {
@@ -39,13 +44,13 @@ impl Discovery {
         };
         let local = objects.registry.all().chain(crds.all().filter(own)).cloned().collect();
         let metrics = if metrics_api::is_served(&crds) { metrics_api::resources().into() } else { Vec::new() };
-        Ok(Self { local, metrics, backends: app.aggregator.backends().await? })
+        let address = SocketAddr::new(app.settings.advertise_address, app.settings.port);
+        Ok(Self { local, metrics, address, backends: app.aggregator.backends().await? })
     }
 
     /// `/api` and `/apis`.
     pub fn groups(&self, path: &str, headers: &HeaderMap) -> Result<Reply, Status> {
-        let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let (media, aggregated) = negotiate_discovery(accept).map_err(negotiation_status)?;
+        let (media, aggregated) = negotiate(headers)?;
         if let Some(version) = aggregated {
             let list = self.aggregated_list(path == "/api", version);
             let content_type = format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
@@ -55,7 +60,7 @@ impl Discovery {
         }
         let list = if path == "/api" {
             json!({"kind": "APIVersions", "apiVersion": "v1", "versions": ["v1"],
-                "serverAddressByClientCIDRs": [{"clientCIDR": "0.0.0.0/0", "serverAddress": ""}]})
+                "serverAddressByClientCIDRs": [{"clientCIDR": "0.0.0.0/0", "serverAddress": self.address}]})
         } else {
             let groups: Vec<Value> = self
                 .by_group()
@@ -65,11 +70,11 @@ impl Discovery {
                 .collect();
             json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
         };
-        Ok(encoded(media, &list))
+        encoded(media, list)
     }
 
     /// `/api/v1`, `/apis/{group}` and `/apis/{group}/{version}`.
-    pub fn resources_of(&self, path: &str) -> Result<Reply, Status> {
+    pub fn resources_of(&self, path: &str, headers: &HeaderMap) -> Result<Reply, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
         let value = match parts.as_slice() {
             ["api", version] => self.resource_list(&GroupVersion::new("", *version)),
@@ -84,7 +89,10 @@ impl Discovery {
             ["apis", group, version] if !group.is_empty() => self.resource_list(&GroupVersion::new(*group, *version)),
             _ => None,
         };
-        value.map(|value| json_reply(StatusCode::OK, &value)).ok_or_else(Status::path_not_found)
+        encoded(
+            negotiate(headers).map_or(MediaType::Json, |(media, _)| media),
+            value.ok_or_else(Status::path_not_found)?,
+        )
     }
 
     /// Paths for the root's list.
@@ -134,6 +142,10 @@ impl Discovery {
             let mut entry = json!({"name": api.plural, "singularName": api.singular, "namespaced": api.namespaced,
                 "kind": api.kind, "verbs": api.promised()});
             add_names(&mut entry, api);
+            if let Some(served) = self.local.iter().find(|served| std::ptr::eq(&served.api, api) && served.is_stored())
+            {
+                entry["storageVersionHash"] = storage_version_hash(&served.storage).into();
+            }
             list.push(entry);
             list.extend(api.subresources.iter().map(|part| part_entry(api, part)));
         }
@@ -170,7 +182,17 @@ impl Discovery {
             let freshness = if observed.is_current { "Current" } else { "Stale" };
             return json!({"version": version.version, "resources": *observed.resources, "freshness": freshness});
         }
-        let kind = |group: &str, version: &str, kind: &str| json!({"group": group, "version": version, "kind": kind});
+        // As upstream, a built-in kind of the version being listed has neither group nor version.
+        let is_built_in = self
+            .local
+            .iter()
+            .any(|served| served.descriptor.custom.is_none() && served.descriptor.gvk.group_version() == *version);
+        let kind = |group: &str, of_version: &str, kind: &str| match is_built_in
+            && GroupVersion::new(group, of_version) == *version
+        {
+            true => json!({"group": "", "version": "", "kind": kind}),
+            false => json!({"group": group, "version": of_version, "kind": kind}),
+        };
         let list: Vec<Value> = self
             .of_version(version)
             .map(|api| {
@@ -193,14 +215,31 @@ impl Discovery {
     }
 }
 
-/// Discovery as protobuf where the client prefers it and the kind has it.
-fn encoded(media: MediaType, value: &Value) -> Reply {
+fn negotiate(headers: &HeaderMap) -> Result<(MediaType, Option<&'static str>), Status> {
+    let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    negotiate_discovery(accept).map_err(negotiation_status)
+}
+
+fn encoded(media: MediaType, mut value: Value) -> Result<Reply, Status> {
     if media == MediaType::Protobuf
-        && let Some(bytes) = meta::gvk(value).ok().and_then(|gvk| codec::encode_envelope(&gvk, value).ok())
+        && let Some(bytes) = meta::gvk(&value).ok().and_then(|gvk| codec::encode_envelope(&gvk, &value).ok())
     {
-        return bytes_reply(StatusCode::OK, MediaType::Protobuf.as_str(), bytes);
+        return Ok(bytes_reply(StatusCode::OK, media.as_str(), bytes));
     }
-    json_reply(StatusCode::OK, value)
+    // Upstream's documents of the core group have no apiVersion.
+    if value["kind"] == "APIVersions" || value["groupVersion"] == "v1" {
+        meta::remove(&mut value, &["apiVersion"]);
+    }
+    if media == MediaType::Yaml {
+        let text = serde_saphyr::to_string(&value).map_err(|error| Status::internal_error(&error.to_string()))?;
+        return Ok(bytes_reply(StatusCode::OK, media.as_str(), text));
+    }
+    Ok(json_reply(StatusCode::OK, &value))
+}
+
+/// What storage migrators compare to learn that a resource's storage version has changed.
+fn storage_version_hash(storage: &GroupVersionKind) -> String {
+    BASE64_STANDARD.encode(&Sha256::digest(format!("{}/{}/{}", storage.group, storage.version, storage.kind))[..8])
 }
 
 fn api_group(group: &str, versions: &[String]) -> Value {

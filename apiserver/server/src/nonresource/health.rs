@@ -1,7 +1,7 @@
 //! /healthz, /livez, /readyz.
 
 use crate::app::App;
-use crate::http::{Reply, text_reply};
+use crate::http::{Reply, bytes_reply, text_reply};
 use http::StatusCode;
 use std::time::Duration;
 use xebec_apiserver_core::request::Query;
@@ -39,7 +39,7 @@ pub async fn slis(app: &App) -> Reply {
     for probe in ["healthz", "livez", "readyz"] {
         text += &gauges(probe, &run_checks(app, probe).await);
     }
-    text_reply(StatusCode::OK, text)
+    bytes_reply(StatusCode::OK, super::METRICS_CONTENT_TYPE, text)
 }
 
 fn gauges(probe: &str, checks: &[Check]) -> String {
@@ -50,12 +50,28 @@ fn gauges(probe: &str, checks: &[Check]) -> String {
     text
 }
 
-/// Responds to a probe.
+/// Responds to a probe: `/readyz` runs all checks but those of `exclude`, and `/readyz/NAME` runs one.
 pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
-    let probe = path.trim_start_matches('/').split('/').next().unwrap_or_default();
-    let checks = run_checks(app, probe).await;
-    let failed = checks.iter().any(|(_, result)| result.is_err());
+    let path = path.trim_matches('/');
+    let (probe, only) = path.split_once('/').map_or((path, None), |(probe, name)| (probe, Some(name)));
+    let mut checks = run_checks(app, probe).await;
+    if let Some(only) = only {
+        return match checks.iter().find(|(name, _)| *name == only) {
+            Some((_, Ok(()))) => text_reply(StatusCode::OK, "ok"),
+            Some((_, Err(why))) => {
+                text_reply(StatusCode::INTERNAL_SERVER_ERROR, format!("internal server error: {why}\n"))
+            }
+            None => text_reply(StatusCode::NOT_FOUND, "404 page not found\n"),
+        };
+    }
     let mut text = String::new();
+    for excluded in query.all("exclude") {
+        text += &match checks.iter().position(|(name, _)| *name == excluded) {
+            Some(index) => format!("[+]{} excluded: ok\n", checks.remove(index).0),
+            None => format!("warn: some health checks cannot be excluded: no matches for {excluded:?}\n"),
+        };
+    }
+    let failed = checks.iter().any(|(_, result)| result.is_err());
     for (name, result) in &checks {
         match result {
             Ok(()) => text += &format!("[+]{name} ok\n"),

@@ -1,16 +1,18 @@
 //! Paths that are no resources: health, metrics, version, discovery, OpenAPI, elections.
 
+mod control_plane;
 mod discovery;
 mod health;
 mod leaderships;
 mod openapi;
 
+pub use control_plane::ControlPlane;
 pub use health::health;
 pub use leaderships::{election_of, leadership};
 pub use openapi::LastDocument;
 
 use crate::app::App;
-use crate::http::{Reply, json_reply, text_reply};
+use crate::http::{Reply, bytes_reply, json_reply};
 use discovery::Discovery;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -22,15 +24,20 @@ use xebec_apiserver_core::request::RequestInfo;
 /// The version of Kubernetes that is served.
 const MINOR: &str = "35";
 pub(crate) const GIT_VERSION: &str = "v1.35.0+xebec";
+/// Prometheus 3 rejects a scrape whose content type has no version.
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 /// Paths listed at the root.
-const ROOT_PATHS: [&str; 15] = [
+const ROOT_PATHS: &[&str] = &[
     "/.well-known/openid-configuration",
     "/api",
     "/api/v1",
     "/apis",
     "/apis/",
     "/healthz",
+    "/healthz/etcd",
+    "/healthz/ping",
     "/livez",
+    "/livez/ping",
     "/metrics",
     "/metrics/slis",
     "/openapi/v2",
@@ -38,6 +45,8 @@ const ROOT_PATHS: [&str; 15] = [
     "/openapi/v3/",
     "/openid/v1/jwks",
     "/readyz",
+    "/readyz/etcd",
+    "/readyz/ping",
     "/version",
 ];
 
@@ -54,6 +63,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
     match path {
         "" => Ok(root(&Discovery::now(app).await?)),
         "/version" => Ok(version()),
+        control_plane::PATH => app.settings.control_plane.serve().await,
         "/metrics" => metrics(app),
         "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => Discovery::now(app).await?.groups(path, headers),
@@ -63,7 +73,7 @@ pub async fn serve(app: &Arc<App>, request: &Request<Incoming>, info: &RequestIn
             if let Some(group_version) = path.strip_prefix("/openapi/v3/") {
                 return openapi::v3(app, headers, group_version, request.uri().query().unwrap_or_default()).await;
             }
-            Discovery::now(app).await?.resources_of(path)
+            Discovery::now(app).await?.resources_of(path, headers)
         }
     }
 }
@@ -89,5 +99,5 @@ fn metrics(app: &App) -> Result<Reply, Status> {
     app.metrics.set_flow_control(app.fairness.usage());
     let text =
         app.metrics.render(app.objects.caches.sizes()).map_err(|error| Status::internal_error(&error.to_string()))?;
-    Ok(text_reply(StatusCode::OK, text))
+    Ok(bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, text))
 }

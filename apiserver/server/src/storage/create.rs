@@ -32,7 +32,8 @@ pub async fn create_object(
     request.check_limits(&object, None)?;
     let admission = Admission::new(request, Operation::Create, Options::Write(options), None);
     admission.mutate(&mut object).await?;
-    check_name(request, &object)?;
+    // After mutating admission, which may give an object its name.
+    check_name(&object, &request.info.name)?;
     for attempt in 0..NAME_ATTEMPTS_MAX {
         let mut new = object.clone();
         descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
@@ -107,9 +108,9 @@ fn crd_exists(request: &ResourceRequest, name: &str) -> Result<Option<Compare>, 
     Ok(Some(Compare::Present { key: objects.key(objects.definitions(), "", &descriptor.resource.to_string()) }))
 }
 
-/// Checked after mutating admission, which may give an object its name, but not another one than the URL's.
-fn check_name(request: &ResourceRequest, object: &Value) -> Result<(), Status> {
-    let (name, in_url) = (meta::name(object), request.info.name.as_str());
+/// Checks that an object has the name in the URL, if that has one.
+pub fn check_name(object: &Value, in_url: &str) -> Result<(), Status> {
+    let name = meta::name(object);
     if in_url.is_empty() || name == in_url {
         return Ok(());
     }

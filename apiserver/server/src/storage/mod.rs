@@ -6,7 +6,7 @@ mod delete;
 mod quota;
 mod update;
 
-pub use create::create_object;
+pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use update::{ObjectUpdater, Written, update_object};
 

@@ -139,7 +139,7 @@ impl Store {
     }
 
     /// The current endpoint, and its index.
-    pub(super) fn channel(&self) -> (usize, Channel) {
+    pub fn channel(&self) -> (usize, Channel) {
         let index = self.preferred.load(Ordering::Relaxed) % self.endpoints.len();
         (index, self.endpoints[index].clone())
     }

@@ -3,6 +3,7 @@
 mod audit;
 mod authentication;
 mod authorization;
+mod control_plane;
 mod encryption;
 mod oidc;
 
