@@ -52,6 +52,8 @@ enum Task {
     Controllers(Box<xebec_controllers::Flags>),
     /// Run a worker node: kubelet, service proxy and DNS
     Node(Box<xebec_node::Flags>),
+    /// Serve the dashboard, and print a link to it
+    Dashboard(xebec_dashboard::Flags),
     /// Run a TCP load balancer in front of the API servers
     Balancer(xebec_client::BalancerFlags),
     /// Inject faults into a store or control plane under load, and check the clients' history
@@ -106,6 +108,7 @@ async fn perform(task: Task) -> Result<()> {
         Task::Scheduler(flags) => Ok(xebec_scheduler::run(*flags, stop).await?),
         Task::Controllers(flags) => Ok(xebec_controllers::run(*flags, stop).await?),
         Task::Node(flags) => Ok(xebec_node::run(*flags, stop).await?),
+        Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
         Task::Chaos(flags) => xebec_chaos::run::run(*flags, stop).await,
         Task::Run(flags) => installed::run(flags, stop).await,

@@ -99,7 +99,12 @@ pub struct Connection {
 impl Connection {
     /// Prepares a connection; does not dial yet.
     pub async fn open(options: ConnectOptions) -> Result<Self, ConnectError> {
-        let config = kube_config(&options).await?;
+        Self::from_config(kube_config(&options).await?, options)
+    }
+
+    /// As [`Self::open`], for a caller that has chosen a context or credentials itself: `config` stands in for
+    /// `options.kubeconfig`, `options.ca_file` and `options.token`.
+    pub fn from_config(config: kube::Config, options: ConnectOptions) -> Result<Self, ConnectError> {
         let tls = Arc::new(tls_config(&options, &config)?);
         let urls =
             if options.servers.is_empty() { vec![config.cluster_url.to_string()] } else { options.servers.clone() };

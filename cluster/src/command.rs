@@ -138,6 +138,7 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
     let entrance = entrance();
     println!("export KUBECONFIG={}", cluster.kubeconfig().display());
     println!("kubectl get nodes -o wide");
+    println!("{} dashboard      # the cluster in a browser", this_program()?.display());
     if cluster.spec.has_hosts() {
         if Path::new(GUESTBOOK).exists() {
             println!("kubectl apply -f {GUESTBOOK} && kubectl rollout status deployment/frontend");

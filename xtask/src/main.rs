@@ -7,6 +7,7 @@ mod build;
 mod chaos;
 mod cluster;
 mod conformance;
+mod dashboard;
 mod failpoints;
 mod fuzz;
 mod lifecycle;
@@ -55,6 +56,8 @@ enum Command {
     },
     /// Run Kubernetes' conformance specs against a reference cluster of their own
     Conformance(conformance::Flags),
+    /// Run the dashboard's browser tests against a reference cluster of their own
+    Dashboard,
     /// Run the example operator in a reference cluster of its own, and kill the masters under it
     Operator,
     /// Install a cluster on hosts made of namespaces, then replace a master, rotate all keys, and restore a backup
@@ -142,6 +145,10 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
         Command::Conformance(flags) => conformance::run(&flags),
+        Command::Dashboard => {
+            build::install_missing(Need::Cluster)?;
+            dashboard::test(&build::xebec(Profile::Dev)?)
+        }
         Command::Lifecycle => lifecycle::run(),
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),

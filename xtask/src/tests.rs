@@ -7,7 +7,7 @@ use xebec_machine::{preflight, skip};
 
 use crate::{
     build::{self, Need, Profile, cargo, run_visibly},
-    failpoints,
+    dashboard, failpoints,
 };
 
 /// `cargo test`, without backtraces for returned errors: they would push the message out of sight.
@@ -105,8 +105,9 @@ fn run_all(quick: bool) -> Result<()> {
         "--nocapture",
         "--test-threads=1",
     ])?;
-    command.env("XEBEC_BINARY", binary);
+    command.env("XEBEC_BINARY", &binary);
     run_visibly(&mut command)?;
+    dashboard::test(&binary)?;
     failpoints::run(failpoints::Extent::Quick, None)
 }
 

@@ -55,7 +55,7 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints"].contains(&package) && ours {
         return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
-    let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node"]
+    let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node", "xebec-dashboard"]
         .iter()
         .any(|prefix| package.starts_with(prefix));
     let server = dependency.starts_with("xebec-store") || dependency.starts_with("xebec-apiserver");

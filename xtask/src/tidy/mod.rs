@@ -23,6 +23,7 @@ pub fn run() -> Result<()> {
     if !violations.is_empty() {
         bail!("{} rules broken", violations.len());
     }
+    crate::dashboard::lint()?;
     run_visibly(&mut cargo(&["fmt", "--all", "--check"])?)?;
     run_visibly(&mut cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])?)?;
     println!("tidy");

@@ -59,7 +59,7 @@ pub fn files_with_extension(dir: &Path, wanted: &str) -> Result<Vec<std::path::P
         let entry = entry?;
         let (path, name) = (entry.path(), entry.file_name());
         if entry.file_type()?.is_dir() {
-            if !["target", ".git"].contains(&name.to_string_lossy().as_ref()) {
+            if !["target", ".git", "node_modules"].contains(&name.to_string_lossy().as_ref()) {
                 found.extend(files_with_extension(&path, wanted)?);
             }
         } else if path.extension().is_some_and(|extension| extension == wanted) {

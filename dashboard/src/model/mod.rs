@@ -1,0 +1,19 @@
+//! What the dashboard decides without input or output; the time is an argument.
+
+pub mod control_plane;
+pub mod discovery;
+pub mod drain;
+pub mod event;
+pub mod health;
+pub mod log;
+pub mod node;
+pub mod pod;
+pub mod scheduling;
+pub mod screen;
+pub mod table;
+pub mod text;
+pub mod timeline;
+pub mod url;
+pub mod usage;
+pub mod workload;
+pub mod yaml;
