@@ -55,6 +55,7 @@ export function startEditor(root) {
       if (outcome.location) return;
       patch(result, outcome.html ?? "");
       number(outcome.lines);
+      if (outcome.lines.length) select(outcome.lines[0]);
       save.disabled = text.value !== sent || !result.querySelector(".diff");
     } catch (error) {
       patch(result, '<p class="notice failed" role="alert"></p>');

@@ -9,7 +9,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 /** Generous, because the machine may be busy. */
-export const LIMIT_MS = 90_000;
+export const LIMIT_MS = Number(process.env.LIMIT_MS ?? 90_000);
 export const MARKUP = `<img src=x onerror="window.injected=1"><script>window.injected=1</script>`;
 export const world = { browser: null, dashboard: null, context: null, children: [] };
 

@@ -20,7 +20,9 @@ fn install(programs: &[(&str, &'static str)]) -> Result<()> {
 /// Runs a script of `dashboard/package.json`.
 fn npm_run(script: &str, variables: &[(&str, String)]) -> Result<()> {
     install(&NODE)?;
-    for args in [["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"].as_slice(), &["run", "--silent", script]] {
+    for args in
+        [["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"].as_slice(), &["run", "--silent", script]]
+    {
         let mut npm = Command::new("npm");
         npm.current_dir(build::root().join("dashboard")).args(args).envs(variables.iter().cloned());
         ensure!(npm.status().context("failed to run npm")?.success(), "`npm {}` failed in dashboard/", args.join(" "));
@@ -45,7 +47,7 @@ pub fn test(binary: &Path) -> Result<()> {
     });
     // What an interrupted run left behind.
     xebec_cluster::down(&cluster)?;
-    let result = xebec_cluster::up(&cluster).and_then(|_| {
+    let result = xebec_cluster::install(&cluster).and_then(|()| xebec_cluster::up(&cluster)).and_then(|()| {
         let masters = cluster.spec.masters();
         let pids = masters.iter().filter_map(|host| Some(format!("{}={}", host.name, cluster.component(host).pid()?)));
         let variables = [

@@ -43,8 +43,8 @@ fn figures(view: &View, status: &Status) -> Markup {
     let size = status.size_bytes().map(text::bytes).unwrap_or_default();
     html! {
         (tile("Raft leader", status.leader().map_or("none", |(member, _)| &member.name), format!("term {}", status.term())))
-        (tile("Scheduler", leader(ELECTIONS[0].0), "holds the leadership".to_owned()))
-        (tile("Controllers", leader(ELECTIONS[1].0), "holds the leadership".to_owned()))
+        (tile("Scheduler", leader(ELECTIONS[0].0), "leader".to_owned()))
+        (tile("Controllers", leader(ELECTIONS[1].0), "leader".to_owned()))
         (tile("Store size", &size, "of the largest member".to_owned()))
         @match status.last_backup() {
             Some((time, master)) => (tile("Last backup", &format!("{} ago", text::age(time, view.now)), format!("on {master}"))),
@@ -109,7 +109,7 @@ fn certificates(view: &View, status: &Status) -> Markup {
         }
     };
     let server = status.members.iter().find(|member| member.id == status.served_by);
-    let content = html! { (table(&["Certificate", "Expires"], rows)) @if let Some(server) = server { p.muted { "Those of " (server.name) "." } } };
+    let content = html! { (table(&["Certificate", "Expires"], rows)) @if let Some(server) = server { p.muted { "The files of " (server.name) ", whose API server responded." } } };
     card("Certificates", content)
 }
 

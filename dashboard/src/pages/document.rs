@@ -58,7 +58,7 @@ pub async fn document(view: &View, page: Page) -> Markup {
             (picker)
             form.search action="/search" role="search" {
                 @if !view.namespace.is_empty() { input type="hidden" name="namespace" value=(view.namespace); }
-                input #search type="search" name="q" value=(view.query.get("q")) placeholder="Search by name  ( / )"
+                input #search type="search" name="q" value=(view.query.get("q")) placeholder="Search by name" title="Press / to search"
                     aria-label="Search by name";
             }
             span.user title="Signed in as" { (user.unwrap_or_default()) }

@@ -128,7 +128,10 @@ async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn
                 }
                 Some(Some((STATUS, status))) if !status.is_empty() => {
                     let status: Value = serde_json::from_slice(status)?;
-                    break status["message"].as_str().unwrap_or("The command has ended.").to_owned();
+                    break match status["details"]["causes"][0]["message"].as_str().filter(|_| status["reason"] == "NonZeroExitCode") {
+                        Some(code) => format!("The command ended with exit code {code}."),
+                        None => status["message"].as_str().unwrap_or("The command has ended.").to_owned(),
+                    };
                 }
                 Some(_) => {}
                 None => break "The connection to the container was closed.".to_owned(),
