@@ -74,7 +74,10 @@ pub fn of_stored(group: &str, kind: &str, object: &Value) -> BTreeMap<String, St
 
 /// A field's value as selectors compare it: absent is `""`, booleans and numbers print.
 pub fn value<'a>(object: &'a Value, field: &str) -> Cow<'a, str> {
+    let group = meta::api_version(object).rsplit_once('/').map_or("", |(group, _)| group);
     let path: Vec<&str> = match field {
+        // A custom resource's fields are their own paths.
+        _ if group.contains('.') && group != "events.k8s.io" => field.split('.').collect(),
         "status.successful" => vec!["status", "succeeded"],
         "spec.host" => vec!["spec", "nodeName"],
         "source" => vec!["source", "component"],
@@ -164,6 +167,12 @@ mod tests {
         assert!(fits("metadata.name=a,status.podIPs=10.0.0.1", pod));
         assert!(fits("spec.unschedulable=false", json!({})));
         assert!(fits("spec.nodeName=", json!({"spec": {}})));
+    }
+
+    #[test]
+    fn a_custom_resources_fields_have_no_aliases() {
+        let object = |api_version: &str| json!({"apiVersion": api_version, "spec": {"host": "own", "nodeName": "alias"}});
+        assert!(fits("spec.host=alias", object("v1")) && fits("spec.host=own", object("example.com/v1")));
     }
 
     #[test]

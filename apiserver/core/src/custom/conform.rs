@@ -83,8 +83,10 @@ fn child(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
+/// Upstream reads what does not fit into 64 signed bits as a float, and takes a float for an integer only where it is exact.
 fn is_whole(number: &Number) -> bool {
-    number.is_i64() || number.is_u64() || number.as_f64().is_some_and(|n| n.fract() == 0.0)
+    const EXACT_MAX: f64 = (1u64 << 53) as f64;
+    number.is_i64() || number.as_f64().is_some_and(|n| n.fract() == 0.0 && n.abs() < EXACT_MAX)
 }
 
 /// The JSON type of a value, as OpenAPI names it.
@@ -200,7 +202,7 @@ impl Checker<'_> {
         let length = text.chars().count() as u64;
         let mut errors = Vec::new();
         // Of these three, only the first is reported.
-        if let Some(max) = limits.length_max.filter(|max| length > *max) {
+        if let Some(max) = limits.length_max.filter(|max| length > *max || limits.is_length_max_negative) {
             errors.push(Error::too_long(&self.place(path), usize::try_from(max).unwrap_or(usize::MAX)));
         } else if let Some(min) = limits.length_min.filter(|min| length < *min) {
             errors.push(self.invalid(path, text, &format!("be at least {min} chars long")));
@@ -364,6 +366,8 @@ mod tests {
                 r#"a: Invalid value: "null": a in body must be of type string: "null""#,
             ),
             (json!({"enum": ["x", "y"]}), json!("z"), r#"a: Unsupported value: "z": supported values: "x", "y""#),
+            (json!({"maxLength": -1}), json!(""), "a: Too long: may not be more than 0 bytes"),
+            (json!({"type": "integer"}), json!(1u64 << 63), r#"a: Invalid value: "number": a in body must be of type integer: "number""#),
             (json!({"maxLength": 2}), json!("abc"), "a: Too long: may not be more than 2 bytes"),
             (
                 json!({"minLength": 2}),

@@ -84,6 +84,8 @@ pub(super) struct Limits {
     pub(super) multiple_of: Option<f64>,
     pub(super) length_min: Option<u64>,
     pub(super) length_max: Option<u64>,
+    /// Then no string is valid; a negative maximum otherwise counts as 0.
+    pub(super) is_length_max_negative: bool,
     pub(super) pattern: Option<String>,
     pub(super) items_min: Option<u64>,
     pub(super) items_max: Option<u64>,
@@ -97,7 +99,7 @@ pub(super) struct Limits {
 impl Limits {
     fn parse(schema: &Value) -> Self {
         let number = |key: &str| schema.get(key).and_then(Value::as_f64);
-        let count = |key: &str| schema.get(key).and_then(Value::as_u64);
+        let count = |key: &str| schema.get(key).and_then(Value::as_i64).map(|count| count.max(0).unsigned_abs());
         let pattern = meta::str_at(schema, &["pattern"]);
         let texts = |key: &str| meta::list_at(schema, &[key]).iter().filter_map(Value::as_str).map(str::to_owned);
         Self {
@@ -109,6 +111,7 @@ impl Limits {
             multiple_of: number("multipleOf"),
             length_min: count("minLength"),
             length_max: count("maxLength"),
+            is_length_max_negative: schema["maxLength"].as_i64().is_some_and(i64::is_negative),
             pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
             items_min: count("minItems"),
             items_max: count("maxItems"),

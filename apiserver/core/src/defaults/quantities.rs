@@ -7,7 +7,8 @@ use xebec_api::schema::{Container, Special, Type};
 /// Rounds up every amount in the resource lists of a value in canonical form.
 pub(crate) fn round_resource_lists(ty: &Type, value: &mut Value) {
     // Nearly every object has none to round, and a walk without the schema is the cheaper one.
-    if has_tiny_amount(value) {
+    // Upstream registers no defaults for RuntimeClass.
+    if has_tiny_amount(value) && !ty.name.ends_with(".RuntimeClass") {
         round(ty, value);
     }
 }

@@ -84,6 +84,14 @@ pub(crate) fn prepare_update(new: &mut Value, old: &Value) {
         meta::remove(new, &["spec", "clusterIPs"]);
     }
     prepare_create(new);
+    // Going back to one family drops the second.
+    if new["spec"]["ipFamilyPolicy"] == "SingleStack" && old["spec"]["ipFamilyPolicy"] != "SingleStack" {
+        for field in ["clusterIPs", "ipFamilies"] {
+            if is_same(new, field) {
+                meta::get_mut(new, &["spec", field]).and_then(Value::as_array_mut).into_iter().for_each(|list| list.truncate(1));
+            }
+        }
+    }
     let is_balanced = new["spec"]["type"] == "LoadBalancer";
     for (is_needed, field) in [
         (is_externally_accessible(new) || !is_externally_accessible(old), "externalTrafficPolicy"),
@@ -107,6 +115,14 @@ mod tests {
         let mut kept = json!({"spec": new});
         keep_allocated(&mut kept, old);
         assert_eq!(kept["spec"], expected);
+    }
+
+    #[test]
+    fn going_back_to_one_family_drops_the_second() {
+        let service = |policy: &str, families: Value| json!({"spec": {"ipFamilyPolicy": policy, "ipFamilies": families}});
+        let mut new = service("SingleStack", json!(["IPv4", "IPv6"]));
+        prepare_update(&mut new, &service("RequireDualStack", json!(["IPv4", "IPv6"])));
+        assert_eq!(new, service("SingleStack", json!(["IPv4"])));
     }
 
     #[test]

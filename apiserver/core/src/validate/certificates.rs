@@ -25,7 +25,11 @@ fn decoded_blocks(field: &Cursor<'_>) -> Vec<Pem> {
 /// The first line of a block says what it holds; the parser's `label` has only that line's first word.
 fn certificate_request(request: &Cursor<'_>) {
     let text = STANDARD.decode(request.str()).unwrap_or_default();
-    let is_request = String::from_utf8_lossy(&text).contains("-----BEGIN CERTIFICATE REQUEST-----");
+    let has_line = |word: &str| {
+        let marker = format!("-----{word} CERTIFICATE REQUEST-----");
+        String::from_utf8_lossy(&text).lines().any(|line| line.trim_end() == marker)
+    };
+    let is_request = has_line("BEGIN") && has_line("END");
     let Some(block) = pem_blocks(&text).into_iter().next().filter(|_| is_request) else {
         return request.invalid("PEM block type must be CERTIFICATE REQUEST");
     };

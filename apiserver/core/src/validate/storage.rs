@@ -73,7 +73,7 @@ fn claim_update(claim: &Cursor<'_>) {
     let class = lookup(claim.value, "spec.storageClassName").as_str();
     let gets_class = lookup(old, "spec.storageClassName").is_null() && annotated.is_none_or(|name| class == Some(name));
     let now_annotated = meta::annotation(claim.value, CLASS_ANNOTATION);
-    if now_annotated != annotated && !(gets_class && now_annotated.is_none()) {
+    if now_annotated.unwrap_or("") != annotated.unwrap_or("") && !(gets_class && now_annotated.is_none()) {
         let annotation = claim.at("metadata.annotations").at(CLASS_ANNOTATION);
         annotation.invalid_as(now_annotated.unwrap_or(""), "field is immutable");
     }

@@ -256,3 +256,20 @@ fn a_deployments_annotations_make_a_generation_except_its_revision() {
     assert_eq!(meta::generation(&annotated("note")), 2);
     assert_eq!(meta::generation(&annotated("deployment.kubernetes.io/revision")), 1);
 }
+
+#[test]
+fn an_empty_class_annotation_may_be_removed_from_a_claim() {
+    let mut claim = object("v1", "PersistentVolumeClaim", json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}, "storageClassName": ""}));
+    let key = "volume.beta.kubernetes.io/storage-class";
+    claim["metadata"]["annotations"] = json!({key: ""});
+    let claim = create(claim).unwrap();
+    assert_eq!(fields(update(&claim, "", json!({"metadata": {"annotations": {key: null}}}))), VALID);
+    assert_eq!(fields(update(&claim, "", json!({"metadata": {"annotations": {key: "fast"}}}))).len(), 1);
+}
+
+#[test]
+fn a_runtime_classes_overhead_is_not_rounded() {
+    let class = json!({"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", "metadata": {"name": "x"}, "handler": "h",
+        "overhead": {"podFixed": {"cpu": "0.00150"}}});
+    assert_eq!(create(class).unwrap()["overhead"]["podFixed"]["cpu"], "1500u");
+}

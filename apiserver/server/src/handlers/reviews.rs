@@ -56,7 +56,7 @@ async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(
     }
     review["status"] = match request.app.authenticator.authenticate_token(&token, &audiences).await? {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_user_info(), "audiences": audiences}),
-        None => json!({"user": {}, "error": "the token is not valid"}),
+        None => json!({"user": {}, "error": "invalid bearer token"}),
     };
     Ok(())
 }
