@@ -1,9 +1,9 @@
 //! The top-level command line, and dispatch to the components.
 
-use std::{env, process};
+use std::{env, path::PathBuf, process};
 
 use anyhow::{Context as _, Result};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use xebec_cluster::{
@@ -12,7 +12,7 @@ use xebec_cluster::{
 };
 use xebec_store::LogLevel;
 
-use crate::{installed, log, master};
+use crate::{installed, log, master, package};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
@@ -33,6 +33,17 @@ enum Command {
     /// Manage the reference cluster on this machine: three masters and their nodes
     #[command(subcommand)]
     Cluster(xebec_cluster::Command),
+    /// Print the script with which a shell completes commands and flags
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages and the systemd units, for packages
+    #[command(hide = true)]
+    PackageFiles {
+        /// The directory that stands for /usr
+        prefix: PathBuf,
+    },
 }
 
 /// Subcommands that run on tokio until they finish or receive a signal.
@@ -69,8 +80,8 @@ pub fn main() {
     };
     // Interactive commands print their own progress, and log only warnings.
     let level = match &arguments.command {
-        Command::Cluster(_) | Command::Install(_) | Command::Token(_) | Command::Task(Task::Chaos(_)) => LogLevel::Warn,
-        Command::Task(_) => LogLevel::Info,
+        Command::Task(task) if !matches!(task, Task::Chaos(_)) => LogLevel::Info,
+        _ => LogLevel::Warn,
     };
     // An invalid file is reported when the service starts.
     let is_json = matches!(&arguments.command, Command::Task(Task::Run(flags))
@@ -96,6 +107,8 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Token(command) => runtime()?.block_on(command.run()),
         // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),
+        Command::Completion { shell } => package::print_completion(Arguments::command(), shell),
+        Command::PackageFiles { prefix } => package::write_files(Arguments::command(), &prefix),
     }
 }
 

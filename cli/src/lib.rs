@@ -7,5 +7,6 @@ mod command;
 mod installed;
 mod log;
 mod master;
+mod package;
 
 pub use command::main;

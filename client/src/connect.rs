@@ -247,6 +247,14 @@ fn http_client(dial: Dial) -> HttpClient<Dial, Body> {
         .build(dial)
 }
 
+static REQUESTS: xebec_metrics::Counter =
+    xebec_metrics::Counter::new("rest_client_requests_total", "Requests to the API server");
+static REQUEST_DURATION: xebec_metrics::Histogram = xebec_metrics::Histogram::new(
+    "rest_client_request_duration_seconds",
+    "Time until the head of the API server's response",
+    &[0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0],
+);
+
 /// A request was not answered in time.
 #[derive(Debug, thiserror::Error)]
 #[error("no response from the API server within {0:?}")]
@@ -300,12 +308,22 @@ impl Transport {
                 FenceDecision::Refused => return Box::pin(async { Err(BoxError::from(leadership_lost())) }),
             }
         }
+        let (method, host) = (request.method().clone(), request.uri().authority().cloned());
         let (answer, head_timeout) = (self.http.request(request), self.head_timeout);
         Box::pin(async move {
-            match tokio::time::timeout(head_timeout, answer).await {
+            let (method, host) = (method.as_str(), host.as_ref().map_or("", |host| host.as_str()));
+            let _timer = REQUEST_DURATION.start(&[("host", host), ("verb", method)]);
+            let result = match tokio::time::timeout(head_timeout, answer).await {
                 Ok(answer) => answer.map_err(BoxError::from),
                 Err(_) => Err(NoAnswer(head_timeout).into()),
-            }
+            };
+            let code = result.as_ref().ok().map(Response::status);
+            REQUESTS.inc(&[
+                ("code", code.as_ref().map_or("<error>", |code| code.as_str())),
+                ("host", host),
+                ("method", method),
+            ]);
+            result
         })
     }
 }

@@ -9,6 +9,7 @@
 pub mod balancer;
 pub mod cache;
 pub mod connect;
+pub mod delegation;
 mod dial;
 pub mod events;
 pub mod failure;

@@ -129,6 +129,7 @@ fn up(hollow_nodes: Option<u8>) -> Result<()> {
     let _lock = lock(&spec)?;
     let cluster = Cluster::new(spec);
     let started = Instant::now();
+    crate::install(&cluster)?;
     crate::up(&cluster)?;
     eprintln!("ready after {:.1} s\n", started.elapsed().as_secs_f64());
     print_usage(&cluster)

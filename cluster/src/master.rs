@@ -5,11 +5,14 @@ use xebec_pki::{ClusterAuthorities, MasterNames};
 
 use crate::{Cluster, Host, process::Launch};
 
-/// Time without a heartbeat after which a node is marked not ready; upstream's default is 40 s.
-const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
+/// Time without a heartbeat after which a node is marked not ready; upstream's default is 50 s.
+pub(crate) const NODE_MONITOR_GRACE_PERIOD: &str = "8s";
 
 impl Cluster {
     pub(crate) fn prepare_master(&self, authorities: &ClusterAuthorities, host: &Host) -> Result<()> {
+        if host.config_dir().is_some() {
+            return Ok(());
+        }
         let names = MasterNames {
             host: host.name.clone(),
             addresses: vec![host.address.into(), std::net::Ipv4Addr::LOCALHOST.into()],
@@ -26,12 +29,23 @@ impl Cluster {
 
     /// The command that starts a master, with the host's own wall clock if it has one.
     pub fn master_launch(&self, host: &Host) -> Launch {
+        let mut argv = vec![self.spec.binary.display().to_string()];
+        argv.extend(match host.config_dir() {
+            Some(dir) => vec!["run".into(), "master".into(), format!("--config-dir={}", dir.display())],
+            None => self.master_args(host),
+        });
+        Launch { argv, network_namespace: host.network_namespace.clone(), env: self.spec.clock_environment(host) }
+    }
+
+    pub(crate) fn initial_cluster(&self) -> String {
         let members: Vec<_> =
             self.spec.masters().iter().map(|m| format!("{}={}", m.name, m.store_peer_url())).collect();
-        let text = |s: &str| s.to_owned();
+        members.join(",")
+    }
+
+    fn master_args(&self, host: &Host) -> Vec<String> {
         let mut argv = vec![
-            self.spec.binary.display().to_string(),
-            text("master"),
+            "master".to_owned(),
             format!("--name={}", host.name),
             format!("--cert-dir={}", host.dir.join("certs").display()),
             format!("--data-dir={}", host.dir.join("data").display()),
@@ -39,7 +53,7 @@ impl Cluster {
             format!("--secure-port={}", host.ports[0]),
             format!("--store-client-port={}", host.ports[1]),
             format!("--store-peer-port={}", host.ports[2]),
-            format!("--initial-cluster={}", members.join(",")),
+            format!("--initial-cluster={}", self.initial_cluster()),
             format!("--initial-cluster-token={}", self.spec.name),
             format!("--node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}"),
         ];
@@ -48,6 +62,6 @@ impl Cluster {
             argv.push(format!("--scheduler-health-address={}:{}", host.address, host.ports[0] + 3));
             argv.push(format!("--controllers-health-address={}:{}", host.address, host.ports[0] + 4));
         }
-        Launch { argv, network_namespace: host.network_namespace.clone(), env: self.spec.clock_environment(host) }
+        argv
     }
 }

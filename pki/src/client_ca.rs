@@ -46,11 +46,31 @@ pub fn server_config_for_client_cas(
     others: Vec<ClientCa>,
     alpn: Vec<Vec<u8>>,
 ) -> Result<Arc<ServerConfig>, Error> {
+    verifying(Arc::new(ReloadingKey::load(cert, key)?), AnyClientCa { primary, others }, alpn)
+}
+
+/// As [`server_config_for_client_cas`], with the serving certificate and protocols of `config`.
+///
+/// # Errors
+/// The default TLS policy cannot be satisfied.
+pub fn with_client_cas(
+    config: &ServerConfig,
+    primary: ClientCa,
+    others: Vec<ClientCa>,
+) -> Result<Arc<ServerConfig>, Error> {
+    verifying(config.cert_resolver.clone(), AnyClientCa { primary, others }, config.alpn_protocols.clone())
+}
+
+fn verifying(
+    certificate: Arc<dyn rustls::server::ResolvesServerCert>,
+    cas: AnyClientCa,
+    alpn: Vec<Vec<u8>>,
+) -> Result<Arc<ServerConfig>, Error> {
     let policy = TlsPolicy::default();
     let mut config = ServerConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)?
-        .with_client_cert_verifier(Arc::new(AnyClientCa { primary, others }))
-        .with_cert_resolver(Arc::new(ReloadingKey::load(cert, key)?));
+        .with_client_cert_verifier(Arc::new(cas))
+        .with_cert_resolver(certificate);
     // A resumed session would not be verified against CAs that changed since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

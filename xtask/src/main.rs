@@ -8,6 +8,7 @@ mod chaos;
 mod cluster;
 mod conformance;
 mod dashboard;
+mod dist;
 mod failpoints;
 mod fuzz;
 mod lifecycle;
@@ -35,6 +36,8 @@ struct Arguments {
 enum Command {
     /// Build `xebec` as it is shipped, and print where it is
     Build,
+    /// Build `xebec` as it is shipped, and make a Debian package and a tarball of it
+    Dist,
     /// Build, and start the reference cluster: three masters and two nodes, each in its own network namespace
     #[command(
         after_help = "--hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers"
@@ -139,6 +142,7 @@ fn run(arguments: Arguments) -> Result<()> {
             println!("{}", build::xebec(Profile::Dist)?.display());
             Ok(())
         }
+        Command::Dist => dist::run(),
         Command::Up(Forwarded { words }) => cluster::run("up", &words),
         Command::Down(Forwarded { words }) => cluster::run("down", &words),
         Command::Join(Forwarded { words }) => cluster::run("join", &words),

@@ -38,13 +38,13 @@ impl fmt::Display for Endpoint {
 ///
 /// # Errors
 /// 500 if the Node has no address.
-pub fn kubelet_endpoint(node: &Value) -> Result<Endpoint, Status> {
+pub fn kubelet_endpoint(node: &Value, preferred_types: &[impl AsRef<str>]) -> Result<Endpoint, Status> {
     let addresses = meta::list_at(node, &["status", "addresses"]);
     let of_type = |wanted: &str| {
         let address = addresses.iter().find(|address| meta::str_at(address, &["type"]) == wanted)?;
         Some(meta::str_at(address, &["address"])).filter(|host| !host.is_empty())
     };
-    let host = ["InternalIP", "Hostname", "ExternalIP"].into_iter().find_map(of_type);
+    let host = preferred_types.iter().map(AsRef::as_ref).find_map(of_type);
     let host = host.ok_or_else(|| Status::internal_error(&format!("node {:?} has no address", meta::name(node))))?;
     let port = port_at(node, &["status", "daemonEndpoints", "kubeletEndpoint", "Port"]);
     Ok(Endpoint::direct(host, port.unwrap_or(KUBELET_PORT)))

@@ -16,6 +16,7 @@ const ENTRIES_MAX: usize = 256;
 pub struct Recorder {
     warnings: Mutex<Vec<String>>,
     annotations: Mutex<BTreeMap<String, String>>,
+    waited: Mutex<std::time::Duration>,
 }
 
 impl Recorder {
@@ -26,6 +27,16 @@ impl Recorder {
         if !warning.is_empty() && warnings.len() < ENTRIES_MAX && !warnings.contains(&warning) {
             warnings.push(warning);
         }
+    }
+
+    /// Adds time that was spent in a queue or a webhook.
+    pub fn add_wait(&self, time: std::time::Duration) {
+        *self.waited.lock() += time;
+    }
+
+    /// The sum of [`Self::add_wait`].
+    pub fn waited(&self) -> std::time::Duration {
+        *self.waited.lock()
     }
 
     /// Adds several warnings.

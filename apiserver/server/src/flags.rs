@@ -59,6 +59,24 @@ pub struct Flags {
     /// AdmissionConfiguration file (YAML) with the defaults and exemptions of the PodSecurity plugin.
     #[arg(long)]
     pub admission_control_config_file: Option<PathBuf>,
+    /// Admission plugins to turn on. Those that Xebec has are always on; another is rejected.
+    #[arg(long, value_delimiter = ',', value_parser = built_in_plugin)]
+    pub enable_admission_plugins: Vec<String>,
+    /// Rejected: no admission plugin can be turned off.
+    #[arg(long, value_delimiter = ',', value_parser = |_: &str| Err::<String, _>("admission plugins cannot be turned off"))]
+    pub disable_admission_plugins: Vec<String>,
+    /// Only true: Pod Security admission forbids privileged containers, by namespace or by default.
+    #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true",
+        value_parser = |text: &str| only(text, true, "forbid privileged containers with Pod Security admission"))]
+    pub allow_privileged: bool,
+    /// Only false: there is no /debug/pprof.
+    #[arg(long, default_value = "false", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true",
+        value_parser = |text: &str| only(text, false, "there is no /debug/pprof"))]
+    pub profiling: bool,
+    /// Types of a Node's addresses at which its kubelet is reached, best first.
+    #[arg(long, value_delimiter = ',', default_value = "InternalIP,Hostname,ExternalIP",
+        value_parser = ["Hostname", "InternalIP", "ExternalIP", "InternalDNS", "ExternalDNS"])]
+    pub kubelet_preferred_address_types: Vec<String>,
     /// Range of ClusterIPs.
     #[arg(long, default_value = "10.96.0.0/16")]
     pub service_cluster_ip_range: String,
@@ -107,6 +125,23 @@ pub struct Flags {
     /// Encryption at rest.
     #[command(flatten)]
     pub encryption: crate::encryption::EncryptionFlags,
+}
+
+/// The admission plugins that every write passes, by upstream's names.
+const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
+    DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy \
+    MutatingAdmissionWebhook NamespaceLifecycle NodeRestriction PersistentVolumeClaimResize PodSecurity PodTopologyLabels \
+    Priority ResourceQuota RuntimeClass ServiceAccount StorageObjectInUseProtection TaintNodesByCondition \
+    ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
+
+fn built_in_plugin(name: &str) -> Result<String, &'static str> {
+    let is_known = ADMISSION_PLUGINS.split(' ').any(|known| known == name);
+    is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
+}
+
+/// Parses a boolean flag of which one value can be honoured.
+fn only(text: &str, supported: bool, reason: &str) -> Result<bool, String> {
+    if text.parse() == Ok(supported) { Ok(supported) } else { Err(format!("only {supported} is supported: {reason}")) }
 }
 
 /// Parses a positive duration in Go's syntax.

@@ -4,9 +4,9 @@
 use crate::app::App;
 use crate::filters::{self, Exchange};
 use crate::handlers::{self, ResourceRequest};
-use crate::http::{Peer, Reply, status_reply_to};
+use crate::http::{Outcome, Peer, Reply, RequestLabels, status_reply_to};
 use crate::{metrics_api, nonresource};
-use ::http::header::{ACCEPT, WARNING};
+use ::http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
@@ -16,7 +16,7 @@ use std::time::Instant;
 use tracing::Instrument as _;
 use xebec_api::Status;
 use xebec_apiserver_core::User;
-use xebec_apiserver_core::request::{Query, RequestInfo};
+use xebec_apiserver_core::request::{Query, RequestInfo, Verb};
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 /// Longest audit id taken over from a client, in bytes.
@@ -28,6 +28,7 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let info = RequestInfo::new(request.method().as_str(), &decoded(request.uri().path()), &query);
+    let verb = verb_label(&request, &info);
     let exchange = Exchange { app, peer, info, query, audit_id: audit_id(&request), recorder: Arc::default() };
     let Exchange { app, peer, info, audit_id, recorder, .. } = &exchange;
     let span = tracing::debug_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
@@ -51,7 +52,10 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
         }
     }
     let code = reply.status().as_u16();
-    app.metrics.observe(info.verb.as_str(), &resource_label(app, info), code, started.elapsed());
+    let duration = (!exchange.is_long_running()).then(|| started.elapsed());
+    let outcome =
+        Outcome { code, is_dry_run: exchange.query.get("dryRun").is_some(), duration, waited: recorder.waited() };
+    app.metrics.observe(labels(app, info, verb), &outcome);
     span.in_scope(|| tracing::debug!(code, took = ?started.elapsed(), "request finished"));
     reply
 }
@@ -80,14 +84,45 @@ pub async fn route(exchange: &Exchange, user: User, request: Request<Incoming>) 
     handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await
 }
 
-/// The resource in metrics: empty unless it is served, so that made-up paths cannot add series.
-fn resource_label(app: &App, info: &RequestInfo) -> String {
+/// Without a resource unless it is served, so that made-up paths cannot add series.
+fn labels(app: &App, info: &RequestInfo, verb: &'static str) -> RequestLabels {
     let (group, version, plural) = (&info.api_group, &info.api_version, &info.resource);
     let built_in = app.objects.registry.find(group, version, plural).cloned();
-    match built_in.or_else(|| app.objects.crd_registry().find(group, version, plural).cloned()) {
-        Some(_) if info.subresource.is_empty() => plural.clone(),
-        Some(served) if served.api.subresource(&info.subresource).is_some() => format!("{plural}/{}", info.subresource),
-        _ => String::new(),
+    let served = built_in.or_else(|| app.objects.crd_registry().find(group, version, plural).cloned());
+    if !served.is_some_and(|served| info.subresource.is_empty() || served.api.subresource(&info.subresource).is_some())
+    {
+        let path =
+            ["/healthz", "/livez", "/readyz", "/metrics", "/version"].into_iter().find(|path| *path == info.path);
+        return RequestLabels { verb, subresource: path.unwrap_or_default().into(), ..RequestLabels::default() };
+    }
+    let scope = match (!info.name.is_empty() || info.verb == Verb::Create, info.namespace.is_empty()) {
+        (true, _) => "resource",
+        (false, false) => "namespace",
+        (false, true) => "cluster",
+    };
+    let (group, version, resource) = (group.clone(), version.clone(), plural.clone());
+    RequestLabels {
+        component: "apiserver",
+        group,
+        resource,
+        scope,
+        subresource: info.subresource.clone().into(),
+        verb,
+        version,
+    }
+}
+
+fn verb_label(request: &Request<Incoming>, info: &RequestInfo) -> &'static str {
+    let content_type = request.headers().get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    match info.verb {
+        _ if matches!(info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy" | "log") => "CONNECT",
+        Verb::List if info.is_resource => "LIST",
+        Verb::Watch if info.is_resource => "WATCH",
+        Verb::Patch if content_type.starts_with(b"application/apply-patch") => "APPLY",
+        _ => ["GET", "POST", "PUT", "PATCH", "DELETE"]
+            .into_iter()
+            .find(|known| request.method() == *known)
+            .unwrap_or("other"),
     }
 }
 

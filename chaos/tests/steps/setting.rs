@@ -33,6 +33,7 @@ impl Setting {
         });
         // What an interrupted run left behind.
         xebec_cluster::down(&cluster)?;
+        xebec_cluster::install(&cluster)?;
         let setting = Self { kubectl: cluster.kubectl(), cluster };
         if let Err(error) = xebec_cluster::up(&setting.cluster) {
             setting.show_logs();

@@ -66,10 +66,7 @@ impl Command {
             Self::Status(location) => status::run(&Machine::load_master(&location.config_dir)?).await,
             Self::Member(flags) => member::run(flags).await,
             Self::Certs(flags) => certs::run(flags).await,
-            Self::Backup(location) => {
-                println!("{}", backup::take(&Machine::load_master(&location.config_dir)?, false).await?.display());
-                Ok(())
-            }
+            Self::Backup(location) => backup::take_now(&Machine::load_master(&location.config_dir)?).await,
             Self::Restore(flags) => restore::run(flags, check_args).await,
             Self::Reset(flags) => reset::run(flags).await,
         }

@@ -22,7 +22,10 @@ use crate::{
         service::Service,
         store_client::StoreClient,
     },
-    maintenance::backup::{self, FORMAT, MANIFEST_FILE, Manifest, SNAPSHOT_FILE, Staging, THIS_PROGRAM},
+    maintenance::{
+        backup::{self, FORMAT, MANIFEST_FILE, Manifest, SNAPSHOT_FILE, Staging, THIS_PROGRAM},
+        bucket::Bucket,
+    },
 };
 
 /// More revisions than a store makes in a second. The revision is raised by the backup's age times this, so that neither the
@@ -37,7 +40,7 @@ const REVISION_BUMP_MIN: u64 = 1_000_000_000;
 pub struct Restore {
     #[command(flatten)]
     machine: MachineFlags,
-    /// A backup archive. All old masters must be stopped for good
+    /// A backup archive: a file, or s3://BUCKET/PREFIX/NAME. All old masters must be stopped for good
     archive: Option<PathBuf>,
     /// File with the age private key of an encrypted archive
     #[arg(long, value_name = "FILE", conflicts_with = "from_this_master")]
@@ -85,9 +88,10 @@ async fn from_archive(machine: &mut Machine, archive: &Path, flags: &Restore, ch
     install::check_no_data(machine)?;
     preflight::check(machine, true, flags.machine.with_node).await?;
     let staging = Staging::create(machine.config.data_dir.join("restore"))?;
-    unpack(archive, flags.identity.as_deref(), &staging.0)
-        .await
-        .with_context(|| format!("failed to read {}", archive.display()))?;
+    let read = async {
+        unpack(&fetch(archive, &machine.config, &staging.0).await?, flags.identity.as_deref(), &staging.0).await
+    };
+    read.await.with_context(|| format!("failed to read {}", archive.display()))?;
     let manifest: Manifest = read_json(&staging.0.join(MANIFEST_FILE))?.context("the archive has no manifest")?;
     ensure!(
         manifest.format == FORMAT,
@@ -128,6 +132,18 @@ async fn from_archive(machine: &mut Machine, archive: &Path, flags: &Restore, ch
     machine.installation.master = Some(member);
     eprintln!("restored the backup that {} took at {:.0}", manifest.master, manifest.taken);
     machine.save()
+}
+
+/// The archive as a file: one in a bucket is downloaded into `dir`, with the endpoint and credentials of `backup.s3`.
+async fn fetch(archive: &Path, config: &Config, dir: &Path) -> Result<PathBuf> {
+    let Some((url, name)) =
+        archive.to_str().filter(|url| url.starts_with("s3://")).and_then(|url| url.rsplit_once('/'))
+    else {
+        return Ok(archive.to_owned());
+    };
+    let settings = config::S3 { url: url.to_owned(), ..config.backup.s3.clone().unwrap_or_default() };
+    Bucket::open(&settings)?.download(&dir.join(name)).await?;
+    Ok(dir.join(name))
 }
 
 async fn unpack(archive: &Path, identity: Option<&Path>, dir: &Path) -> Result<()> {

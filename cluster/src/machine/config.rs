@@ -78,6 +78,43 @@ pub struct Backup {
     pub directory: PathBuf,
     /// age public keys; with any, archives are encrypted.
     pub recipients: Vec<String>,
+    /// A bucket that gets a copy of each archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3>,
+}
+
+/// A bucket of S3, or of a service with its API. What is not set comes from the `AWS_*` variables, and credentials also from
+/// the instance's role.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct S3 {
+    /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
+    pub url: String,
+    /// The URL of a service other than AWS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// The bucket's region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The ID of an access key.
+    #[serde(rename = "accessKeyID", skip_serializing_if = "Option::is_none")]
+    pub access_key_id: Option<String>,
+    /// Its secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_access_key: Option<String>,
+}
+
+/// Without the credentials.
+impl std::fmt::Debug for S3 {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("S3").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+/// The bucket and the rest of `s3://BUCKET/PATH`.
+pub(crate) fn split_s3_url(url: &str) -> Option<(&str, &str)> {
+    let rest = url.strip_prefix("s3://")?;
+    Some(rest.split_once('/').unwrap_or((rest, ""))).filter(|(bucket, _)| !bucket.is_empty())
 }
 
 /// Flags of each component.
@@ -120,7 +157,13 @@ impl Default for Backup {
     fn default() -> Self {
         const A_WEEK_OF_BACKUPS: NonZeroUsize = NonZeroUsize::new(28).expect("not zero");
         let directory = "/var/backups/xebec".into();
-        Self { interval: SignedDuration::from_hours(6), retain: A_WEEK_OF_BACKUPS, directory, recipients: Vec::new() }
+        Self {
+            interval: SignedDuration::from_hours(6),
+            retain: A_WEEK_OF_BACKUPS,
+            directory,
+            recipients: Vec::new(),
+            s3: None,
+        }
     }
 }
 
@@ -162,6 +205,15 @@ impl Config {
         }
         for (key, path) in [("dataDir", &self.data_dir), ("backup.directory", &self.backup.directory)] {
             ensure!(path.is_absolute(), "{key} {} is not an absolute path", path.display());
+        }
+        if let Some(s3) = &self.backup.s3 {
+            ensure!(
+                split_s3_url(&s3.url).is_some(),
+                "backup.s3.url {:?} is not of the form s3://BUCKET/PREFIX",
+                s3.url
+            );
+            let is_whole = s3.access_key_id.is_some() == s3.secret_access_key.is_some();
+            ensure!(is_whole, "backup.s3: accessKeyID and secretAccessKey must be set together");
         }
         let interval = self.backup.interval;
         ensure!(
@@ -242,10 +294,17 @@ mod tests {
             ("cluster: {serviceCIDR: 10.96.0.0/29}", &["fewer than 10"]),
             ("cluster: {tlsSANs: ['https://api']}", &["tlsSANs"]),
             ("backup: {interval: 5s}", &["at least 1m"]),
+            ("backup: {s3: {url: bucket}}", &["s3://BUCKET"]),
+            ("backup: {s3: {url: 's3://b', secretAccessKey: s3cr3t}}", &["together"]),
             ("dataDir: data", &["absolute"]),
         ] {
             let error = Config::parse(text).unwrap_err().to_string();
-            assert!(expected.iter().all(|part| error.contains(part)) && !error.contains("secret"), "{text:?}: {error}");
+            assert!(
+                expected.iter().all(|part| error.contains(part))
+                    && !error.contains("=secret")
+                    && !error.contains("s3cr3t"),
+                "{text:?}: {error}"
+            );
         }
     }
 }

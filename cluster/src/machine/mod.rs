@@ -19,6 +19,7 @@ use xebec_client::{ConnectOptions, Connection};
 use xebec_pki::{MasterCertificates, MasterNames};
 
 use config::Config;
+pub use service::packaged_units;
 
 /// The directory of the configuration file and the certificates, unless `--config-dir` names another.
 pub const CONFIG_DIR: &str = "/etc/xebec";

@@ -15,6 +15,13 @@ use crate::{
 };
 
 const LOCAL_UNITS: &str = "/etc/systemd/system";
+const PACKAGED_UNITS: &str = "/usr/lib/systemd/system";
+
+/// The names and texts of the units in a package.
+pub fn packaged_units() -> [(String, String); 2] {
+    [Role::Master, Role::Worker]
+        .map(|role| (unit_name(role), unit(role, "/usr/bin/xebec".as_ref(), super::CONFIG_DIR.as_ref())))
+}
 
 /// The name of a role's unit.
 fn unit_name(role: Role) -> String {
@@ -62,7 +69,10 @@ impl Service {
         }
         let (name, text) = (unit_name(self.role), unit(self.role, &binary, &self.config_dir));
         let path = Path::new(LOCAL_UNITS).join(&name);
-        fs::write(&path, text).with_context(|| format!("failed to write {}", path.display()))?;
+        // A local copy would hide the unit of later packages.
+        if !fs::read_to_string(Path::new(PACKAGED_UNITS).join(&name)).is_ok_and(|packaged| packaged == text) {
+            fs::write(&path, text).with_context(|| format!("failed to write {}", path.display()))?;
+        }
         shell::run("systemctl", &["daemon-reload"])?;
         shell::run("systemctl", &["enable", "--now", &name]).map(drop)
     }

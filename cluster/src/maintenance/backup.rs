@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
-use super::Maintenance;
+use super::{Maintenance, bucket::Bucket};
 use crate::machine::{
     Machine, STORE_CLIENT_PORT, config,
     keys::{KEYS_FILE, Keys},
@@ -79,7 +79,7 @@ pub fn archives(machine: &Machine) -> Result<Vec<Archive>> {
 }
 
 /// Writes an archive. It gets its name only when it is complete and synced.
-pub async fn take(machine: &Machine, is_scheduled: bool) -> Result<PathBuf> {
+async fn take(machine: &Machine, is_scheduled: bool) -> Result<PathBuf> {
     let (settings, name) = (&machine.config.backup, &machine.installation.name);
     let kind = if is_scheduled { "scheduled" } else { "manual" };
     // Beside the data, not in the backup directory: unencrypted keys must not pass through a disk that only gets encrypted ones.
@@ -128,8 +128,13 @@ fn publish(source: &Path, partial: &Path, target: &Path) -> std::io::Result<()> 
 
 /// Takes a backup whenever the newest scheduled one is older than the interval.
 pub(super) async fn on_schedule(maintenance: &Maintenance) -> Infallible {
+    let mut uploaded = None;
     loop {
-        let error = take_if_due(&maintenance.machine).await.err().map(|error| format!("{error:#}"));
+        let result = async {
+            take_if_due(&maintenance.machine).await?;
+            upload_newest(&maintenance.machine, &mut uploaded).await
+        };
+        let error = result.await.err().map(|error| format!("{error:#}"));
         let pause = if error.is_some() { RETRY_PAUSE } else { SCHEDULE_CHECK };
         if let Some(error) = &error {
             tracing::error!(error, "failed to take a backup; retrying");
@@ -148,6 +153,38 @@ async fn take_if_due(machine: &Machine) -> Result<()> {
     tracing::info!(path = %path.display(), "backup taken");
     for old in expired(&archives(machine)?, settings.retain.get()).filter(|old| *old != path) {
         fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
+    }
+    Ok(())
+}
+
+/// Copies the newest scheduled archive to the bucket, and applies the retention there. `uploaded` remembers that it is done.
+async fn upload_newest(machine: &Machine, uploaded: &mut Option<PathBuf>) -> Result<()> {
+    let (settings, local) = (&machine.config.backup, archives(machine)?);
+    let newest =
+        local.iter().rfind(|archive| archive.is_scheduled).filter(|newest| uploaded.as_ref() != Some(&newest.path));
+    let (Some(s3), Some(newest)) = (&settings.s3, newest) else { return Ok(()) };
+    let bucket = Bucket::open(s3)?;
+    if !bucket.list().await?.iter().any(|name| newest.path.ends_with(name)) {
+        bucket.upload(&newest.path).await?;
+        tracing::info!(url = s3.url, "backup uploaded");
+    }
+    let names = bucket.list().await?.into_iter();
+    let mut remote: Vec<_> = names.filter_map(|name| Archive::parse(&machine.installation.name, name)).collect();
+    remote.sort();
+    for old in expired(&remote, settings.retain.get()).filter(|old| !newest.path.ends_with(old)) {
+        bucket.delete(old).await?;
+    }
+    *uploaded = Some(newest.path.clone());
+    Ok(())
+}
+
+/// `xebec backup`: takes an archive that retention leaves alone, and prints its path.
+pub async fn take_now(machine: &Machine) -> Result<()> {
+    let path = take(machine, false).await?;
+    println!("{}", path.display());
+    if let Some(s3) = &machine.config.backup.s3 {
+        Bucket::open(s3)?.upload(&path).await?;
+        eprintln!("uploaded to {}", s3.url);
     }
     Ok(())
 }

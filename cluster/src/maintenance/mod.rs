@@ -2,6 +2,7 @@
 //! admits joining masters, and holds the virtual IP.
 
 pub(crate) mod backup;
+pub(crate) mod bucket;
 pub(crate) mod join_server;
 mod restart;
 pub(crate) mod virtual_ip;

@@ -5,6 +5,7 @@ use std::{sync::PoisonError, time::Duration};
 
 use anyhow::Result;
 use jiff::Timestamp;
+use xebec_metrics::Gauge;
 
 use super::{Maintenance, backup};
 use crate::machine::{
@@ -18,6 +19,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LOCK_TTL_SECONDS: i64 = 120;
 /// With less validity than this left, a master restarts even if that interrupts the quorum for some seconds.
 const URGENT_SECONDS: i64 = 14 * 24 * 3600;
+
+static CERTIFICATES_EXPIRE: Gauge = Gauge::new(
+    "xebec_certificate_expiration_timestamp_seconds",
+    "When the first of this master's certificates expires",
+);
+static LAST_BACKUP: Gauge =
+    Gauge::new("xebec_backup_last_timestamp_seconds", "When this master took its newest backup");
+static BACKUP_FAILING: Gauge =
+    Gauge::new("xebec_backup_failing", "1 if the last scheduled backup or its upload failed");
 
 /// Reports the master's status, and returns when it should restart and holds the lock for that.
 pub(super) async fn wait_until_due(maintenance: &Maintenance) -> Result<()> {
@@ -43,6 +53,10 @@ async fn check(maintenance: &Maintenance, store: &StoreClient, reported: &mut Op
     }
     let status = status(maintenance)?;
     if reported.as_ref() != Some(&status) {
+        let seconds = |time: Option<Timestamp>| time.map_or(0.0, |time| time.as_second() as f64);
+        CERTIFICATES_EXPIRE.set(&[], seconds(status.certificates_expire));
+        LAST_BACKUP.set(&[], seconds(status.last_backup));
+        BACKUP_FAILING.set(&[], f64::from(status.backup_error.is_some()));
         store.put(&format!("{MASTERS_PREFIX}{name}"), serde_json::to_vec(&status)?).await?;
         *reported = Some(status.clone());
     }

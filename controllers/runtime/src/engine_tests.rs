@@ -244,15 +244,16 @@ async fn slices_follow_a_nodes_change_of_zone() {
 async fn a_stuck_reconcile_fails_the_health_check_and_shows_in_the_metrics() {
     let cluster = start(&Fake::new(), &[]);
     let stuck = ControllerLoop::new(controllers::ALL_CONTROLLERS[0], &cluster.context);
+    use xebec_client::Health as _;
     let health = crate::health::Health { context: Arc::clone(&cluster.context), loops: vec![Arc::clone(&stuck)] };
     cluster.context.metrics.leading.set(1);
     ["x", "x", "y"].into_iter().for_each(|name| stuck.queue().add(ObjectKey::new("a", name)));
     let work = stuck.queue().next().await;
-    assert_eq!(health.check(true).1, "[+]replicaset-controller ok\nhealthz check passed\n");
+    assert_eq!(health.check("/healthz", true).1, "[+]replicaset-controller ok\nhealthz check passed\n");
     tokio::time::advance(Duration::from_secs(301)).await;
-    let (status, text) = health.check(false);
+    let (status, text) = health.check("/healthz", false);
     assert!(status == 500 && text.starts_with("[-]replicaset-controller failed: reconciling a/x"), "{text}");
-    let metrics = health.metrics().1;
+    let metrics = health.metrics();
     for (family, value) in [("adds_total", "2"), ("depth", "1"), ("longest_running_processor_seconds", "301")] {
         assert!(
             metrics.contains(&format!("workqueue_{family}{{name=\"replicaset-controller\"}} {value}")),
@@ -261,5 +262,5 @@ async fn a_stuck_reconcile_fails_the_health_check_and_shows_in_the_metrics() {
     }
     assert!(metrics.contains("leader_election_master_status{name=\"kube-controller-manager\"} 1"), "{metrics}");
     drop(work);
-    assert_eq!(health.check(false).1, "ok");
+    assert_eq!(health.check("/healthz", false).1, "ok");
 }

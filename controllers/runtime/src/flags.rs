@@ -27,7 +27,7 @@ pub struct Flags {
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
     /// Prefix length of a node's IPv4 podCIDR.
-    #[arg(long, default_value_t = 24)]
+    #[arg(long, visible_alias = "node-cidr-mask-size", default_value_t = 24)]
     pub node_cidr_mask_size_ipv4: u8,
     /// CA bundle (PEM) published in every namespace as ConfigMap `kube-root-ca.crt`.
     #[arg(long)]
@@ -35,11 +35,11 @@ pub struct Flags {
     /// Private key of ServiceAccount tokens; legacy token Secrets are filled only when it is given.
     #[arg(long)]
     pub service_account_private_key_file: Option<PathBuf>,
-    /// Certificate (PEM) of the CA that signs CertificateSigningRequests.
-    #[arg(long)]
+    /// Certificate (PEM) of the CA that signs CertificateSigningRequests; empty for none.
+    #[arg(long, value_parser = parse_path)]
     pub cluster_signing_cert_file: Option<PathBuf>,
     /// Private key (PEM) for `--cluster-signing-cert-file`.
-    #[arg(long)]
+    #[arg(long, value_parser = parse_path)]
     pub cluster_signing_key_file: Option<PathBuf>,
     /// Serving certificate (PEM) of an API server. A kubelet serving certificate for one of its names or addresses is
     /// never approved automatically.
@@ -90,6 +90,17 @@ pub struct Flags {
     /// Address of `/healthz`, `/livez`, `/readyz` and `/metrics`, plain HTTP on the loopback by default.
     #[arg(long, default_value = "127.0.0.1:10257")]
     pub health_address: std::net::SocketAddr,
+    /// Name of the cluster, with which a cloud provider marks what it creates.
+    #[arg(long, default_value = "kubernetes")]
+    pub cluster_name: String,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub secure_serving: xebec_client::health::SecureServingFlags,
+}
+
+/// clap's own parser rejects the empty path that kubeadm passes when the CA's key is kept elsewhere.
+fn parse_path(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    Ok(text.into())
 }
 
 fn parse_non_negative(text: &str) -> Result<f64, String> {
@@ -99,25 +110,8 @@ fn parse_non_negative(text: &str) -> Result<f64, String> {
 
 /// Reads a duration as Go's command lines write it: `40s`, `1h30m`, `500ms`.
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    let mut rest = text;
-    let mut total = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, after) = rest.split_at(end);
-        let number: f64 = number.parse().map_err(|_| format!("invalid duration {text:?}"))?;
-        let end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        total += number
-            * match unit {
-                "h" => 3600.0,
-                "m" => 60.0,
-                "s" => 1.0,
-                "ms" => 0.001,
-                _ => return Err(format!("invalid duration {text:?}: the units are h, m, s, ms")),
-            };
-        rest = after;
-    }
-    Duration::try_from_secs_f64(total).map_err(|error| error.to_string())
+    let nanos = xebec_api::time::parse_duration(text).map_err(|error| error.to_string())?;
+    u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| "the duration must not be negative".to_owned())
 }
 
 #[cfg(test)]

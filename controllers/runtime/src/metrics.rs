@@ -95,9 +95,9 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn encode(&self) -> Result<String, std::fmt::Error> {
-        let mut encoded = String::new();
-        text::encode(&mut encoded, &self.registry)?;
-        Ok(encoded)
+    pub(crate) fn encode(&self) -> String {
+        let mut encoded = xebec_metrics::encode(&["rest_client_"]);
+        text::encode(&mut encoded, &self.registry).expect("writing to a String cannot fail");
+        encoded
     }
 }

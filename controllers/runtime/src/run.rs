@@ -8,7 +8,9 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, run_while_leading};
+use xebec_client::{
+    Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, health::SecureServingError, run_while_leading,
+};
 use xebec_controllers_core::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
 
@@ -19,7 +21,7 @@ use crate::{
     engine::ControllerLoop,
     execute::Executor,
     flags::Flags,
-    health::{self, Health},
+    health::Health,
     informers::Informers,
     selection,
 };
@@ -68,7 +70,10 @@ pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(
     run_until(flags, stop).boxed()
 }
 
-async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+    for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
+        file.take_if(|path| path.as_os_str().is_empty());
+    }
     let settings = settings(&flags)?;
     let authority = authority(&flags)?;
     let table = selection::select(&flags.controllers).map_err(Error::Flags)?;
@@ -99,14 +104,16 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         workers: flags.concurrent_syncs,
         host: identity(&flags),
     };
-    let leading = lead(&flags, connection, work, stop.clone());
-    let serving = health::serve(flags.health_address, health, stop.clone());
-    let result = tokio::select! {
-        () = leading => Ok(()),
-        served = serving => served.map_err(|source| Error::Health { address: flags.health_address, source }),
-    };
+    match flags.secure_serving.start(flags.health_address, &connection, health, stop.clone()).await {
+        Ok(()) => lead(&flags, connection, work, stop).await,
+        Err(SecureServingError::Listen(error)) => {
+            let (address, source) = error.into_parts();
+            return Err(Error::Health { address, source });
+        }
+        Err(error) => return Err(Error::Flags(error.to_string())),
+    }
     drop(guard);
-    result
+    Ok(())
 }
 
 async fn lead(flags: &Flags, connection: Connection, work: LeaderTask, stop: CancellationToken) {

@@ -137,7 +137,7 @@ pub(crate) async fn run(
     tasks.spawn(server::run(
         listener,
         kubelet.clone(),
-        server_identity(&flags, &name, &addresses)?,
+        server_identity(&flags, &addresses)?,
         config_file::effective(&flags),
         client.clone(),
         stop.clone(),
@@ -242,9 +242,9 @@ async fn check_cni_plugins(kubelet: Arc<Kubelet>, bin_dir: PathBuf) {
     }
 }
 
-fn server_identity(flags: &Flags, name: &str, csr: &CsrSpec) -> Result<server::ServerIdentity, Error> {
+fn server_identity(flags: &Flags, csr: &CsrSpec) -> Result<server::ServerIdentity, Error> {
     let identities = Identities::new(&flags.data_dir)?;
-    Ok(server::ServerIdentity { identities, stem: csr.stem, common_name: csr.common_name(), node: name.to_owned() })
+    Ok(server::ServerIdentity { identities, stem: csr.stem, common_name: csr.common_name() })
 }
 
 /// Follows the API server's pods once all caches are synced: before, a pod could count as gone by mistake, or a running one be

@@ -243,7 +243,7 @@ pub async fn obtain(
 ) -> Result<(), BootstrapError> {
     let (mut attempts, mut refusals) = (0_u32, 0_u32);
     while !stop.is_cancelled() {
-        match request(identities, client, csr, stop).await {
+        match request(identities, client, csr, stop).await.inspect_err(|_| csr.metrics().1.inc(&[])) {
             Ok(()) => return Ok(()),
             Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 401 && refusals >= REFUSALS_MAX => {
                 return Err(BootstrapError::Unauthorized { node: csr.node.clone() });
@@ -306,6 +306,19 @@ async fn request(
     Err(BootstrapError::Denied { name, reason: format!("not signed within {SIGNING_MAX:?}") })
 }
 
+impl CsrSpec {
+    /// The certificate's remaining validity, and its failed renewals.
+    fn metrics(&self) -> (&'static xebec_metrics::Gauge, &'static xebec_metrics::Counter) {
+        use crate::metrics::{
+            CLIENT_CERTIFICATE_TTL, CLIENT_RENEWAL_ERRORS, SERVER_CERTIFICATE_TTL, SERVER_RENEWAL_ERRORS,
+        };
+        match self.addresses.is_empty() {
+            true => (&CLIENT_CERTIFICATE_TTL, &CLIENT_RENEWAL_ERRORS),
+            false => (&SERVER_CERTIFICATE_TTL, &SERVER_RENEWAL_ERRORS),
+        }
+    }
+}
+
 /// Keeps a certificate fresh until `stop`; whoever uses it reads its files again.
 pub async fn rotate(identities: Identities, client: kube::Client, csr: CsrSpec, stop: CancellationToken) {
     while !stop.is_cancelled() {
@@ -314,6 +327,7 @@ pub async fn rotate(identities: Identities, client: kube::Client, csr: CsrSpec, 
         {
             tracing::warn!(%error, "failed to renew a certificate; retrying");
         }
+        csr.metrics().0.set(&[], identities.seconds_left(csr.stem, &csr.common_name()).unwrap_or(0) as f64);
         pause(RENEWAL_CHECK, &stop).await;
     }
 }

@@ -70,6 +70,7 @@ impl Cgroups {
 
     /// Creates a pod's cgroup and those above it, and writes the settings that changed.
     pub(crate) async fn apply(&self, pod: PodCgroup<'_>) -> io::Result<()> {
+        let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "update")]);
         self.set(self.root.clone(), self.options.all_pods).await?;
         match pod.qos_class {
             "BestEffort" => self.set(self.root.class(pod.qos_class), Limits::weighted(0)).await?,
@@ -157,6 +158,7 @@ impl Cgroups {
 
     /// Removes a pod's cgroup. Every class is tried, because an orphaned pod's is not known.
     pub(crate) async fn remove(&self, uid: &str) -> io::Result<()> {
+        let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "destroy")]);
         // The runtime also creates the cgroup in the v1 hierarchies that the agent does not write to.
         let hierarchies = match self.version {
             Version::V1 => fs::read_dir(&self.options.mount)?.flatten().map(|entry| entry.path()).collect(),

@@ -21,6 +21,7 @@ pub mod hollow;
 pub mod kubelet;
 mod machine;
 mod masters;
+mod metrics;
 mod node_object;
 pub mod objects;
 mod process;

@@ -27,4 +27,7 @@ pub struct Flags {
     /// Address of `/healthz`, `/livez`, `/readyz` and `/metrics`, plain HTTP on the loopback by default.
     #[arg(long, default_value = "127.0.0.1:10259")]
     pub health_address: std::net::SocketAddr,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub secure_serving: xebec_client::health::SecureServingFlags,
 }

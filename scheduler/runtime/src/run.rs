@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 use xebec_client::cache::Cache;
 use xebec_client::connect::{ConnectError, ConnectOptions, Connection};
-use xebec_client::health::{self, Health, HealthError};
+use xebec_client::health::{Health, HealthError, SecureServingError};
 use xebec_client::{Campaign, Fence, Recorder, run_while_leading};
 use xebec_scheduler_core::Config;
 
@@ -26,6 +26,9 @@ pub enum Error {
     /// The health address cannot be listened on.
     #[error(transparent)]
     Health(#[from] HealthError),
+    /// The flags of the secure port are unusable.
+    #[error(transparent)]
+    SecureServing(#[from] SecureServingError),
     /// The configuration file is unreadable, invalid, or asks for something that is not supported.
     #[error("failed to load --config {path}: {source}")]
     Config {
@@ -73,7 +76,10 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let state = State::new(names, config.backoff);
     state.follow(&pods, &informers);
     let status = Arc::new(Status { synced: AtomicBool::new(false), metrics: metrics.clone(), state: state.clone() });
-    health::start(flags.health_address, status.clone(), stop.clone()).await?;
+    match flags.secure_serving.start(flags.health_address, &connection, status.clone(), stop.clone()).await {
+        Err(SecureServingError::Listen(error)) => return Err(error.into()),
+        started => started?,
+    }
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         _ = futures::future::join(pods.synced(), informers.synced()) => {}

@@ -1,4 +1,4 @@
-//! Machines for the installer: each has its own network, mount, PID and UTS namespaces, and its own /etc, /run and /var/lib.
+//! Machines for the installer: each has its own network, mount, PID and UTS namespaces, and its own /etc, /usr, /run and /var/lib.
 
 use std::{
     fs,
@@ -15,11 +15,12 @@ use crate::{conformance::cluster::Background, wait};
 /// The namespace of the hosts' bridge and of the client. It has no route out.
 pub const CLIENT_NAMESPACE: &str = "lifecycle";
 const SUBNET: &str = "10.78.0";
-const BOOT_MAX: Duration = Duration::from_secs(30);
-/// The PID 1 of a host: `$1` is its name, `$2` its directory and `$3` the binary. `wait` also reaps orphans.
-const INIT: &str = r#"set -e; hostname "$1"; cd "$2"; mkdir -p etc work lib log backups bin; cp "$3" bin/xebec
-mount -t overlay overlay -o "lowerdir=/etc,upperdir=$2/etc,workdir=$2/work" /etc; mount -t tmpfs tmpfs /run
-for dir in lib log backups; do mount --bind $dir /var/$dir; done; mount --bind bin /usr/local/bin
+const BOOT_MAX: Duration = Duration::from_secs(120);
+/// The PID 1 of a host: `$1` is its name, `$2` its directory and `$3` the package. `wait` also reaps orphans.
+const INIT: &str = r#"set -e; hostname "$1"; cd "$2"; mkdir -p lib/dpkg log backups
+overlay() { mkdir -p "upper$1" "work$1"; mount -t overlay overlay -o "lowerdir=$1,upperdir=$PWD/upper$1,workdir=$PWD/work$1" "$2"; }
+overlay /etc /etc; overlay /usr /usr; overlay /var/lib/dpkg lib/dpkg; mount -t tmpfs tmpfs /run
+for dir in lib log backups; do mount --rbind $dir /var/$dir; done; dpkg --no-triggers --force-unsafe-io --install "$3" >log/install.log
 mount --make-rshared /; touch booted; while :; do sleep 3600 & wait; done"#;
 
 /// The bridge; removed when this is dropped.
@@ -53,7 +54,7 @@ impl Network {
     }
 
     /// Boots a host with an empty disk at the subnet's address `number`.
-    pub fn boot(&self, name: &str, number: u8, dir: &Path, xebec: &Path) -> Result<Host> {
+    pub fn boot(&self, name: &str, number: u8, dir: &Path, package: &Path) -> Result<Host> {
         let (namespace, address, dir) =
             (format!("{CLIENT_NAMESPACE}-{name}"), format!("{SUBNET}.{number}"), dir.join(name));
         fs::create_dir_all(&dir)?;
@@ -80,7 +81,7 @@ impl Network {
             "--kill-child",
         ]);
         host.init = Some(Background(
-            init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(xebec).stdin(Stdio::null()).spawn()?,
+            init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(package).stdin(Stdio::null()).spawn()?,
         ));
         wait::until(&format!("{name} has booted"), BOOT_MAX, || Ok(fs::metadata(host.dir.join("booted"))?))?;
         Ok(host)

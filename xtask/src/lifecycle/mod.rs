@@ -15,7 +15,7 @@ use crate::{
         cluster::{Background, start_registry},
         programs,
     },
-    vm, wait,
+    dist, vm, wait,
 };
 use client::Client;
 use hosts::{Host, Network};
@@ -34,7 +34,7 @@ const CONTAINERS: &str =
 
 struct Run {
     dir: PathBuf,
-    xebec: PathBuf,
+    package: PathBuf,
     client: Client,
     network: Network,
 }
@@ -51,12 +51,13 @@ pub fn run() -> Result<()> {
     vm::write_images(&dir.join("images"))?;
     let client =
         Client { kubectl, kubeconfig: dir.join("kubeconfig"), history: Default::default(), is_done: false.into() };
-    Run { dir, xebec, client, network }.scenario()
+    let package = dist::package(&xebec, &dir)?.deb;
+    Run { dir, package, client, network }.scenario()
 }
 
 impl Run {
     fn boot(&self, name: &str, number: u8) -> Result<Host> {
-        self.network.boot(name, number, &self.dir, &self.xebec)
+        self.network.boot(name, number, &self.dir, &self.package)
     }
 
     fn scenario(&self) -> Result<()> {

@@ -52,7 +52,7 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
     if pure && ours && !(dependency.ends_with("-core") || dependency == "xebec-api") {
         return Some(format!("{package} is pure and must not depend on the shell crate {dependency}"));
     }
-    if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints"].contains(&package) && ours {
+    if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints", "xebec-metrics"].contains(&package) && ours {
         return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
     let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node", "xebec-dashboard"]

@@ -37,14 +37,19 @@ pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Writes the configuration and `xebec` into `root`, and returns a disk image of it.
-pub fn write_image(dir: &Path, root: &Path, xebec: &Path) -> Result<PathBuf> {
+/// Installs Xebec's package and kubectl in `root`.
+pub fn install(root: &Path, package: &Path, kubectl: &Path) -> Result<()> {
+    shell::run("dpkg", &[&format!("--root={}", root.display()), "--install", &package.to_string_lossy()])?;
+    Ok(fs::copy(kubectl, root.join("usr/local/bin/kubectl")).map(drop)?)
+}
+
+/// Writes the configuration into `root`, and returns a disk image of it.
+pub fn write_image(dir: &Path, root: &Path) -> Result<PathBuf> {
     for (path, content) in configuration() {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("a file has no directory")?)?;
         fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
     }
-    fs::copy(xebec, root.join("usr/local/bin/xebec"))?;
     let (root, image) = (root.to_string_lossy(), dir.join("disk.img"));
     shell::run("ln", &["-sf", "/run/systemd/resolve/stub-resolv.conf", &format!("{root}/etc/resolv.conf")])?;
     shell::run("chroot", &[&root, "systemctl", "enable", "systemd-networkd", "systemd-resolved", "shell.socket"])?;

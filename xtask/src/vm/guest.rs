@@ -29,6 +29,7 @@ pub struct Guest {
 impl Guest {
     /// Boots the disk `image` with the kernel in `root`, and returns when its shell responds. Logs go to `dir`.
     pub fn boot(dir: &Path, root: &Path, image: &Path, accel: &str) -> Result<Self> {
+        // An earlier boot's device is used again.
         let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
         IsolatedCluster::output(Path::new("ip"), &["-batch", "-"], &links)?;
         let mut dns = IsolatedCluster::command(Path::new("dnsmasq"));

@@ -1,9 +1,11 @@
-//! `cargo xtask vm`: a node on an ordinary Debian machine (systemd, cgroup v2, systemd-resolved) joins the reference cluster.
+//! `cargo xtask vm`: a node on an ordinary Debian machine (systemd, cgroup v2, systemd-resolved) joins the reference cluster,
+//! and then a fresh machine becomes a cluster of its own.
 //! See `docs/testing/scenarios.md`.
 
 mod checks;
 mod disk;
 mod guest;
+mod installation;
 
 use std::{fs, path::Path};
 
@@ -15,6 +17,7 @@ use xebec_machine::{preflight, shell};
 use crate::{
     build::{self, Need, Profile},
     conformance::{cluster::IsolatedCluster, images, oci::Store, programs},
+    dist,
 };
 use guest::Guest;
 
@@ -61,16 +64,22 @@ pub fn run(flags: &Flags) -> Result<()> {
     }
     IsolatedCluster::check_no_other()?;
     let (xebec, kubectl) = (build::xebec(Profile::Release)?, programs::kubectl()?);
-    let image = disk::write_image(&dir, &root, &xebec)?;
+    disk::install(&root, &dist::package(&xebec, &dir)?.deb, &kubectl)?;
     let images = dir.join("images");
     write_images(&images)?;
     let cluster = IsolatedCluster::new(xebec);
     let result = cluster.up().and_then(|()| {
         let _registry = cluster.start_private_registry(&images, &dir, HOST_ADDRESS, REGISTRY_AUTH)?;
-        let guest = Guest::boot(&dir, &root, &image, &flags.accel)?;
-        checks::run(&cluster, &kubectl, &guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
+        let boot = |check: &dyn Fn(&Guest) -> Result<()>| {
+            let image = disk::write_image(&dir, &root)?;
+            let guest = Guest::boot(&dir, &root, &image, &flags.accel);
+            fs::remove_file(image)?;
+            let guest = guest?;
+            check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
+        };
+        boot(&|guest| checks::run(&cluster, &kubectl, guest))?;
+        boot(&installation::run)
     });
-    fs::remove_file(image)?;
     result.and(cluster.down())
 }
 

@@ -3,6 +3,7 @@
 use super::configuration::PreparedWebhook;
 use super::equivalent::Equivalents;
 use super::lookups::with_snapshot;
+use crate::filters::waiting;
 use crate::handlers::ResourceRequest;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -75,7 +76,8 @@ pub async fn mutate(
         if !reinvocation.is_due(&identity) {
             continue;
         }
-        let Some(invocation) = invoke(request, attributes, &equivalents, prepared, object).await? else { continue };
+        let invoked = invoke(request, attributes, &equivalents, prepared, object);
+        let Some(invocation) = waiting(attributes.recorder, invoked).await? else { continue };
         let mut is_changed = false;
         if let Some(patch) = &invocation.patch {
             let failed = |why: &str| Status::internal_error(&format!("admission webhook {name:?} {why}"));
@@ -105,7 +107,10 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     }
     let equivalents = Equivalents::of(request);
     let calls: Vec<_> = webhooks.iter().map(|one| invoke(request, attributes, &equivalents, one, object)).collect();
-    futures::future::join_all(calls).await.into_iter().try_for_each(|result| result.map(drop))
+    waiting(attributes.recorder, futures::future::join_all(calls))
+        .await
+        .into_iter()
+        .try_for_each(|result| result.map(drop))
 }
 
 /// Calls a webhook if it matches; `None` if it does not.

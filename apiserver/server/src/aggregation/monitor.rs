@@ -34,6 +34,13 @@ const DISCOVERY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest OpenAPI v2 document, in bytes.
 const OPENAPI_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+static UNAVAILABLE: xebec_metrics::Gauge =
+    xebec_metrics::Gauge::new("aggregator_unavailable_apiservice", "1 while an APIService is unavailable");
+static OUTAGES: xebec_metrics::Counter = xebec_metrics::Counter::new(
+    "aggregator_unavailable_apiservice_total",
+    "Times that an APIService became unavailable",
+);
+
 struct Monitor {
     app: Arc<App>,
     backend: Arc<Backend>,
@@ -53,6 +60,12 @@ pub(super) async fn run(app: Arc<App>, backend: Arc<Backend>) {
     });
     let monitor = Monitor { app, backend, client, became_available: Notify::new() };
     tokio::join!(monitor.follow_availability(), monitor.follow_openapi());
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        UNAVAILABLE.remove(&[("name", meta::name(&self.backend.api_service.lock()))]);
+    }
 }
 
 impl Monitor {
@@ -145,8 +158,12 @@ impl Monitor {
     /// Writes the `Available` condition if it has changed; `false` if that failed.
     async fn record(&self, availability: &Availability) -> bool {
         let known = self.backend.api_service.lock().clone();
+        UNAVAILABLE.set(&[("name", meta::name(&known))], f64::from(!availability.is_available));
         if availability.is_recorded(&known) {
             return true;
+        }
+        if !availability.is_available {
+            OUTAGES.inc(&[("name", meta::name(&known)), ("reason", availability.reason)]);
         }
         let with_condition = |stored: &Value| {
             let mut new = (stored["spec"] == known["spec"]).then(|| stored.clone())?;

@@ -14,6 +14,9 @@ pub struct AuthenticationFlags {
     /// CSV file of static bearer tokens: token,user,uid,"group1,group2". Read at start only.
     #[arg(long)]
     pub token_auth_file: Option<PathBuf>,
+    /// Accept bootstrap tokens, with which nodes join.
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub enable_bootstrap_token_auth: bool,
     /// OIDC issuers.
     #[command(flatten)]
     pub oidc: OidcFlags,

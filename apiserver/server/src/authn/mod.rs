@@ -48,6 +48,27 @@ const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 const ANONYMOUS: &str = "system:anonymous";
 
+static CERTIFICATE_EXPIRATION: xebec_metrics::Histogram = xebec_metrics::Histogram::new(
+    "apiserver_client_certificate_expiration_seconds",
+    "Validity left of the client certificates of requests",
+    &[
+        0.0,
+        1800.0,
+        3600.0,
+        7200.0,
+        21_600.0,
+        43_200.0,
+        86_400.0,
+        172_800.0,
+        345_600.0,
+        604_800.0,
+        2_592_000.0,
+        7_776_000.0,
+        15_552_000.0,
+        31_104_000.0,
+    ],
+);
+
 /// Determines the user of a request.
 pub struct Authenticator {
     /// Accepted issuers of ServiceAccount tokens. The first one signs.
@@ -56,6 +77,7 @@ pub struct Authenticator {
     pub audiences: Vec<String>,
     /// The CAs of users and of front proxies.
     pub client_cas: ClientCas,
+    accepts_bootstrap_tokens: bool,
     /// The names and headers of front proxies.
     pub request_header: RequestHeaderFlags,
     /// The OIDC discovery documents of the ServiceAccount issuer.
@@ -91,6 +113,7 @@ impl Authenticator {
             static_tokens: own.token_auth_file.as_deref().map(read_token_file).transpose()?.unwrap_or_default(),
             webhook: TokenWebhook::new(&own.webhook, egress)?,
             settings: Settings::new(flags, egress)?,
+            accepts_bootstrap_tokens: own.enable_bootstrap_token_auth,
             issuers,
             request_header,
             keys,
@@ -130,7 +153,9 @@ impl Authenticator {
     fn certificate_user(&self, certificate: &ClientCertificate, headers: &HeaderMap) -> Result<Option<User>, Status> {
         let identity = &certificate.identity;
         // The handshake checked the validity, but a connection may outlive its certificate.
-        if identity.not_after_unix_seconds < jiff::Timestamp::now().as_second() {
+        let seconds_left = identity.not_after_unix_seconds.saturating_sub(jiff::Timestamp::now().as_second());
+        CERTIFICATE_EXPIRATION.observe(&[], seconds_left as f64);
+        if seconds_left < 0 {
             return Err(unauthorized());
         }
         match self.client_cas.issuer(certificate) {
@@ -201,7 +226,8 @@ impl Authenticator {
                 legacy_token::user(&self.objects, &self.keys, token, jws).await
             }
             Some(jws) => Ok(self.settings.oidc_user(jws, now).await),
-            None => bootstrap_token::user(&self.objects, token, now).await,
+            None if self.accepts_bootstrap_tokens => bootstrap_token::user(&self.objects, token, now).await,
+            None => Ok(None),
         }
     }
 }

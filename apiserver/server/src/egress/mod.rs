@@ -55,19 +55,20 @@ impl ServiceReference {
 pub struct Egress {
     objects: Arc<Objects>,
     kubelet_tls: Arc<ClientConfig>,
+    kubelet_address_types: Arc<[String]>,
 }
 
 impl Egress {
     /// `kubelet_tls` verifies kubelets and holds the kubelet client certificate.
-    pub fn new(objects: Arc<Objects>, kubelet_tls: Arc<ClientConfig>) -> Self {
-        Self { objects, kubelet_tls }
+    pub fn new(objects: Arc<Objects>, kubelet_tls: Arc<ClientConfig>, kubelet_address_types: &[String]) -> Self {
+        Self { objects, kubelet_tls, kubelet_address_types: kubelet_address_types.into() }
     }
 
     /// Connects to a node's kubelet, as the kubelet client; also returns the kubelet's address.
     pub async fn kubelet(&self, node: &str) -> Result<(Connection, Endpoint), EgressError> {
         let found = self.objects.cached("", "nodes", "", node).await?;
         let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "nodes"), node))?;
-        let endpoint = kubelet_endpoint(&found)?;
+        let endpoint = kubelet_endpoint(&found, &self.kubelet_address_types)?;
         let tls = Tls::new(Arc::clone(&self.kubelet_tls), &endpoint.host);
         let connection = dial(&endpoint).await?.secure(&tls).await?;
         // A node writes its own addresses. It must not turn the client's rights on it into rights on another server.

@@ -86,11 +86,19 @@ async fn authenticated(
         return nonresource::leadership(app, &user, request.method(), election, query).await;
     }
     // A watch holds its seat until its stream begins.
-    let seat = app.fairness.admit(exchange, &user).await?;
+    let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
     app.authorizer.check(&user, info, query, recorder).await?;
     let mut reply = router::route(exchange, user, request).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)
+}
+
+/// Runs `future`, and leaves its time out of the request's SLI.
+pub async fn waiting<T>(recorder: &Recorder, future: impl Future<Output = T>) -> T {
+    let started = std::time::Instant::now();
+    let output = future.await;
+    recorder.add_wait(started.elapsed());
+    output
 }
 
 /// A starting server would forbid everything until it has read the roles, and controllers would back off for long.

@@ -1,71 +1,123 @@
-//! What /metrics shows, under upstream's names.
+//! What /metrics shows, under upstream's names and labels.
 
-use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
+use std::borrow::Cow;
 use std::time::Duration;
 
-/// Buckets of request durations, in seconds.
-const DURATION_BUCKETS: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0];
+/// In seconds. The SLO rules of kube-prometheus select the buckets 1, 5 and 30.
+const DURATION_BUCKETS: [f64; 15] =
+    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0];
 
-/// Labels of a request.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+/// What a request was for.
+#[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RequestLabels {
-    verb: &'static str,
-    resource: String,
+    pub component: &'static str,
+    pub group: String,
+    pub resource: String,
+    /// `cluster`, `namespace` or `resource`.
+    pub scope: &'static str,
+    pub subresource: Cow<'static, str>,
+    /// The method; or `LIST`, `WATCH`, `APPLY` or `CONNECT`.
+    pub verb: &'static str,
+    pub version: String,
+}
+
+/// How a request ended.
+pub struct Outcome {
+    pub code: u16,
+    pub is_dry_run: bool,
+    /// `None` for a long-running request.
+    pub duration: Option<Duration>,
+    /// The part of the duration that the SLI leaves out: in queues and webhooks.
+    pub waited: Duration,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct ResponseLabels {
     code: u16,
+    dry_run: &'static str,
+    #[prometheus(flatten)]
+    request: RequestLabels,
 }
 
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct VerbLabels {
-    verb: &'static str,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct CacheLabels {
-    prefix: String,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct LevelLabels {
-    priority_level: String,
-}
+type Durations = Family<RequestLabels, Histogram, fn() -> Histogram>;
+type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 
 /// Counters of an API server.
 pub struct Metrics {
-    registry: Mutex<Registry>,
-    requests: Family<RequestLabels, Counter>,
-    durations: Family<VerbLabels, Histogram, fn() -> Histogram>,
-    cached: Family<CacheLabels, Gauge>,
-    executing: Family<LevelLabels, Gauge>,
-    queued: Family<LevelLabels, Gauge>,
+    registry: Registry,
+    requests: Family<ResponseLabels, Counter>,
+    terminations: Family<ResponseLabels, Counter>,
+    durations: Durations,
+    sli_durations: Durations,
+    objects: Gauges<2>,
+    executing: Gauges<1>,
+    queued: Gauges<1>,
     /// Watches being served.
     pub watches: Gauge,
+}
+
+fn register<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+fn count(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 impl Metrics {
     /// All zero.
     pub fn new() -> Self {
         let mut registry = Registry::default();
-        let requests = Family::default();
-        let durations: Family<VerbLabels, Histogram, fn() -> Histogram> =
-            Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
-        let cached = Family::default();
-        let watches = Gauge::default();
-        registry.register("apiserver_request", "Requests by verb, resource and code", requests.clone());
-        registry.register("apiserver_request_duration_seconds", "Durations of requests but watches", durations.clone());
-        registry.register("apiserver_longrunning_watches", "Watches being served", watches.clone());
-        registry.register("apiserver_storage_objects", "Objects in each running watch cache", cached.clone());
-        let (executing, queued) = (Family::default(), Family::default());
-        let help = "Requests that hold a seat, by priority level";
-        registry.register("apiserver_flowcontrol_current_executing_requests", help, executing.clone());
-        let help = "Requests that wait for a seat, by priority level";
-        registry.register("apiserver_flowcontrol_current_inqueue_requests", help, queued.clone());
-        Self { registry: Mutex::new(registry), requests, durations, cached, executing, queued, watches }
+        let build =
+            register(&mut registry, "kubernetes_build_info", "The version that is served", Gauges::<3>::default());
+        let version =
+            [("git_version", crate::nonresource::GIT_VERSION), ("major", "1"), ("minor", crate::nonresource::MINOR)];
+        build.get_or_create(&version.map(|(name, value)| (name, value.to_owned()))).set(1);
+        let durations = || Durations::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
+        let own = registry.sub_registry_with_prefix("apiserver");
+        Self {
+            requests: register(own, "request", "Requests", Family::default()),
+            terminations: register(
+                own,
+                "request_terminations",
+                "Requests that were shed or timed out",
+                Family::default(),
+            ),
+            durations: register(
+                own,
+                "request_duration_seconds",
+                "Durations of requests but long-running ones",
+                durations(),
+            ),
+            sli_durations: register(
+                own,
+                "request_sli_duration_seconds",
+                "The same without queues and webhooks",
+                durations(),
+            ),
+            objects: register(own, "storage_objects", "Objects in each running watch cache", Family::default()),
+            executing: register(
+                own,
+                "flowcontrol_current_executing_requests",
+                "Requests that hold a seat",
+                Family::default(),
+            ),
+            queued: register(
+                own,
+                "flowcontrol_current_inqueue_requests",
+                "Requests that wait for a seat",
+                Family::default(),
+            ),
+            watches: register(own, "longrunning_watches", "Watches being served", Gauge::default()),
+            registry,
+        }
     }
 
     /// Sets the requests executing and waiting, by priority level.
@@ -73,27 +125,35 @@ impl Metrics {
         self.executing.clear();
         self.queued.clear();
         for (priority_level, executing, queued) in usage {
-            let labels = LevelLabels { priority_level };
-            self.executing.get_or_create(&labels).set(i64::try_from(executing).unwrap_or(i64::MAX));
-            self.queued.get_or_create(&labels).set(i64::try_from(queued).unwrap_or(i64::MAX));
+            let labels = [("priority_level", priority_level)];
+            self.executing.get_or_create(&labels).set(count(executing));
+            self.queued.get_or_create(&labels).set(count(queued));
         }
     }
 
     /// Counts a request.
-    pub fn observe(&self, verb: &'static str, resource: &str, code: u16, took: Duration) {
-        self.requests.get_or_create(&RequestLabels { verb, resource: resource.to_owned(), code }).inc();
-        if verb != "watch" {
-            self.durations.get_or_create(&VerbLabels { verb }).observe(took.as_secs_f64());
+    pub fn observe(&self, request: RequestLabels, outcome: &Outcome) {
+        if let Some(duration) = outcome.duration {
+            self.durations.get_or_create(&request).observe(duration.as_secs_f64());
+            self.sli_durations.get_or_create(&request).observe(duration.saturating_sub(outcome.waited).as_secs_f64());
+        }
+        let labels =
+            ResponseLabels { code: outcome.code, dry_run: if outcome.is_dry_run { "All" } else { "" }, request };
+        self.requests.get_or_create(&labels).inc();
+        // An eviction's 429 is its disruption budget's.
+        if matches!(outcome.code, 429 | 504) && labels.request.subresource != "eviction" {
+            self.terminations.get_or_create(&labels).inc();
         }
     }
 
-    /// The text format; `caches` are sizes by prefix.
-    pub fn render(&self, caches: Vec<(String, usize)>) -> Result<String, std::fmt::Error> {
-        for (prefix, size) in caches {
-            self.cached.get_or_create(&CacheLabels { prefix }).set(i64::try_from(size).unwrap_or(i64::MAX));
+    /// The text format; `caches` are each cache's key prefix, resource and size.
+    pub fn render(&self, caches: impl Iterator<Item = (String, String, usize)>) -> Result<String, std::fmt::Error> {
+        self.objects.clear();
+        for (prefix, resource, size) in caches {
+            self.objects.get_or_create(&[("prefix", prefix), ("resource", resource)]).set(count(size));
         }
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())?;
+        let mut text = xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"]);
+        prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(text)
     }
 }

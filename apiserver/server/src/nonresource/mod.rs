@@ -22,7 +22,7 @@ use xebec_api::Status;
 use xebec_apiserver_core::request::RequestInfo;
 
 /// The version of Kubernetes that is served.
-const MINOR: &str = "35";
+pub(crate) const MINOR: &str = "35";
 pub(crate) const GIT_VERSION: &str = "v1.35.0+xebec";
 /// Prometheus 3 rejects a scrape whose content type has no version.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
@@ -97,7 +97,20 @@ fn version() -> Reply {
 
 fn metrics(app: &App) -> Result<Reply, Status> {
     app.metrics.set_flow_control(app.fairness.usage());
-    let text =
-        app.metrics.render(app.objects.caches.sizes()).map_err(|error| Status::internal_error(&error.to_string()))?;
+    let caches =
+        app.objects.caches.sizes().into_iter().map(|(prefix, size)| (prefix.clone(), resource_of(&prefix), size));
+    let text = app.metrics.render(caches).map_err(|error| Status::internal_error(&error.to_string()))?;
     Ok(bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, text))
+}
+
+/// The resource whose keys have this prefix: `/registry/pods/`, or `/registry/example.com/widgets/`.
+fn resource_of(prefix: &str) -> String {
+    let mut segments = prefix.trim_end_matches('/').rsplit('/');
+    match (segments.next().unwrap_or_default(), segments.next()) {
+        ("minions", _) => "nodes".to_owned(),
+        ("specs", Some("services")) => "services".to_owned(),
+        ("controllers", _) => "replicationcontrollers".to_owned(),
+        (plural, Some(group)) if group.contains('.') => format!("{plural}.{group}"),
+        (plural, _) => plural.to_owned(),
+    }
 }

@@ -16,6 +16,7 @@ use xebec_proto::runtime::v1::{
     self as cri, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
 };
 
+use crate::metrics;
 use crate::runtime::{
     ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo, StreamRequest, Usage,
 };
@@ -58,13 +59,13 @@ impl CriRuntime {
     async fn sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<cri::PodSandbox>, RuntimeError> {
         let filter = cri::PodSandboxFilter { label_selector: by_pod(pod_uid), ..Default::default() };
         let request = cri::ListPodSandboxRequest { filter: Some(filter) };
-        Ok(bounded(CALL_TIMEOUT, self.runtime.clone().list_pod_sandbox(request)).await?.items)
+        Ok(operation("list_podsandbox", CALL_TIMEOUT, self.runtime.clone().list_pod_sandbox(request)).await?.items)
     }
 
     async fn containers(&self, pod_uid: Option<&str>) -> Result<Vec<cri::Container>, RuntimeError> {
         let filter = cri::ContainerFilter { label_selector: by_pod(pod_uid), ..Default::default() };
         let request = cri::ListContainersRequest { filter: Some(filter) };
-        Ok(bounded(CALL_TIMEOUT, self.runtime.clone().list_containers(request)).await?.containers)
+        Ok(operation("list_containers", CALL_TIMEOUT, self.runtime.clone().list_containers(request)).await?.containers)
     }
 }
 
@@ -93,6 +94,18 @@ pub(crate) async fn bounded<T>(
     }
 }
 
+/// A CRI call, counted under `name`.
+async fn operation<T>(
+    name: &str,
+    limit: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, RuntimeError> {
+    let labels = [("operation_type", name)];
+    let _timer = metrics::RUNTIME_DURATION.start(&labels);
+    metrics::RUNTIME_OPERATIONS.inc(&labels);
+    bounded(limit, call).await.inspect_err(|_| metrics::RUNTIME_ERRORS.inc(&labels))
+}
+
 /// What is gone already counts as stopped and removed.
 fn gone_is_fine<T>(result: Result<T, RuntimeError>) -> Result<(), RuntimeError> {
     match result {
@@ -108,8 +121,11 @@ impl Runtime for CriRuntime {
     }
 
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
-        let version = bounded(CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
-        let status = bounded(CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest { verbose: true })).await?;
+        let version =
+            operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
+        let status =
+            operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest { verbose: true }))
+                .await?;
         let config = async {
             match self.runtime.clone().runtime_config(cri::RuntimeConfigRequest {}).await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(Default::default())),
@@ -120,12 +136,14 @@ impl Runtime for CriRuntime {
     }
 
     async fn version(&self) -> Result<String, RuntimeError> {
-        let answer = bounded(CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
+        let answer =
+            operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
         Ok(format!("{}://{}", answer.runtime_name, answer.runtime_version.trim_start_matches('v')))
     }
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {
-        let answer = bounded(CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest::default())).await?;
+        let answer =
+            operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest::default())).await?;
         Ok(convert::not_ready(&answer.status.unwrap_or_default().conditions))
     }
 
@@ -148,7 +166,7 @@ impl Runtime for CriRuntime {
         let mut sandboxes = Vec::with_capacity(listed_sandboxes.len());
         for sandbox in listed_sandboxes {
             let request = cri::PodSandboxStatusRequest { pod_sandbox_id: sandbox.id, verbose: false };
-            match bounded(CALL_TIMEOUT, self.runtime.clone().pod_sandbox_status(request)).await {
+            match operation("podsandbox_status", CALL_TIMEOUT, self.runtime.clone().pod_sandbox_status(request)).await {
                 Ok(answer) => sandboxes.extend(answer.status.map(convert::sandbox)),
                 Err(RuntimeError::NotFound(_)) => {}
                 Err(error) => return Err(error),
@@ -157,7 +175,7 @@ impl Runtime for CriRuntime {
         let mut containers = Vec::with_capacity(listed.len());
         for container in listed {
             let request = cri::ContainerStatusRequest { container_id: container.id, verbose: false };
-            match bounded(CALL_TIMEOUT, self.runtime.clone().container_status(request)).await {
+            match operation("container_status", CALL_TIMEOUT, self.runtime.clone().container_status(request)).await {
                 Ok(answer) => {
                     containers
                         .extend(answer.status.map(|status| convert::container(status, &container.pod_sandbox_id)));
@@ -179,17 +197,21 @@ impl Runtime for CriRuntime {
         handler: &str,
     ) -> Result<String, RuntimeError> {
         let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
-        Ok(bounded(CREATE_TIMEOUT, self.runtime.clone().run_pod_sandbox(request)).await?.pod_sandbox_id)
+        Ok(operation("run_podsandbox", CREATE_TIMEOUT, self.runtime.clone().run_pod_sandbox(request))
+            .await?
+            .pod_sandbox_id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
         let request = cri::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_fine(bounded(CREATE_TIMEOUT, self.runtime.clone().stop_pod_sandbox(request)).await)
+        gone_is_fine(operation("stop_podsandbox", CREATE_TIMEOUT, self.runtime.clone().stop_pod_sandbox(request)).await)
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
         let request = cri::RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() };
-        gone_is_fine(bounded(CREATE_TIMEOUT, self.runtime.clone().remove_pod_sandbox(request)).await)
+        gone_is_fine(
+            operation("remove_podsandbox", CREATE_TIMEOUT, self.runtime.clone().remove_pod_sandbox(request)).await,
+        )
     }
 
     async fn create_container(
@@ -203,18 +225,22 @@ impl Runtime for CriRuntime {
             config: Some(config),
             sandbox_config: Some(sandbox),
         };
-        Ok(bounded(CREATE_TIMEOUT, self.runtime.clone().create_container(request)).await?.container_id)
+        Ok(operation("create_container", CREATE_TIMEOUT, self.runtime.clone().create_container(request))
+            .await?
+            .container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
         let request = cri::StartContainerRequest { container_id: id.to_owned() };
-        bounded(CREATE_TIMEOUT, self.runtime.clone().start_container(request)).await.map(drop)
+        operation("start_container", CREATE_TIMEOUT, self.runtime.clone().start_container(request)).await.map(drop)
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
         let timeout = i64::try_from(grace.as_secs()).unwrap_or(i64::MAX);
         let request = cri::StopContainerRequest { container_id: id.to_owned(), timeout };
-        gone_is_fine(bounded(grace + STOP_EXTRA, self.runtime.clone().stop_container(request)).await)
+        gone_is_fine(
+            operation("stop_container", grace + STOP_EXTRA, self.runtime.clone().stop_container(request)).await,
+        )
     }
 
     async fn update_container(&self, id: &str, resources: cri::LinuxContainerResources) -> Result<(), RuntimeError> {
@@ -223,17 +249,21 @@ impl Runtime for CriRuntime {
             linux: Some(resources),
             ..Default::default()
         };
-        bounded(CALL_TIMEOUT, self.runtime.clone().update_container_resources(request)).await.map(drop)
+        operation("update_container_resources", CALL_TIMEOUT, self.runtime.clone().update_container_resources(request))
+            .await
+            .map(drop)
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
         let request = cri::RemoveContainerRequest { container_id: id.to_owned() };
-        gone_is_fine(bounded(CALL_TIMEOUT, self.runtime.clone().remove_container(request)).await)
+        gone_is_fine(operation("remove_container", CALL_TIMEOUT, self.runtime.clone().remove_container(request)).await)
     }
 
     async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError> {
         let request = cri::ReopenContainerLogRequest { container_id: id.to_owned() };
-        bounded(CALL_TIMEOUT, self.runtime.clone().reopen_container_log(request)).await.map(drop)
+        operation("reopen_container_log", CALL_TIMEOUT, self.runtime.clone().reopen_container_log(request))
+            .await
+            .map(drop)
     }
 
     async fn exec(&self, id: &str, command: Vec<String>, timeout: Duration) -> Result<ExecOutput, RuntimeError> {
@@ -245,7 +275,8 @@ impl Runtime for CriRuntime {
                 response => response.map(|response| response.map(Some)),
             }
         };
-        let answer = bounded(timeout + STOP_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
+        let answer =
+            operation("exec_sync", timeout + STOP_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
         let output = [answer.stdout, answer.stderr].concat();
         Ok(ExecOutput { output, exit_code: answer.exit_code })
     }
@@ -253,36 +284,52 @@ impl Runtime for CriRuntime {
     async fn stream_url(&self, request: StreamRequest) -> Result<String, RuntimeError> {
         let mut client = self.runtime.clone();
         Ok(match request {
-            StreamRequest::Exec(request) => bounded(CALL_TIMEOUT, client.exec(request)).await?.url,
-            StreamRequest::Attach(request) => bounded(CALL_TIMEOUT, client.attach(request)).await?.url,
-            StreamRequest::PortForward(request) => bounded(CALL_TIMEOUT, client.port_forward(request)).await?.url,
+            StreamRequest::Exec(request) => operation("exec", CALL_TIMEOUT, client.exec(request)).await?.url,
+            StreamRequest::Attach(request) => operation("attach", CALL_TIMEOUT, client.attach(request)).await?.url,
+            StreamRequest::PortForward(request) => {
+                operation("port_forward", CALL_TIMEOUT, client.port_forward(request)).await?.url
+            }
         })
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>, RuntimeError> {
         let image = Some(cri::ImageSpec { image: name.to_owned(), ..Default::default() });
         let request = cri::ImageStatusRequest { image, verbose: false };
-        Ok(bounded(CALL_TIMEOUT, self.images.clone().image_status(request)).await?.image.map(convert::image))
+        Ok(operation("image_status", CALL_TIMEOUT, self.images.clone().image_status(request))
+            .await?
+            .image
+            .map(convert::image))
     }
 
     async fn pull(&self, name: &str, auth: Option<cri::AuthConfig>) -> Result<(), RuntimeError> {
         let image = Some(cri::ImageSpec { image: name.to_owned(), ..Default::default() });
         let request = cri::PullImageRequest { image, auth, sandbox_config: None };
-        bounded(PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
+        operation("pull_image", PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
     }
 
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError> {
-        let answer = bounded(CALL_TIMEOUT, self.images.clone().list_images(cri::ListImagesRequest::default())).await?;
+        let answer =
+            operation("list_images", CALL_TIMEOUT, self.images.clone().list_images(cri::ListImagesRequest::default()))
+                .await?;
         Ok(answer.images.into_iter().map(convert::image).collect())
     }
 
     async fn remove_image(&self, id: &str) -> Result<(), RuntimeError> {
         let image = Some(cri::ImageSpec { image: id.to_owned(), ..Default::default() });
-        gone_is_fine(bounded(CALL_TIMEOUT, self.images.clone().remove_image(cri::RemoveImageRequest { image })).await)
+        gone_is_fine(
+            operation(
+                "remove_image",
+                CALL_TIMEOUT,
+                self.images.clone().remove_image(cri::RemoveImageRequest { image }),
+            )
+            .await,
+        )
     }
 
     async fn image_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
-        let answer = bounded(CALL_TIMEOUT, self.images.clone().image_fs_info(cri::ImageFsInfoRequest {})).await?;
+        let answer =
+            operation("image_fs_info", CALL_TIMEOUT, self.images.clone().image_fs_info(cri::ImageFsInfoRequest {}))
+                .await?;
         let mountpoint = answer.image_filesystems.into_iter().find_map(|found| found.fs_id).map(|id| id.mountpoint);
         Ok(mountpoint.map(PathBuf::from))
     }
@@ -290,7 +337,9 @@ impl Runtime for CriRuntime {
     async fn container_stats(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
         let filter = Some(cri::ContainerStatsFilter { label_selector: by_pod(pod_uid), ..Default::default() });
         let request = cri::ListContainerStatsRequest { filter };
-        let stats = bounded(CALL_TIMEOUT, self.runtime.clone().list_container_stats(request)).await?.stats;
+        let stats = operation("list_container_stats", CALL_TIMEOUT, self.runtime.clone().list_container_stats(request))
+            .await?
+            .stats;
         Ok(stats.into_iter().filter_map(convert::stats).collect())
     }
 

@@ -6,7 +6,10 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 
 use super::{Kubelet, PodUpdate};
-use crate::runtime::{Fingerprint, PodRef};
+use crate::{
+    metrics,
+    runtime::{Fingerprint, PodRef},
+};
 
 /// Between relists while pods exist, and while none does.
 const PERIOD: Duration = Duration::from_millis(1_000);
@@ -14,13 +17,15 @@ const PERIOD_IDLE: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bool> + Send) {
     let mut before: HashMap<String, Fingerprint> = HashMap::new();
-    let mut first = true;
+    let (mut first, mut interval) = (true, None);
     loop {
         let idle = kubelet.workers.lock().is_empty() && before.is_empty() && !first;
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
             () = tokio::time::sleep(if first { Duration::ZERO } else if idle { PERIOD_IDLE } else { PERIOD }) => {}
         }
+        interval.replace(metrics::RELIST_INTERVAL.start(&[]));
+        let _timer = metrics::RELIST_DURATION.start(&[]);
         let found = match kubelet.parts.runtime.relist().await {
             Ok(found) => found,
             Err(error) => {

@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     cgroups::PodCgroup,
+    metrics,
     runtime::RuntimeError,
     volumes::{Mounts, VolumeError, sub_path},
 };
@@ -191,8 +192,17 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
 impl Worker {
     async fn run(mut self) {
         self.probes.resume(&self.updates.borrow().pod);
+        let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
         loop {
-            let next = match self.step().await {
+            let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
+            let stepped = self.step().await;
+            drop(timer);
+            let is_running =
+                self.published.load().as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
+            if let Some(since) = pending_since.take_if(|_| is_running) {
+                metrics::POD_START.observe(&[], since.elapsed().as_secs_f64());
+            }
+            let next = match stepped {
                 Ok(next) => {
                     self.failures = 0;
                     next
@@ -460,7 +470,8 @@ impl Worker {
         let objects = parts.objects.objects(pod).await.map_err(VolumeError::Objects)?;
         let tokens = parts.objects.tokens(pod).await.map_err(VolumeError::Objects)?;
         let facts = parts.settings.facts(ips);
-        let mounts = parts.volumes.mount(pod, &objects, &tokens, &facts).await?;
+        let mounts =
+            metrics::storage_operation("volume_mount", parts.volumes.mount(pod, &objects, &tokens, &facts)).await?;
         self.kubelet.mounts.lock().insert(self.uid.clone(), mounts.clone());
         self.mounts = Some(mounts);
         Ok(())
@@ -478,7 +489,7 @@ impl Worker {
             let pinned = self.kubelet.parts.settings.sub_paths_dir(&self.uid);
             sub_path::unpin_all(&pinned)
                 .map_err(|source| VolumeError::File { volume: pinned.display().to_string(), source })?;
-            self.kubelet.parts.volumes.unmount(pod).await?;
+            metrics::storage_operation("volume_unmount", self.kubelet.parts.volumes.unmount(pod)).await?;
             if let Some(cgroups) = self.kubelet.cgroups()
                 && let Err(error) = cgroups.remove(&self.uid).await
             {

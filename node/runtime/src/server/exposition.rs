@@ -15,6 +15,8 @@ pub(crate) struct Exposition {
     families: BTreeMap<String, (&'static str, String)>,
     /// In milliseconds since the epoch.
     timestamp: Option<i64>,
+    /// Further metrics, in the text format.
+    appended: String,
 }
 
 impl Exposition {
@@ -34,8 +36,13 @@ impl Exposition {
             &format!("{name}{labels} {value}{timestamp}\n");
     }
 
+    pub(super) fn append(&mut self, text: String) {
+        self.appended += &text;
+    }
+
     pub(super) fn text(&self) -> String {
-        self.families.iter().map(|(name, (kind, samples))| format!("# TYPE {name} {kind}\n{samples}")).collect()
+        let families = self.families.iter().map(|(name, (kind, samples))| format!("# TYPE {name} {kind}\n{samples}"));
+        families.collect::<String>() + &self.appended
     }
 
     pub(super) fn response(&self) -> Response<Body> {

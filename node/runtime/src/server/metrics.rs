@@ -29,6 +29,19 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
             metrics = own(&kubelet.parts.settings.node_name, &snapshot);
             kubelet.counters.expose("kubelet_", &mut metrics);
+            let mounted: usize = kubelet.mounts.lock().values().map(|mounts| mounts.len()).sum();
+            let desired: usize = kubelet
+                .pods()
+                .iter()
+                .filter(|pod| !pod::has_ended(pod))
+                .map(|pod| pod::spec(pod).volumes.as_ref().map_or(0, Vec::len))
+                .sum();
+            for (state, count) in [("actual_state_of_world", mounted), ("desired_state_of_world", desired)] {
+                metrics.add("volume_manager_total_volumes", &[("state", state)], count as f64);
+            }
+            let version = [("git_version", crate::machine::KUBELET_VERSION)];
+            metrics.add("kubernetes_build_info", &version, 1.0);
+            metrics.append(xebec_metrics::encode(&crate::metrics::KUBELET_PREFIXES));
         }
         ["probes"] => kubelet.counters.expose("prober_", &mut metrics),
         ["cadvisor"] => {

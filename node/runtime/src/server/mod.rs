@@ -27,6 +27,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_util::sync::CancellationToken;
+use xebec_client::delegation::Reviewer;
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::exposition::Counters;
@@ -54,13 +55,12 @@ pub(crate) struct ServerIdentity {
     pub(crate) identities: Identities,
     pub(crate) stem: &'static str,
     pub(crate) common_name: String,
-    pub(crate) node: String,
 }
 
 /// What requests are served with.
 pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
-    pub(crate) access: access::Access,
+    reviewer: Reviewer,
     tunnels: Arc<Semaphore>,
     stats: stats::Sampler,
     /// The `KubeletConfiguration` in effect.
@@ -107,7 +107,7 @@ pub(crate) async fn run(
     let acceptor = tokio_rustls::TlsAcceptor::from(config);
     let context = Arc::new(Context {
         kubelet,
-        access: access::Access::new(client, identity.node),
+        reviewer: Reviewer::new(client),
         stats: stats::Sampler::default(),
         config: kubelet_config,
         tunnels: Arc::new(Semaphore::new(tunnel::TUNNELS_MAX)),
@@ -167,7 +167,7 @@ async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAccepto
 }
 
 async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebec_pki::Identity>) -> Response<Body> {
-    let peer = if peer.is_some() { Ok(peer) } else { context.access.authenticate(request.headers()).await };
+    let peer = if peer.is_some() { Ok(peer) } else { context.reviewer.authenticate(request.headers()).await };
     let peer = &match peer {
         Ok(Some(peer)) => peer,
         Ok(None) => return plain(StatusCode::UNAUTHORIZED, "Unauthorized"),
@@ -181,7 +181,7 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebe
     let Some(permission) = access::Permission::of(request.method(), &parts) else {
         return plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
     };
-    match context.access.check(peer, permission).await {
+    match context.reviewer.may(peer, permission.on(&context.kubelet.parts.settings.node_name)).await {
         Ok(true) => {}
         Ok(false) => {
             let (user, access::Permission { verb, subresource }) = (&peer.common_name, permission);

@@ -1,5 +1,7 @@
 //! Log setup: level, format and outputs.
 
+mod repeats;
+
 use std::{
     fmt::{self, Write as _},
     fs::File,
@@ -20,6 +22,8 @@ use tracing_subscriber::{
 };
 use xebec_store::{LogFlags, LogFormat, LogLevel};
 
+use repeats::Limited;
+
 /// Environment variable with a `tracing` filter for all components.
 const FILTER_VARIABLE: &str = "XEBEC_LOG";
 
@@ -33,8 +37,8 @@ pub fn install(store: Option<&LogFlags>, level: LogLevel, is_json: bool) -> Resu
     };
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(outputs);
     match store.map(|flags| flags.log_format).or(is_json.then_some(LogFormat::Json)) {
-        Some(LogFormat::Json) => log.event_format(ZapLines).init(),
-        Some(LogFormat::Console) | None => log.init(),
+        Some(LogFormat::Json) => log.event_format(Limited::new(ZapLines)).init(),
+        Some(LogFormat::Console) | None => log.map_event_format(Limited::new).init(),
     }
     Ok(())
 }

@@ -1,0 +1,101 @@
+//! `cargo xtask dist`: a Debian package and a tarball, each with the binary, units, completions, man pages and docs.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use xebec_machine::shell;
+
+use crate::build::{self, Need, Profile};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// It restarts nothing: masters must restart one at a time.
+const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; then systemctl daemon-reload; fi\n";
+
+/// The paths of the two files.
+pub struct Packages {
+    pub deb: PathBuf,
+    pub tarball: PathBuf,
+}
+
+pub fn run() -> Result<()> {
+    build::install_missing(Need::Build)?;
+    let Packages { deb, tarball } = package(&build::xebec(Profile::Dist)?, &build::target_dir().join("packages"))?;
+    println!("{}\n{}", deb.display(), tarball.display());
+    Ok(())
+}
+
+/// Packs `binary` into files in `dir`.
+pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
+    let root = dir.join("root");
+    if root.exists() {
+        fs::remove_dir_all(&root)?;
+    }
+    stage(binary, &root.join("usr"))?;
+    let architecture = shell::run("dpkg", &["--print-architecture"])?.trim().to_owned();
+    let deb = dir.join(format!("xebec_{VERSION}_{architecture}.deb"));
+    let tarball = dir.join(format!("xebec-{VERSION}-linux-{architecture}.tar.gz"));
+    let usr = root.join("usr");
+    shell::run(
+        "tar",
+        &[
+            "--owner=0",
+            "--group=0",
+            "-C",
+            &usr.to_string_lossy(),
+            "-czf",
+            &tarball.to_string_lossy(),
+            "bin",
+            "lib",
+            "share",
+        ],
+    )?;
+    fs::create_dir(root.join("DEBIAN"))?;
+    fs::write(root.join("DEBIAN/control"), control(&architecture)?)?;
+    for script in ["postinst", "postrm"].map(|name| root.join("DEBIAN").join(name)) {
+        fs::write(&script, RELOAD_UNITS)?;
+        fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    }
+    shell::run(
+        "dpkg-deb",
+        &["--root-owner-group", "-Zgzip", "--build", &root.to_string_lossy(), &deb.to_string_lossy()],
+    )?;
+    fs::remove_dir_all(&root)?;
+    Ok(Packages { deb, tarball })
+}
+
+fn stage(binary: &Path, prefix: &Path) -> Result<()> {
+    let (target, checkout) = (prefix.to_string_lossy(), build::root());
+    shell::run("install", &["-D", "--strip", &binary.to_string_lossy(), &format!("{target}/bin/xebec")])?;
+    shell::run(&binary.to_string_lossy(), &["package-files", &target])?;
+    shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
+    for (dir, sources) in
+        [("share/doc/xebec", &["README.md", "CHANGELOG.md", "docs"][..]), ("share/xebec", &["monitoring"])]
+    {
+        fs::create_dir_all(prefix.join(dir))?;
+        for source in sources {
+            shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;
+        }
+    }
+    shell::run("chmod", &["-R", "u=rwX,go=rX", &format!("{target}/..")]).map(drop)
+}
+
+/// The binary needs the C and C++ libraries that it was built against, or newer ones.
+fn control(architecture: &str) -> Result<String> {
+    let at_least = |package: &str| {
+        let version =
+            shell::run("dpkg-query", &["-W", "-f=${source:Upstream-Version}", &format!("{package}:{architecture}")]);
+        version.map(|version| format!("{package} (>= {version})")).context("packages are built on Debian or Ubuntu")
+    };
+    Ok(format!(
+        "Package: xebec\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The Xebec developers\n\
+         Section: admin\nPriority: optional\nDepends: {}, {}\n\
+         Recommends: containerd | containerd.io | cri-o, containernetworking-plugins, nftables, iproute2, conntrack\n\
+         Suggests: age, nfs-common\nDescription: highly available Kubernetes control plane and node agent\n \
+         One binary with the store, API server, scheduler, controllers, kubelet and installer.\n",
+        at_least("libc6")?,
+        at_least("libstdc++6")?
+    ))
+}
