@@ -11,6 +11,7 @@ pub mod cache;
 pub mod connect;
 pub mod delegation;
 mod dial;
+pub mod dual_stack;
 pub mod events;
 pub mod failure;
 pub mod fence;

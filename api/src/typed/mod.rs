@@ -1,6 +1,8 @@
 //! Rules on `k8s-openapi` types that the scheduler, the controllers and the node agent must agree on (upstream's
 //! `k8s.io/component-helpers`).
 
+pub mod csi;
+pub mod network_policy;
 pub mod selector;
 pub mod taint;
 pub mod volume;

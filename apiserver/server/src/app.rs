@@ -32,8 +32,8 @@ pub struct Settings {
     pub port: u16,
     /// The PodSecurity admission plugin with its defaults and exemptions.
     pub pod_security: xebec_apiserver_core::admission::PodSecurity,
-    /// Range of ClusterIPs.
-    pub service_range: ipnet::IpNet,
+    /// The ranges of ClusterIPs: the primary one, and in a dual-stack cluster one of the other family.
+    pub service_ranges: Vec<ipnet::IpNet>,
     /// Range of node ports.
     pub node_ports: RangeInclusive<u16>,
     /// Lower bound of a watch's lifetime in seconds.

@@ -77,7 +77,7 @@ pub struct Flags {
     #[arg(long, value_delimiter = ',', default_value = "InternalIP,Hostname,ExternalIP",
         value_parser = ["Hostname", "InternalIP", "ExternalIP", "InternalDNS", "ExternalDNS"])]
     pub kubelet_preferred_address_types: Vec<String>,
-    /// Range of ClusterIPs.
+    /// Range of ClusterIPs; with a comma, a second one of the other family.
     #[arg(long, default_value = "10.96.0.0/16")]
     pub service_cluster_ip_range: String,
     /// Range of node ports, inclusive.

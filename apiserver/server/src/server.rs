@@ -123,10 +123,8 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         pod_security: pod_security.unwrap_or_default(),
         advertise_address,
         port,
-        service_range: flags.service_cluster_ip_range.parse().map_err(|error: ipnet::AddrParseError| Error::Flag {
-            flag: "service-cluster-ip-range",
-            reason: error.to_string(),
-        })?,
+        service_ranges: service_ranges(&flags.service_cluster_ip_range)
+            .map_err(|reason| Error::Flag { flag: "service-cluster-ip-range", reason })?,
         node_ports: port_range(&flags.service_node_port_range)?,
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
@@ -155,6 +153,19 @@ fn kubelet_tls(flags: &Flags) -> Result<Arc<rustls::ClientConfig>, Error> {
         alpn: vec![b"http/1.1".to_vec()],
     });
     config.map_err(|error| Error::Tls(error.to_string()))
+}
+
+fn service_ranges(text: &str) -> Result<Vec<ipnet::IpNet>, String> {
+    let ranges = text.split(',').map(|range| range.trim().parse().map_err(|error| format!("{range:?}: {error}")));
+    match ranges.collect::<Result<Vec<ipnet::IpNet>, _>>()? {
+        ranges
+            if ranges.len() > 2
+                || ranges.get(1).is_some_and(|second| second.addr().is_ipv4() == ranges[0].addr().is_ipv4()) =>
+        {
+            Err("at most one range of each IP family is allowed".to_owned())
+        }
+        ranges => Ok(ranges),
+    }
 }
 
 fn port_range(text: &str) -> Result<RangeInclusive<u16>, Error> {

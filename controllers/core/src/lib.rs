@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod action;
+pub mod attach_detach;
 pub mod autoscaler;
 pub mod bootstrap_signer;
 pub mod claim;
@@ -18,13 +19,16 @@ pub mod daemonset;
 pub mod deployment;
 mod deprecated;
 pub mod disruption;
+pub mod dns_service;
 pub mod endpoint;
 pub mod ephemeral_volume;
 pub mod garbage;
 pub mod job;
 pub mod legacy_token;
+pub mod local_volume;
 pub mod meta;
 pub mod namespace;
+pub mod network_policy;
 pub mod node;
 pub mod node_cidr;
 pub mod node_ttl;

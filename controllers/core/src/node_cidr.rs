@@ -24,6 +24,12 @@ pub struct Observed {
 /// Gives the lowest free range to every node without one, oldest node first.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_dual_stack(observed, None)
+}
+
+/// As [`reconcile`], with a range of the other family too: `secondary` is that of all pods, and a node's prefix length.
+#[must_use]
+pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>) -> Vec<Action> {
     let mut taken: Vec<IpNet> = observed
         .nodes
         .iter()
@@ -44,10 +50,15 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         })
         .collect();
     without.sort_by_key(|node| (meta::created(&***node), meta::name(&***node).to_owned()));
-    let Ok(mut ranges) = observed.cluster.subnets(observed.mask) else { return Vec::new() };
+    let families = [(observed.cluster, observed.mask)].into_iter().chain(secondary);
+    let Ok(mut families) = families.map(|(all, mask)| all.subnets(mask)).collect::<Result<Vec<_>, _>>() else {
+        return Vec::new();
+    };
     let mut actions = Vec::new();
     for node in without {
-        let free = ranges.by_ref().find(|range| !taken.iter().any(|used| overlap(range, used)));
+        let free =
+            families.iter_mut().map(|ranges| ranges.find(|range| !taken.iter().any(|used| overlap(range, used))));
+        let free: Option<Vec<IpNet>> = free.collect();
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
             actions.push(Action::event(&**node, true, "CIDRNotAvailable", message));
@@ -55,7 +66,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         };
         let body = json!({
             "metadata": { "resourceVersion": node.metadata.resource_version },
-            "spec": { "podCIDR": free.to_string(), "podCIDRs": [free.to_string()] },
+            "spec": { "podCIDR": free[0], "podCIDRs": free },
         });
         actions.push(Action::patch(&**node, body));
     }

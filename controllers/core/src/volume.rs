@@ -21,7 +21,7 @@ use crate::{action::Action, meta};
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 const IS_DEFAULT_CLASS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
-const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+pub(crate) const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 
 /// What is seen of one claim.
@@ -118,10 +118,9 @@ fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."
     );
     let annotations = json!({ PROVISIONER: provisioner, PROVISIONER_BETA: provisioner });
-    vec![
-        Action::event(claim, false, "ExternalProvisioning", message),
-        Action::patch(claim, json!({ "metadata": { "annotations": annotations } })),
-    ]
+    let event = (provisioner != xebec_api::typed::csi::LOCAL_DRIVER)
+        .then(|| Action::event(claim, false, "ExternalProvisioning", message));
+    event.into_iter().chain([Action::patch(claim, json!({ "metadata": { "annotations": annotations } }))]).collect()
 }
 
 /// Completes what the volume says: the claim's own reference, then its status.
@@ -145,7 +144,10 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
     let mut wanted = status.clone();
     wanted.phase = Some("Bound".to_owned());
     wanted.access_modes = has.access_modes;
-    wanted.capacity = has.capacity;
+    // Later it follows the file system, which grows after its volume.
+    if status.phase != wanted.phase || status.capacity.is_none() {
+        wanted.capacity = has.capacity;
+    }
     if wanted != status {
         let body = json!({ "phase": wanted.phase, "accessModes": wanted.access_modes, "capacity": wanted.capacity });
         actions.push(Action::patch_status(claim, body));

@@ -34,6 +34,7 @@ pub(crate) fn account(controller: &str) -> Option<&str> {
         "persistentvolume-binder-controller" => "persistent-volume-binder",
         "persistentvolumeclaim-protection-controller" => "pvc-protection-controller",
         "persistentvolume-protection-controller" => "pv-protection-controller",
+        "persistentvolume-attach-detach-controller" => "attachdetach-controller",
         "service-lb-controller" => "service-controller",
         "job-tracking-controller" => "job-controller",
         "bootstrap-signer-controller" => "bootstrap-signer",

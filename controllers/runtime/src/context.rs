@@ -50,6 +50,10 @@ pub(crate) struct Term {
     pub(crate) zones: Option<(Instant, ZoneStates)>,
     /// For each pod whose Node does not exist: the pod's UID, and when that was first seen.
     pub(crate) without_node: HashMap<ObjectKey, (String, Instant)>,
+    /// For each volume that the cache has no attachment of: the node that is getting one, and since when.
+    pub(crate) attaching: HashMap<String, (String, Instant)>,
+    /// By node and VolumeAttachment: since when no pod has needed it.
+    pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
 }
 
 impl Term {
@@ -60,6 +64,8 @@ impl Term {
             evictions: EvictionLimiter::default(),
             zones: None,
             without_node: HashMap::new(),
+            attaching: HashMap::new(),
+            unneeded: HashMap::new(),
         }
     }
 }
@@ -81,6 +87,10 @@ pub(crate) struct Settings {
     pub(crate) cluster_cidr: Option<IpNet>,
     pub(crate) service_cidr: Option<IpNet>,
     pub(crate) node_mask: u8,
+    /// The pods' range of the other family, and a node's prefix length in it.
+    pub(crate) secondary_cidr: Option<(IpNet, u8)>,
+    pub(crate) cluster_dns: Option<std::net::IpAddr>,
+    pub(crate) local_volumes: bool,
     pub(crate) terminated_pods_max: usize,
     pub(crate) load_balancer_cidr: Option<IpNet>,
     pub(crate) cloud: bool,

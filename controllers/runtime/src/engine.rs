@@ -21,7 +21,7 @@ use crate::{
 /// How long one attempt waits for the caches to show this process's own writes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// After this long a write that no cache shows is forgotten: it was undone before a relist could show it.
-const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
+pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
 

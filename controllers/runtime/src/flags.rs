@@ -5,6 +5,9 @@ use ipnet::IpNet;
 /// Command line of `xebec controllers`, with the names of upstream's kube-controller-manager.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Flags {
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub secondary: xebec_client::dual_stack::SecondaryFamily,
     /// Kubeconfig with the API server's address and the credentials of `system:kube-controller-manager`.
     #[arg(long)]
     pub kubeconfig: PathBuf,
@@ -17,11 +20,11 @@ pub struct Flags {
     /// Run each controller under its own ServiceAccount in kube-system, limited to its `system:controller:*` role.
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub use_service_account_credentials: bool,
-    /// CIDR of all pod IPs; each node gets a subnet of it.
-    #[arg(long)]
+    /// CIDR of all pod IPs; each node gets a subnet of it. With a comma, a second one of the other family.
+    #[arg(long, value_parser = xebec_client::dual_stack::primary::<IpNet>)]
     pub cluster_cidr: Option<IpNet>,
     /// CIDR of Service ClusterIPs; never allocated to nodes.
-    #[arg(long)]
+    #[arg(long, value_parser = xebec_client::dual_stack::primary::<IpNet>)]
     pub service_cluster_ip_range: Option<IpNet>,
     /// Allocate each Node a podCIDR from `--cluster-cidr`.
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
@@ -29,6 +32,15 @@ pub struct Flags {
     /// Prefix length of a node's IPv4 podCIDR.
     #[arg(long, visible_alias = "node-cidr-mask-size", default_value_t = 24)]
     pub node_cidr_mask_size_ipv4: u8,
+    /// Prefix length of a node's IPv6 podCIDR.
+    #[arg(long, default_value_t = 64)]
+    pub node_cidr_mask_size_ipv6: u8,
+    /// ClusterIP of the Service kube-system/kube-dns, which is created whenever it is missing.
+    #[arg(long, value_name = "IP")]
+    pub cluster_dns: Option<std::net::IpAddr>,
+    /// Provision node-local volumes, and create their StorageClass once. It needs Xebec's node agent.
+    #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub local_volumes: bool,
     /// CA bundle (PEM) published in every namespace as ConfigMap `kube-root-ca.crt`.
     #[arg(long)]
     pub root_ca_file: Option<PathBuf>,
@@ -81,7 +93,7 @@ pub struct Flags {
     /// Controllers to run: `*` for all that are on by default, `name` to add, `-name` to leave out.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     pub controllers: Vec<String>,
-    /// Cloud provider: `none`, or `bare` for bare-metal machines.
+    /// `none` or `external`; or `bare`, which gives out addresses that nobody announces. Prefer `xebec cloud-controller`.
     #[arg(long, default_value = "none")]
     pub cloud_provider: String,
     /// CIDR from which the `bare` provider allocates addresses to LoadBalancer Services.

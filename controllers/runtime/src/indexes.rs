@@ -15,7 +15,11 @@ use xebec_controllers_core::{
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
 pub(crate) const CONTROLLER: &str = "controller";
-/// Pods by node.
+/// VolumeAttachments by the name of their volume.
+pub(crate) const VOLUME: &str = "volume";
+/// Resolved NetworkPolicies by the key of their policy.
+pub(crate) const POLICY: &str = "policy";
+/// Pods and VolumeAttachments by node.
 pub(crate) const NODE: &str = "node";
 /// EndpointSlices by the key of their Service.
 pub(crate) const SERVICE: &str = "service";

@@ -22,17 +22,18 @@ use k8s_openapi::{
             ResourceQuota, Secret, Service, ServiceAccount, Taint,
         },
         discovery::v1::EndpointSlice,
-        networking::v1::ServiceCIDR,
+        networking::v1::{NetworkPolicy, ServiceCIDR},
         policy::v1::PodDisruptionBudget,
         rbac::v1::ClusterRole,
         resource::v1::{ResourceClaim, ResourceClaimTemplate},
-        storage::v1::{StorageClass, VolumeAttributesClass},
+        storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
     },
 };
 use kube::Api;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_client::{
     Cache, ObjectKey,
     cache::{CacheBuilder, Cached},
@@ -42,13 +43,13 @@ use xebec_controllers_core::{
     endpoint::MANAGED_BY,
     legacy_token,
     meta::{self, Object},
-    node, protection, selector, service_account, token,
+    network_policy, node, protection, selector, service_account, token,
 };
 
 use crate::{
     execute::PendingWrite,
     first_seen::FirstSeen,
-    indexes::{self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, SERVICE, TERMINATED, USER},
+    indexes::{self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, POLICY, SERVICE, TERMINATED, USER, VOLUME},
     work_queue::WorkQueue,
 };
 
@@ -183,6 +184,10 @@ pub(crate) struct Informers {
     pub(crate) attributes_classes: Arc<Informer<VolumeAttributesClass>>,
     pub(crate) resource_claims: Arc<Informer<ResourceClaim>>,
     pub(crate) claim_templates: Arc<Informer<ResourceClaimTemplate>>,
+    pub(crate) attachments: Arc<Informer<VolumeAttachment>>,
+    pub(crate) csi_drivers: Arc<Informer<CSIDriver>>,
+    pub(crate) network_policies: Arc<Informer<NetworkPolicy>>,
+    pub(crate) resolved_policies: Arc<Informer<ConfigMap>>,
     kinds: Vec<Watched>,
     /// The time in each node's Lease: a new one is a sign of life.
     renewed: Arc<FirstSeen<Option<Timestamp>>>,
@@ -295,6 +300,19 @@ impl Informers {
             attributes_classes: open.all(),
             resource_claims: owned(&mut open),
             claim_templates: open.all(),
+            attachments: open.with(|builder: CacheBuilder<VolumeAttachment>| {
+                let by_node = builder.index(NODE, |attachment| vec![attachment.spec.node_name.clone()]);
+                by_node
+                    .index(VOLUME, |attachment| attachment.spec.source.persistent_volume_name.iter().cloned().collect())
+            }),
+            csi_drivers: open.all(),
+            network_policies: open.all(),
+            // After the ConfigMaps that are cached by name: a write is looked for in the first cache that may hold it.
+            resolved_policies: open.of(Api::namespaced(client.clone(), POLICY_NAMESPACE), None, |builder| {
+                builder.index(POLICY, |map: &ConfigMap| {
+                    meta::annotation(map, network_policy::SOURCE).map(str::to_owned).into_iter().collect()
+                })
+            }),
             kinds: open.kinds,
             renewed: Arc::default(),
             posted: Arc::default(),
@@ -315,7 +333,11 @@ impl Informers {
         let wait = async {
             for write in written {
                 let holds_it = |kind: &&Watched| {
-                    kind.resource == write.resource && kind.name.is_none_or(|name| name == write.key.name)
+                    kind.resource == write.resource
+                        && (kind.name.is_some()
+                            || write.resource != Resource::of::<ConfigMap>()
+                            || write.key.namespace == POLICY_NAMESPACE)
+                        && kind.name.is_none_or(|name| name == write.key.name)
                 };
                 if let Some(kind) = self.kinds.iter().find(holds_it) {
                     kind.cache.catches_up(write).await;

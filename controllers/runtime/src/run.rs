@@ -181,18 +181,18 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
     if flags.allocate_node_cidrs && flags.cluster_cidr.is_none() {
         return Err(Error::Flags("--allocate-node-cidrs requires --cluster-cidr".to_owned()));
     }
-    if let Some(cluster) = flags.cluster_cidr
-        && flags.allocate_node_cidrs
-        && cluster.subnets(flags.node_cidr_mask_size_ipv4).is_err()
-    {
-        return Err(Error::Flags(format!(
-            "--node-cidr-mask-size-ipv4: /{} does not fit into --cluster-cidr {cluster}",
-            flags.node_cidr_mask_size_ipv4
-        )));
+    let mask = |range: ipnet::IpNet| {
+        if range.addr().is_ipv4() { flags.node_cidr_mask_size_ipv4 } else { flags.node_cidr_mask_size_ipv6 }
+    };
+    let mut ranges =
+        flags.cluster_cidr.into_iter().chain(flags.secondary.cluster_cidr).filter(|_| flags.allocate_node_cidrs);
+    if let Some(range) = ranges.find(|range| range.subnets(mask(*range)).is_err()) {
+        let flag = if range.addr().is_ipv4() { "--node-cidr-mask-size-ipv4" } else { "--node-cidr-mask-size-ipv6" };
+        return Err(Error::Flags(format!("{flag}: /{} does not fit into --cluster-cidr {range}", mask(range))));
     }
-    if !matches!(flags.cloud_provider.as_str(), "none" | "bare") {
+    if !matches!(flags.cloud_provider.as_str(), "none" | "external" | "bare") {
         return Err(Error::Flags(format!(
-            "--cloud-provider: unknown provider {:?}; use none or bare",
+            "--cloud-provider: unknown provider {:?}; use none, external or bare",
             flags.cloud_provider
         )));
     }
@@ -215,7 +215,10 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         legacy_token_clean_up_period: flags.legacy_service_account_token_clean_up_period,
         cluster_cidr: flags.cluster_cidr.filter(|_| flags.allocate_node_cidrs),
         service_cidr: flags.service_cluster_ip_range,
-        node_mask: flags.node_cidr_mask_size_ipv4,
+        node_mask: flags.cluster_cidr.map_or(flags.node_cidr_mask_size_ipv4, mask),
+        secondary_cidr: flags.secondary.cluster_cidr.map(|range| (range, mask(range))),
+        cluster_dns: flags.cluster_dns,
+        local_volumes: flags.local_volumes,
         terminated_pods_max: flags.terminated_pod_gc_threshold,
         load_balancer_cidr: flags.load_balancer_cidr.filter(|_| bare),
         cloud: bare,
@@ -223,7 +226,13 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
 }
 
 fn reserved(flags: &Flags) -> Result<csr::Reserved, Error> {
-    let ranges = flags.cluster_cidr.into_iter().chain(flags.service_cluster_ip_range).collect();
+    let ranges = [
+        flags.cluster_cidr,
+        flags.service_cluster_ip_range,
+        flags.secondary.cluster_cidr,
+        flags.secondary.service_cluster_ip_range,
+    ];
+    let ranges = ranges.into_iter().flatten().collect();
     let mut reserved = csr::Reserved { ranges, ..csr::Reserved::default() };
     if let Some(path) = &flags.apiserver_cert_file {
         let invalid = |error| Error::Flags(format!("--apiserver-cert-file: {}: {error}", path.display()));

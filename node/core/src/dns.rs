@@ -5,7 +5,7 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// How long answers may be kept, in seconds (CoreDNS's default for `kubernetes`).
 pub const TTL_SECONDS: u32 = 5;
@@ -33,8 +33,10 @@ pub enum Type {
     Cname,
     /// Everything.
     Any,
-    /// Something this zone never has (AAAA for one).
+    /// Something this zone never has.
     Other,
+    /// An IPv6 address.
+    Aaaa,
 }
 
 /// One record.
@@ -70,6 +72,17 @@ pub enum Data {
     Ns(String),
     /// The zone's authority: see [`Records::domain`].
     Soa,
+    /// An IPv6 address.
+    Aaaa(Ipv6Addr),
+}
+
+impl From<IpAddr> for Data {
+    fn from(address: IpAddr) -> Self {
+        match address {
+            IpAddr::V4(address) => Self::A(address),
+            IpAddr::V6(address) => Self::Aaaa(address),
+        }
+    }
 }
 
 /// The answer to a question.
@@ -101,13 +114,13 @@ struct Port {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Backend {
     label: String,
-    address: Ipv4Addr,
+    address: IpAddr,
     ports: Vec<Port>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Entry {
-    Cluster { addresses: Vec<Ipv4Addr>, ports: Vec<Port> },
+    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port> },
     Headless(Vec<Backend>),
     External(String),
 }
@@ -118,7 +131,7 @@ pub struct Records {
     domain: String,
     services: BTreeMap<(String, String), Entry>,
     /// Names per address, with the Service each comes from.
-    reverse: HashMap<Ipv4Addr, BTreeSet<(String, String, String)>>,
+    reverse: HashMap<IpAddr, BTreeSet<(String, String, String)>>,
 }
 
 impl Records {
@@ -140,7 +153,7 @@ impl Records {
         self.remove(&namespace, &name);
         let Some(entry) = entry(service, slices) else { return };
         let service_name = format!("{name}.{namespace}.svc.{}", self.domain);
-        let pointers: Vec<(Ipv4Addr, String)> = match &entry {
+        let pointers: Vec<(IpAddr, String)> = match &entry {
             Entry::Cluster { addresses, .. } => {
                 addresses.iter().map(|address| (*address, service_name.clone())).collect()
             }
@@ -157,7 +170,7 @@ impl Records {
 
     /// Removes the records of one Service.
     pub fn remove(&mut self, namespace: &str, name: &str) {
-        let addresses: Vec<Ipv4Addr> = match self.services.remove(&(namespace.to_owned(), name.to_owned())) {
+        let addresses: Vec<IpAddr> = match self.services.remove(&(namespace.to_owned(), name.to_owned())) {
             Some(Entry::Cluster { addresses, .. }) => addresses,
             Some(Entry::Headless(backends)) => backends.iter().map(|backend| backend.address).collect(),
             Some(Entry::External(_)) | None => return,
@@ -177,8 +190,8 @@ impl Records {
     /// Answers a question. `name` is taken without regard to case and final dot.
     pub fn answer(&self, name: &str, kind: Type) -> Answer {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
-        if let Some(reversed) = name.strip_suffix(".in-addr.arpa") {
-            return self.answer_reverse(&name, reversed, kind);
+        if let Some(address) = reversed_address(&name) {
+            return self.answer_reverse(&name, address, kind);
         }
         if name == self.domain {
             return self.answer_apex(kind);
@@ -192,7 +205,9 @@ impl Records {
             ["dns", "ns"] | ["svc" | "pod"] => Answer::NoData,
             [namespace, "svc"] => self.answer_namespace(namespace),
             [namespace, "pod"] => self.answer_namespace(namespace),
-            [pod, _, "pod"] => dashed_address(pod).map_or(Answer::NoName, |address| one(&name, Data::A(address), kind)),
+            [pod, _, "pod"] => {
+                dashed_address(pod).map_or(Answer::NoName, |address| one(&name, Data::from(address), kind))
+            }
             [head @ .., service, namespace, "svc"] => self.answer_service(&name, head, (*namespace, *service), kind),
             _ => Answer::NoName,
         }
@@ -208,11 +223,8 @@ impl Records {
         }
     }
 
-    fn answer_reverse(&self, name: &str, reversed: &str, kind: Type) -> Answer {
-        let mut octets: Vec<&str> = reversed.split('.').collect();
-        octets.reverse();
-        let address = octets.join(".").parse::<Ipv4Addr>();
-        let Some(names) = address.ok().and_then(|address| self.reverse.get(&address)) else { return Answer::NotOurs };
+    fn answer_reverse(&self, name: &str, address: IpAddr, kind: Type) -> Answer {
+        let Some(names) = self.reverse.get(&address) else { return Answer::NotOurs };
         if !matches!(kind, Type::Ptr | Type::Any) {
             return Answer::NoData;
         }
@@ -232,6 +244,7 @@ impl Records {
         let base = format!("{service}.{namespace}.svc.{}", self.domain);
         match (head, entry) {
             ([], Entry::External(target)) => self.answer_alias(name, target, kind),
+            (_, Entry::Headless(backends)) if backends.is_empty() => Answer::NoName,
             ([], _) => self.answer_hosts(name, &base, entry, kind),
             ([port, protocol], _) => match (port.strip_prefix('_'), protocol.strip_prefix('_')) {
                 (Some(port), Some(protocol)) => {
@@ -260,14 +273,18 @@ impl Records {
     }
 
     fn answer_hosts(&self, name: &str, base: &str, entry: &Entry, kind: Type) -> Answer {
-        let addresses: BTreeSet<Ipv4Addr> = match entry {
+        let addresses: BTreeSet<IpAddr> = match entry {
             Entry::Cluster { addresses, .. } => addresses.iter().copied().collect(),
             Entry::Headless(backends) => backends.iter().map(|backend| backend.address).collect(),
             Entry::External(_) => BTreeSet::new(),
         };
-        let answers: Vec<Record> = addresses.into_iter().map(|address| record(name, Data::A(address))).collect();
+        let answers: Vec<Record> = addresses
+            .into_iter()
+            .filter(|address| kind == Type::Any || address.is_ipv4() == (kind == Type::A))
+            .map(|address| record(name, address.into()))
+            .collect();
         match kind {
-            Type::A | Type::Any if !answers.is_empty() => found(answers),
+            Type::A | Type::Aaaa | Type::Any if !answers.is_empty() => found(answers),
             Type::Srv => match locations(name, base, entry, &|_| true) {
                 (answers, _) if answers.is_empty() => Answer::NoData,
                 (answers, additionals) => Answer::Found { answers, additionals },
@@ -314,6 +331,7 @@ fn one(name: &str, data: Data, kind: Type) -> Answer {
         (&data, kind),
         (_, Type::Any)
             | (Data::A(_), Type::A)
+            | (Data::Aaaa(_), Type::Aaaa)
             | (Data::Txt(_), Type::Txt)
             | (Data::Soa, Type::Soa)
             | (Data::Ns(_), Type::Ns)
@@ -323,7 +341,7 @@ fn one(name: &str, data: Data, kind: Type) -> Answer {
 
 /// SRV records of the ports wanted, and the addresses of their targets.
 fn locations(name: &str, base: &str, entry: &Entry, wanted: &dyn Fn(&Port) -> bool) -> (Vec<Record>, Vec<Record>) {
-    let mut targets: BTreeSet<(u16, String, Ipv4Addr)> = BTreeSet::new();
+    let mut targets: BTreeSet<(u16, String, IpAddr)> = BTreeSet::new();
     match entry {
         Entry::Cluster { addresses, ports } => {
             for port in ports.iter().filter(|port| wanted(port)) {
@@ -342,14 +360,25 @@ fn locations(name: &str, base: &str, entry: &Entry, wanted: &dyn Fn(&Port) -> bo
     let places: BTreeSet<(u16, &String)> = targets.iter().map(|(port, host, _)| (*port, host)).collect();
     let weight = u16::try_from(places.len()).map_or(1, |count| (100 / count.max(1)).max(1));
     let location = |(port, target): (u16, &String)| record(name, Data::Srv { weight, port, target: target.clone() });
-    let hosts: BTreeSet<(&String, Ipv4Addr)> = targets.iter().map(|(_, host, address)| (host, *address)).collect();
-    let additionals = hosts.into_iter().map(|(host, address)| record(host, Data::A(address))).collect();
+    let hosts: BTreeSet<(&String, IpAddr)> = targets.iter().map(|(_, host, address)| (host, *address)).collect();
+    let additionals = hosts.into_iter().map(|(host, address)| record(host, Data::from(address))).collect();
     (places.into_iter().map(location).collect(), additionals)
 }
 
-/// `10-244-1-5` as an address.
-fn dashed_address(label: &str) -> Option<Ipv4Addr> {
-    label.replace('-', ".").parse().ok()
+/// The address of a name below `in-addr.arpa` or `ip6.arpa`.
+fn reversed_address(name: &str) -> Option<IpAddr> {
+    let labels = |suffix: &str| Some(name.strip_suffix(suffix)?.rsplit('.').collect::<Vec<_>>());
+    if let Some(octets) = labels(".in-addr.arpa") {
+        return octets.join(".").parse().ok();
+    }
+    let nibbles =
+        labels(".ip6.arpa").filter(|nibbles| nibbles.len() == 32 && nibbles.iter().all(|nibble| nibble.len() == 1))?;
+    Some(Ipv6Addr::from_bits(u128::from_str_radix(&nibbles.concat(), 16).ok()?).into())
+}
+
+/// `10-244-1-5` or `fd00--5` as an address.
+fn dashed_address(label: &str) -> Option<IpAddr> {
+    [".", ":"].into_iter().find_map(|separator| label.replace('-', separator).parse().ok())
 }
 
 fn entry<'a>(service: &Service, slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Option<Entry> {
@@ -361,7 +390,7 @@ fn entry<'a>(service: &Service, slices: impl IntoIterator<Item = &'a EndpointSli
         return Some(Entry::Headless(backends(slices)));
     }
     let families = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-    let addresses: BTreeSet<Ipv4Addr> = families.filter_map(|address| address.parse().ok()).collect();
+    let addresses: BTreeSet<IpAddr> = families.filter_map(|address| address.parse().ok()).collect();
     let ports = spec.ports.iter().flatten().filter_map(|port| {
         let number = u16::try_from(port.port).ok()?;
         Some(self::port(port.name.as_deref(), port.protocol.as_deref(), number))
@@ -378,8 +407,8 @@ fn port(name: Option<&str>, protocol: Option<&str>, number: u16) -> Port {
 }
 
 fn backends<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Vec<Backend> {
-    let mut backends: BTreeMap<(String, Ipv4Addr), Vec<Port>> = BTreeMap::new();
-    for slice in slices.into_iter().filter(|slice| slice.address_type == "IPv4") {
+    let mut backends: BTreeMap<(String, IpAddr), Vec<Port>> = BTreeMap::new();
+    for slice in slices {
         let ports: Vec<Port> = slice
             .ports
             .iter()
@@ -394,9 +423,10 @@ fn backends<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Vec<Back
             if endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(false) {
                 continue;
             }
-            for address in endpoint.addresses.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()) {
+            for address in endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok()) {
                 let label = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
-                let label = label.map_or_else(|| address.to_string().replace('.', "-"), |l| l.to_ascii_lowercase());
+                let label =
+                    label.map_or_else(|| address.to_string().replace(['.', ':'], "-"), |l| l.to_ascii_lowercase());
                 let known = backends.entry((label, address)).or_default();
                 let fresh: Vec<Port> = ports.iter().filter(|port| !known.contains(port)).cloned().collect();
                 known.extend(fresh);

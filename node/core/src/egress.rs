@@ -6,21 +6,23 @@ use ipnet::IpNet;
 /// Name of the nftables table.
 pub const TABLE: &str = "xebec-egress";
 
-/// The table as one transaction that replaces whatever was there before.
+/// A chain of it that has rules, and no hook.
+pub const CHAIN: &str = "pods";
+
+/// [`masquerading`] in a cluster of one IP family.
 pub fn ruleset(pod_cidrs: &[IpNet], cluster_cidr: IpNet) -> String {
+    masquerading(pod_cidrs, &[cluster_cidr])
+}
+
+/// The table as one transaction that replaces whatever was there before.
+pub fn masquerading(pod_cidrs: &[IpNet], cluster_cidrs: &[IpNet]) -> String {
     let mut text = format!("add table inet {TABLE}\ndelete table inet {TABLE}\nadd table inet {TABLE}\n");
     text += &format!("add chain inet {TABLE} postrouting {{ type nat hook postrouting priority srcnat; }}\n");
+    text += &format!("add chain inet {TABLE} {CHAIN}\nadd rule inet {TABLE} postrouting jump {CHAIN}\n");
     for cidr in pod_cidrs {
-        let family = match cidr {
-            IpNet::V4(_) => "ip",
-            IpNet::V6(_) => "ip6",
-        };
-        let inside = match (cidr, cluster_cidr) {
-            (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_)) => cluster_cidr,
-            _ => *cidr,
-        };
-        text +=
-            &format!("add rule inet {TABLE} postrouting {family} saddr {cidr} {family} daddr != {inside} masquerade\n");
+        let family = if cidr.addr().is_ipv4() { "ip" } else { "ip6" };
+        let inside = cluster_cidrs.iter().find(|range| range.addr().is_ipv4() == cidr.addr().is_ipv4()).unwrap_or(cidr);
+        text += &format!("add rule inet {TABLE} {CHAIN} {family} saddr {cidr} {family} daddr != {inside} masquerade\n");
     }
     text
 }

@@ -8,10 +8,12 @@
 
 pub mod actual;
 pub mod admit;
+pub mod announcement;
 pub mod backoff;
 pub mod cgroup;
 pub mod cni;
 pub mod credentials;
+pub mod csi;
 mod deprecated;
 pub mod devices;
 pub mod dns;
@@ -21,14 +23,18 @@ pub mod eviction;
 pub mod files;
 pub mod image_gc;
 pub mod labels;
+pub mod network_policy;
 pub mod plan;
 pub mod pod;
+pub mod pod_network;
 pub mod probe;
 pub mod proxy;
 pub mod pull_records;
 pub mod resize;
 pub mod resolv;
 pub mod resources;
+#[deprecated(note = "use `pod_network`")]
+#[allow(deprecated, reason = "its own items")]
 pub mod routes;
 pub mod security;
 pub mod static_pod;

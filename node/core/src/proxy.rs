@@ -5,39 +5,66 @@
 //! input always gives the same text, so an unchanged world costs no transaction.
 
 mod endpoints;
+mod family;
+mod health_check;
 mod ruleset;
+mod table;
 
-pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_udp};
-pub use ruleset::Ruleset;
+pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, stale_udp};
+pub use family::Family;
+pub use health_check::{HealthCheck, health_checks, ready_on};
+pub use table::Ruleset;
 
-use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::net::Ipv4Addr;
 
 /// What the rules depend on besides Services and endpoints.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
+#[derive(Clone, Debug)]
+pub struct Options<A: Family = Ipv4Addr> {
     /// The node the rules are for.
     pub node_name: String,
     /// Addresses of all pods: traffic to Services from anywhere else is masqueraded.
-    pub cluster_cidr: Option<Ipv4Net>,
+    pub cluster_cidr: Option<A::Net>,
     /// Service addresses that this node answers itself (cluster DNS); no rule touches them.
-    pub served_here: Vec<Ipv4Addr>,
+    pub served_here: Vec<A>,
 }
 
-/// The ports to balance, ordered by name.
+impl Default for Options {
+    fn default() -> Self {
+        Self { node_name: String::new(), cluster_cidr: None, served_here: Vec::new() }
+    }
+}
+
+impl<A: Family> Options<A> {
+    /// The ports to balance in this family, ordered by name. `zone` is the node's, for the endpoints' hints.
+    pub fn service_ports<'a>(
+        &self,
+        zone: Option<&str>,
+        services: impl IntoIterator<Item = &'a Service>,
+        slices: impl IntoIterator<Item = &'a EndpointSlice>,
+    ) -> Vec<ServicePort<A>> {
+        endpoints::service_ports(self, zone, services, slices)
+    }
+
+    /// The table for these ports. Node ports are served on the node's addresses in `node_port_ranges`, or on all.
+    pub fn render(&self, ports: &[ServicePort<A>], node_port_ranges: &[ipnet::IpNet]) -> Ruleset {
+        ruleset::render(self, ports, node_port_ranges)
+    }
+}
+
+/// The IPv4 ports to balance, ordered by name.
 pub fn service_ports<'a>(
     options: &Options,
     services: impl IntoIterator<Item = &'a Service>,
     slices: impl IntoIterator<Item = &'a EndpointSlice>,
 ) -> Vec<ServicePort> {
-    endpoints::service_ports(options, services, slices)
+    options.service_ports(None, services, slices)
 }
 
 /// The table for these ports.
 pub fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
-    ruleset::render(options, ports)
+    options.render(ports, &[])
 }
 
 #[cfg(test)]

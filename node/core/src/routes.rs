@@ -44,28 +44,3 @@ pub fn steps(present: &Routes, wanted: &Routes) -> Vec<Step> {
     let changed = wanted.iter().filter(|(range, gateway)| present.get(*range) != Some(*gateway));
     gone.chain(changed.map(|(range, gateway)| Step::Set(*range, *gateway))).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(name: &str, range: &str, address: &str) -> Node {
-        serde_json::from_value(serde_json::json!({
-            "metadata": {"name": name},
-            "spec": {"podCIDR": range, "podCIDRs": [range]},
-            "status": {"addresses": [{"type": "Hostname", "address": name}, {"type": "InternalIP", "address": address}]},
-        }))
-        .unwrap()
-    }
-
-    #[test]
-    fn every_other_node_gets_a_route_and_the_gone_one_loses_it() {
-        let nodes = [node("a", "10.244.0.0/24", "10.77.0.21"), node("b", "10.244.1.0/24", "10.77.0.22")];
-        let wanted = wanted("a", &nodes);
-        let (range, gateway) = ("10.244.1.0/24".parse().unwrap(), "10.77.0.22".parse().unwrap());
-        assert_eq!(wanted, [(range, gateway)].into());
-        assert_eq!(steps(&Routes::new(), &wanted), [Step::Set(range, gateway)]);
-        assert_eq!(steps(&wanted, &wanted), []);
-        assert_eq!(steps(&wanted, &Routes::new()), [Step::Remove(range, gateway)]);
-    }
-}

@@ -6,7 +6,8 @@ use serde_json::Value;
 use crate::pod;
 
 /// The kinds of volume that can be mounted.
-const VOLUME_SOURCES: &str = "configMap downwardAPI emptyDir ephemeral hostPath persistentVolumeClaim projected secret";
+const VOLUME_SOURCES: &str =
+    "configMap csi downwardAPI emptyDir ephemeral hostPath nfs persistentVolumeClaim projected secret";
 /// Paths below `spec`, without list indexes. `=value` limits an entry to one value, and a final `*` stands for any text.
 const POD_FIELDS: [&str; 8] = [
     "resourceClaims",
@@ -19,7 +20,7 @@ const POD_FIELDS: [&str; 8] = [
     "volumes.projected.sources.podCertificate",
 ];
 /// Likewise, below a container of any kind.
-const CONTAINER_FIELDS: [&str; 9] = [
+const CONTAINER_FIELDS: [&str; 8] = [
     "env.valueFrom.fileKeyRef",
     "lifecycle.postStart.tcpSocket",
     "lifecycle.preStop.tcpSocket",
@@ -28,10 +29,9 @@ const CONTAINER_FIELDS: [&str; 9] = [
     "resources.limits.hugepages-*",
     "restartPolicyRules.action=RestartAllContainers",
     "securityContext.windowsOptions.hostProcess=true",
-    "volumeDevices",
 ];
 
-/// The first unsupported field that a pod sets, such as `spec.volumes.nfs`. Ephemeral containers are left to [`of_container`].
+/// The first unsupported field that a pod sets, such as `spec.volumes.iscsi`. Ephemeral containers are left to [`of_container`].
 pub fn of_pod(pod: &Pod) -> Option<String> {
     let spec = serde_json::to_value(pod::spec(pod)).ok()?;
     let mut sources = spec["volumes"].as_array().into_iter().flatten().filter_map(Value::as_object).flatten();

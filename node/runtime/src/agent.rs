@@ -1,16 +1,12 @@
 //! One node: its kubelet, its Node object, its server, and the network services of its host.
 
 use std::{
-    net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
-use ipnet::IpNet;
+use futures::FutureExt as _;
 use k8s_openapi::api::{
     core::v1::{Node, Pod, Service},
     discovery::v1::EndpointSlice,
@@ -18,8 +14,15 @@ use k8s_openapi::api::{
 use kube::{Api, config::Kubeconfig};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, Connection, ObjectKey, Recorder};
-use xebec_node_core::{cni, image_gc::Policy, pod, resources, security::HostSecurity};
+use xebec_client::{Cache, Connection, Recorder};
+use xebec_node_core::{
+    cni,
+    image_gc::Policy,
+    pod,
+    pod_network::{Mode, Peer},
+    resources,
+    security::HostSecurity,
+};
 
 use crate::{
     DevicePlugins, Error, Flags,
@@ -28,7 +31,6 @@ use crate::{
     config_file,
     credentials::NodeCredentials,
     cri::CriRuntime,
-    egress,
     hollow::HollowRuntime,
     kubelet::{
         CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images,
@@ -36,11 +38,12 @@ use crate::{
     },
     machine::{self, Machine},
     masters::Discovered,
+    network::Network,
     node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
     runtime::Runtime,
     server, shutdown,
-    volumes::{HollowVolumes, HostVolumes, Volumes},
+    volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes},
 };
 
 /// How often the directory of image archives is looked at.
@@ -48,11 +51,6 @@ const IMAGE_SCAN_PERIOD: Duration = Duration::from_secs(10);
 
 /// Pause before a runtime that does not respond is asked again.
 const RUNTIME_RETRY: Duration = Duration::from_secs(5);
-
-/// Port of cluster DNS and its upstreams.
-const DNS_PORT: u16 = 53;
-/// Interface that carries the address of cluster DNS on every node.
-const DNS_INTERFACE: &str = "xebec-dns";
 
 /// Who the node is to the API server.
 pub(crate) struct Identity {
@@ -99,17 +97,28 @@ pub(crate) async fn run(
     // Real nodes need routes to all others; a hollow one only its own podCIDR.
     let nodes = Cache::builder(Api::<Node>::all(client.clone()));
     let nodes = if hollow { nodes.fields(&format!("metadata.name={name}")) } else { nodes }.start(stop.clone());
+    let pods =
+        Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());
+    let mut node_volumes = None;
     let (runtime, volumes, importer) = if hollow {
         let runtime = Arc::new(HollowRuntime::default());
         let told = runtime.clone();
         nodes.on_change(move |change| {
-            let cidrs = change.new.as_deref().map(pod_cidrs).unwrap_or_default();
+            let cidrs = change.new.as_deref().map(|node| Peer::of(node).ranges).unwrap_or_default();
             cidrs.into_iter().take(1).for_each(|cidr| told.set_pod_cidr(cidr));
         });
         (runtime as Arc<dyn Runtime>, Arc::new(HollowVolumes) as Arc<dyn Volumes>, None)
     } else {
-        prepare_host(&flags, &settings, &nodes)?;
-        real_parts(&flags, &name, &settings)?
+        if let Err(error) = std::fs::write("/proc/self/oom_score_adj", flags.oom_score_adj.to_string()) {
+            tracing::warn!(%error, "failed to set the agent's oom_score_adj");
+        }
+        let (runtime, host, importer) = real_parts(&flags, &name, &settings)?;
+        let volumes = Arc::new(
+            NodeVolumes::open(host, &flags, &name, client.clone())
+                .map_err(|error| Error::io("failed to load the volumes' state", error))?,
+        );
+        node_volumes = Some(volumes.clone());
+        (runtime, volumes as Arc<dyn Volumes>, importer)
     };
     let objects: Arc<dyn ObjectSource> =
         if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(client.clone())) };
@@ -154,7 +163,9 @@ pub(crate) async fn run(
         if let Some(grace) = flags.shutdown_grace()? {
             tasks.spawn(shutdown::run(kubelet.clone(), grace));
         }
-        tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
+        if flags.pod_network != Mode::None {
+            tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
+        }
         tasks.spawn(rotate_logs(
             kubelet.clone(),
             flags.container_log_max_bytes,
@@ -164,64 +175,22 @@ pub(crate) async fn run(
     if let Some(services) = services.clone() {
         let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
         masters.into_iter().for_each(|masters| masters.follow(&slices));
-        network_services(&flags, &name, slices, nodes.clone(), services, &mut tasks, &stop);
+        Network { flags: Arc::new(flags), node_name: name, nodes: nodes.clone(), services, slices }
+            .start(&mut tasks, &stop);
     }
-    tasks.spawn(follow_pods(kubelet, client, name, (nodes, services), stop.clone()));
+    if let Some(policies) = kubelet.options.network_policy.clone() {
+        let enforce = policies.run(client.clone(), pods.clone(), stop.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(enforce).map(drop));
+    }
+    if let Some(volumes) = node_volumes {
+        let maintain = volumes.maintain(kubelet.clone(), pods.clone(), nodes.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(maintain).map(drop));
+    }
+    tasks.spawn(follow_pods(kubelet, client, pods, (nodes, services), stop.clone()));
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Error::Defect(error.to_string()))?;
     }
     Ok(())
-}
-
-/// The service proxy, cluster DNS and the routes to other nodes' pods.
-fn network_services(
-    flags: &Flags,
-    name: &str,
-    slices: Cache<EndpointSlice>,
-    nodes: Cache<Node>,
-    services: Cache<Service>,
-    tasks: &mut JoinSet<()>,
-    stop: &CancellationToken,
-) {
-    let v4 = |ip: &IpAddr| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None };
-    let dns_address = flags.cluster_dns.iter().find_map(v4).filter(|_| !flags.disable_dns);
-    if !flags.disable_proxy {
-        let cluster_cidr = if let IpNet::V4(cidr) = flags.cluster_cidr { Some(cidr) } else { None };
-        let options = xebec_node_core::proxy::Options {
-            node_name: name.to_owned(),
-            cluster_cidr,
-            served_here: dns_address.into_iter().collect(),
-        };
-        tasks.spawn(crate::proxy::run(options, services.clone(), slices.clone(), stop.clone()));
-    }
-    if let Some(address) = dns_address {
-        let options = crate::dns::Options {
-            address,
-            port: DNS_PORT,
-            interface: Some(DNS_INTERFACE.to_owned()),
-            domain: flags.cluster_domain.clone(),
-            upstreams: upstreams(&flags.resolv_conf, address.into()),
-        };
-        let stop = stop.clone();
-        tasks.spawn(async move {
-            if let Err(error) = crate::dns::run(options, services, slices, stop).await {
-                tracing::error!(%error, "failed to serve cluster DNS");
-            }
-        });
-    }
-    let (name, stop) = (name.to_owned(), stop.clone());
-    tasks.spawn(async move {
-        if let Err(error) = crate::routes::run(name, nodes, stop).await {
-            tracing::error!(%error, "failed to maintain routes to other nodes' pods");
-        }
-    });
-}
-
-/// The servers that cluster DNS forwards to. It runs on the host's network, so it can use a loopback resolver.
-fn upstreams(resolv_conf: &Path, own: IpAddr) -> Vec<SocketAddr> {
-    let servers = machine::read_resolv(resolv_conf).unwrap_or_default().servers;
-    let addresses = servers.iter().filter_map(|server| server.parse().ok()).filter(|address| *address != own);
-    addresses.map(|address| SocketAddr::new(address, DNS_PORT)).collect()
 }
 
 /// Logs the CNI plugins that the runtime will not find, once it responds.
@@ -252,12 +221,10 @@ fn server_identity(flags: &Flags, csr: &CsrSpec) -> Result<server::ServerIdentit
 async fn follow_pods(
     kubelet: Arc<Kubelet>,
     client: kube::Client,
-    name: String,
+    pods: Cache<Pod>,
     (nodes, services): (Cache<Node>, Option<Cache<Service>>),
     stop: CancellationToken,
 ) {
-    let pods =
-        Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());
     let from_api = async {
         pods.synced().await;
         nodes.synced().await;
@@ -340,6 +307,7 @@ fn options(flags: &Flags, machine: &Machine) -> Result<Options, Error> {
         static_pod_path: flags.pod_manifest_path.clone(),
         device_plugins: Some(Arc::new(devices.map_err(|error| Error::io("failed to load device assignments", error))?)),
         sandbox_image: Some(flags.pod_infra_container_image.clone()),
+        network_policy: (!flags.disable_network_policy && flags.pod_network != Mode::None).then(Arc::default),
     })
 }
 
@@ -377,6 +345,7 @@ fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) ->
     Ok(NodeConfig {
         name: settings.node_name.clone(),
         ip: settings.node_ip,
+        secondary_ip: flags.secondary.node_ip,
         labels: flags.node_labels.iter().map(pair).collect(),
         taints: taints.map_err(|reason| Error::flag("register-with-taints", reason))?,
         machine,
@@ -388,7 +357,7 @@ fn node_config(flags: &Flags, kubelet: &Kubelet, machine: Machine, port: u16) ->
     })
 }
 
-type RealParts = (Arc<dyn Runtime>, Arc<dyn Volumes>, Option<Arc<dyn ImageImporter>>);
+type RealParts = (Arc<dyn Runtime>, HostVolumes, Option<Arc<dyn ImageImporter>>);
 
 fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealParts, Error> {
     let endpoint = &flags.container_runtime_endpoint;
@@ -408,48 +377,5 @@ fn real_parts(flags: &Flags, name: &str, settings: &Settings) -> Result<RealPart
         HostVolumes { pods_dir, memory_dir, cgroups: Some(("/sys/fs/cgroup".into(), settings.cgroup_root.clone())) };
     let importer =
         flags.image_dir.as_ref().map(|dir| Arc::new(CtrImporter::new(dir, endpoint)) as Arc<dyn ImageImporter>);
-    Ok((Arc::new(runtime), Arc::new(volumes), importer))
-}
-
-/// Makes the host a router for its pods, and writes the network plugins' configuration when the podCIDR is known.
-fn prepare_host(flags: &Flags, settings: &Settings, nodes: &Cache<Node>) -> Result<(), Error> {
-    let dir = flags.cni_conf_dir.clone();
-    std::fs::create_dir_all(&dir).map_err(|error| Error::io(dir.display().to_string(), error))?;
-    for key in ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"] {
-        if let Err(error) = std::fs::write(key, "1") {
-            tracing::warn!(key, %error, "failed to enable IP forwarding");
-        }
-    }
-    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", flags.oom_score_adj.to_string()) {
-        tracing::warn!(%error, "failed to set the agent's oom_score_adj");
-    }
-    let leases = settings.data_dir.join("cni-leases").display().to_string();
-    let (mtu, name, cluster) = (flags.network_plugin_mtu, settings.node_name.clone(), flags.cluster_cidr);
-    let applied = AtomicBool::new(false);
-    nodes.on_change(move |change| {
-        let Some(node) = change.new.as_deref().filter(|_| change.key == ObjectKey::cluster(&name)) else { return };
-        let cidrs = pod_cidrs(node);
-        if cidrs.is_empty() {
-            return;
-        }
-        if !applied.swap(true, Ordering::Relaxed) {
-            tokio::spawn(egress::apply(xebec_node_core::egress::ruleset(&cidrs, cluster)));
-        }
-        let (path, text) = (dir.join(cni::FILE_NAME), cni::conflist(&cidrs, mtu, &leases));
-        if std::fs::read_to_string(&path).is_ok_and(|old| old == text) {
-            return;
-        }
-        match crate::kubelet::write_atomically(&path, text.as_bytes()) {
-            Ok(()) => tracing::info!(path = %path.display(), "pod network configured"),
-            Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
-        }
-    });
-    Ok(())
-}
-
-fn pod_cidrs(node: &Node) -> Vec<IpNet> {
-    let spec = node.spec.clone().unwrap_or_default();
-    let listed = spec.pod_cidrs.unwrap_or_default();
-    let all = if listed.is_empty() { spec.pod_cidr.into_iter().collect() } else { listed };
-    all.iter().filter_map(|cidr| cidr.parse().ok()).collect()
+    Ok((Arc::new(runtime), volumes, importer))
 }

@@ -1,5 +1,6 @@
 //! Cluster DNS, answered by every node itself on the DNS service's address, which a dummy interface holds.
 
+mod cache;
 mod forward;
 mod message;
 mod serve;
@@ -7,7 +8,7 @@ mod serve;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::RwLock;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -15,8 +16,11 @@ use xebec_client::ObjectKey;
 use xebec_client::cache::Cache;
 use xebec_node_core::dns::Records;
 
+pub use self::forward::StubDomain;
 use crate::routes;
 
+/// The port of cluster DNS and of its upstreams.
+pub(crate) const PORT: u16 = 53;
 /// The label that ties a slice to its Service.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
@@ -63,6 +67,7 @@ pub struct Server {
     udp: UdpSocket,
     tcp: TcpListener,
     options: Options,
+    stub_domains: Vec<StubDomain>,
     records: Arc<RwLock<Records>>,
 }
 
@@ -81,18 +86,23 @@ pub async fn run(
 impl Server {
     /// Prepares the interface and listens.
     pub async fn bind(options: Options) -> Result<Self, Error> {
+        Self::bind_to(options.address.into(), Vec::new(), options).await
+    }
+
+    /// As [`Self::bind`], on an address of either family in place of the options' own.
+    pub async fn bind_to(address: IpAddr, stub_domains: Vec<StubDomain>, options: Options) -> Result<Self, Error> {
         if let Some(interface) = &options.interface {
-            prepare(interface, options.address)
+            prepare(interface, address)
                 .await
                 .map_err(|source| Error::Interface { interface: interface.clone(), source })?;
         }
-        let address = SocketAddr::from((options.address, options.port));
+        let address = SocketAddr::from((address, options.port));
         let tcp = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
         // With port 0 both get the same one.
         let address = tcp.local_addr().map_err(|source| Error::Listen { address, source })?;
         let udp = UdpSocket::bind(address).await.map_err(|source| Error::Listen { address, source })?;
         let records = Arc::new(RwLock::new(Records::new(&options.domain)));
-        Ok(Self { udp, tcp, options, records })
+        Ok(Self { udp, tcp, options, stub_domains, records })
     }
 
     /// The address it listens on.
@@ -104,9 +114,11 @@ impl Server {
     /// again instead of believing that a name does not exist.
     pub async fn serve(self, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
         follow(&self.records, &services, &slices);
+        let mut forwarder = forward::Forwarder::new(self.options.upstreams);
+        forwarder.stub_domains = self.stub_domains;
         let responder = serve::Responder {
             records: self.records,
-            forwarder: forward::Forwarder::new(self.options.upstreams),
+            forwarder,
             ready: Box::new(move || services.is_synced() && slices.is_synced()),
         };
         let responder = Arc::new(responder);
@@ -149,7 +161,7 @@ fn service_of(slice: &EndpointSlice) -> Option<&str> {
 const LOOPBACK: &str = "lo";
 
 /// Makes the dummy interface, if it is not there, and gives it the address.
-async fn prepare(interface: &str, address: Ipv4Addr) -> Result<(), routes::Error> {
+async fn prepare(interface: &str, address: IpAddr) -> Result<(), routes::Error> {
     let (handle, _connection) = routes::connect()?;
     let index = match find(&handle, interface).await {
         Ok(index) => index,
@@ -163,7 +175,7 @@ async fn prepare(interface: &str, address: Ipv4Addr) -> Result<(), routes::Error
     };
     let up = rtnetlink::LinkUnspec::new_with_index(index).up().build();
     handle.link().set(up).execute().await?;
-    handle.address().add(index, address.into(), 32).replace().execute().await?;
+    handle.address().add(index, address, ipnet::IpNet::from(address).prefix_len()).replace().execute().await?;
     Ok(())
 }
 

@@ -17,6 +17,9 @@ pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
     pub given: GivenFlags,
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub secondary: xebec_client::dual_stack::SecondaryFamily,
     /// `KubeletConfiguration` file. A flag on the command line wins over its field.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -38,8 +41,8 @@ pub struct Flags {
     /// Name of the Node; the host name by default.
     #[arg(long, visible_alias = "hostname-override", value_name = "NAME")]
     pub node_name: Option<String>,
-    /// IP at which masters and other nodes reach this node.
-    #[arg(long, value_name = "IP")]
+    /// IP at which masters and other nodes reach this node; with a comma, a second one of the other family.
+    #[arg(long, value_name = "IP", value_parser = xebec_client::dual_stack::primary::<IpAddr>)]
     pub node_ip: Option<IpAddr>,
     /// Directory for certificates, volumes and the agent's other state.
     #[arg(long, visible_alias = "root-dir", value_name = "DIR", default_value = "/var/lib/xebec/node")]
@@ -105,8 +108,8 @@ pub struct Flags {
     /// those of systemd-resolved.
     #[arg(long, value_name = "FILE", default_value = crate::machine::RESOLV_CONF)]
     pub resolv_conf: PathBuf,
-    /// CIDR of all pod IPs in the cluster.
-    #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
+    /// CIDR of all pod IPs in the cluster; with a comma, a second one of the other family.
+    #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16", value_parser = xebec_client::dual_stack::primary::<ipnet::IpNet>)]
     pub cluster_cidr: ipnet::IpNet,
     /// Labels to register the Node with, `key=value`, comma-separated.
     #[arg(long, value_name = "LABELS", value_delimiter = ',')]
@@ -201,6 +204,28 @@ pub struct Flags {
     /// Do not serve cluster DNS.
     #[arg(long)]
     pub disable_dns: bool,
+    /// Do not enforce NetworkPolicies. `--pod-network=none` implies it.
+    #[arg(long)]
+    pub disable_network_policy: bool,
+    /// How pods reach other nodes: `auto` by routes on a shared link and by VXLAN beyond it, `vxlan` always by VXLAN,
+    /// `cloud` by the cloud's routes. With `none`, another CNI plugin provides the pod network.
+    #[arg(long, value_name = "MODE", default_value = "auto")]
+    pub pod_network: xebec_node_core::pod_network::Mode,
+    /// CIDRs of the node's addresses on which node ports are served; all by default.
+    #[arg(long, value_name = "CIDRS", value_delimiter = ',')]
+    pub nodeport_addresses: Vec<ipnet::IpNet>,
+    /// Port of the service proxy's `/healthz`, for load balancers; 0 turns it off.
+    #[arg(long, value_name = "PORT", default_value_t = 10256)]
+    pub proxy_healthz_port: u16,
+    /// Least size of the kernel's connection tracking table, for each CPU; 0 leaves the size alone.
+    #[arg(long, value_name = "N", default_value_t = 32_768)]
+    pub conntrack_max_per_core: u64,
+    /// A domain that cluster DNS forwards to servers of its own, such as `corp.example=10.0.0.2+10.0.0.3`. Repeatable.
+    #[arg(long, value_name = "DOMAIN=SERVERS")]
+    pub dns_stub_domain: Vec<crate::dns::StubDomain>,
+    /// Directory in which CSI drivers register, and mount their volumes.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
+    pub kubelet_dir: PathBuf,
 }
 
 impl Flags {

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod agent;
+mod announcer;
 mod bootstrap;
 pub mod cgroups;
 mod cluster_ca;
@@ -15,13 +16,15 @@ pub mod credentials;
 pub mod cri;
 mod device_plugins;
 pub mod dns;
-mod egress;
 mod flags;
 pub mod hollow;
 pub mod kubelet;
 mod machine;
 mod masters;
 mod metrics;
+mod network;
+mod network_policy;
+mod nftables;
 mod node_object;
 pub mod objects;
 mod process;
@@ -38,5 +41,6 @@ pub mod volumes;
 pub use bootstrap::BootstrapError;
 pub use device_plugins::DevicePlugins;
 pub use flags::{Flags, GivenFlags, GoDuration};
+pub use network_policy::Enforcer;
 pub use run::{Error, run};
 pub use shutdown::ShutdownGrace;

@@ -44,6 +44,8 @@ const LEASES: &str = "kube-node-lease";
 
 /// The annotation that tells a cloud controller the value of `--node-ip`.
 const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
+/// The annotation without which no controller attaches volumes to a node.
+const ATTACH_DETACH: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// The taint that a cloud controller removes from a Node that it has initialized.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized=true:NoSchedule";
 
@@ -54,6 +56,8 @@ pub struct NodeConfig {
     pub name: String,
     /// Its address.
     pub ip: IpAddr,
+    /// Its address of the other family.
+    pub secondary_ip: Option<IpAddr>,
     /// Its labels.
     pub labels: Vec<(String, String)>,
     /// Its taints.
@@ -119,13 +123,13 @@ impl NodeUpdater {
             ("beta.kubernetes.io/arch", machine::architecture()),
         ];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let provided = self.config.external_cloud.then(|| (PROVIDED_IP.to_owned(), self.config.ip.to_string()));
         let mut node = Node {
             metadata: ObjectMeta {
                 name: Some(self.config.name.clone()),
-                annotations: self
-                    .config
-                    .external_cloud
-                    .then(|| [(PROVIDED_IP.into(), self.config.ip.to_string())].into()),
+                annotations: Some(
+                    provided.into_iter().chain([(ATTACH_DETACH.to_owned(), "true".to_owned())]).collect(),
+                ),
                 labels: Some(labels.into_iter().chain(self.config.labels.iter().cloned()).collect()),
                 ..Default::default()
             },
@@ -140,7 +144,8 @@ impl NodeUpdater {
                     return;
                 }
                 Err(error) if failure::is_already_exists(&error) => {
-                    let patch = json!({"metadata": {"labels": node.metadata.labels}});
+                    let patch =
+                        json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
                     match self.api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await {
                         Ok(_) => return,
                         Err(error) => tracing::warn!(%error, "failed to update node labels; retrying"),
@@ -262,11 +267,12 @@ impl NodeUpdater {
             .take(IMAGES_MAX)
             .map(|image| ContainerImage { names: Some(image.names), size_bytes: i64::try_from(image.size_bytes).ok() })
             .collect();
+        let ips = [config.ip].into_iter().chain(config.secondary_ip);
+        let addresses = ips.map(|ip| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() });
         NodeStatus {
-            addresses: Some(vec![
-                NodeAddress { type_: "InternalIP".into(), address: config.ip.to_string() },
-                NodeAddress { type_: "Hostname".into(), address: config.name.clone() },
-            ]),
+            addresses: Some(
+                addresses.chain([NodeAddress { type_: "Hostname".into(), address: config.name.clone() }]).collect(),
+            ),
             capacity: Some(config.machine.capacity.clone().into_iter().chain(devices(|counts| counts.0)).collect()),
             allocatable: Some(
                 config

@@ -1,26 +1,31 @@
-//! Keeps a route per other node, so that pods reach each other across nodes.
+//! Keeps the routes to the other nodes' pods, and the VXLAN device if one is needed.
 //!
 //! The routes carry a protocol number of their own, by which a restarted agent recognizes its earlier ones, and removes
 //! only those.
 
-use futures::TryStreamExt;
-use ipnet::Ipv4Net;
-use k8s_openapi::api::core::v1::Node;
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
-use rtnetlink::{Handle, RouteMessageBuilder};
-use std::net::Ipv4Addr;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
-use xebec_client::cache::Cache;
-use xebec_node_core::routes::{Routes, Step, steps, wanted};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
-/// The protocol number of our routes (`ip route list proto 88`); numbers from 64 on are free for anyone.
-const PROTOCOL: RouteProtocol = RouteProtocol::Other(88);
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use nix::sys::socket::SockaddrStorage;
+use rtnetlink::Handle;
+use tokio::{process::Command, sync::Notify};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use xebec_client::cache::Cache;
+use xebec_node_core::pod_network::{self, DEVICE, Hop, Mode, PROTOCOL, Peer};
+
+use crate::process;
+
 /// Pause after a failed change.
 const RETRY: Duration = Duration::from_secs(2);
+/// Time between two looks for routes that another program has removed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Why the routing table cannot be read or changed.
 #[derive(Debug, thiserror::Error)]
@@ -35,96 +40,99 @@ pub enum Error {
 
 /// Keeps the routes until `stop`; they stay when it ends.
 pub async fn run(node_name: String, nodes: Cache<Node>, stop: CancellationToken) -> Result<(), Error> {
-    let (handle, _connection) = connect()?;
+    stop.run_until_cancelled(follow(node_name, Mode::Auto, nodes)).await;
+    Ok(())
+}
+
+pub(crate) async fn follow(node_name: String, mode: Mode, nodes: Cache<Node>) {
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     nodes.on_change(move |change| {
-        let places = |node: &Option<Arc<Node>>| node.as_ref().map(|node| wanted("", [node.as_ref()]));
         // Heartbeats change nodes all the time, but neither their ranges nor their addresses.
-        if places(&change.old) != places(&change.new) {
+        if change.old.as_deref().map(Peer::of) != change.new.as_deref().map(Peer::of) {
             wake.notify_one();
         }
     });
-    tokio::select! {
-        () = stop.cancelled() => return Ok(()),
-        () = nodes.synced() => {}
-    }
+    nodes.synced().await;
+    let mut applied = BTreeMap::new();
     loop {
-        let all = nodes.list();
-        let failed = match reconcile(&handle, &wanted(&node_name, all.iter().map(AsRef::as_ref))).await {
-            Ok(failed) => failed,
+        let (own, others): (Vec<_>, Vec<_>) =
+            nodes.list().into_iter().partition(|node| node.metadata.name.as_ref() == Some(&node_name));
+        let own = own.first().map(|node| Peer::of(node)).unwrap_or_default();
+        let pause = match reconcile(mode, &own, others.iter().map(|node| Peer::of(node)).collect(), &mut applied).await
+        {
+            Ok(()) => CHECK_INTERVAL,
             Err(error) => {
-                tracing::warn!(%error, "failed to list routes");
-                true
+                tracing::warn!(%error, "failed to set up routes to other nodes' pods; retrying");
+                applied.clear();
+                RETRY
             }
         };
-        tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            () = changed.notified() => {}
-            () = tokio::time::sleep(RETRY), if failed => {}
-        }
+        tokio::time::timeout(pause, changed.notified()).await.ok();
     }
+}
+
+async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTreeMap<IpNet, Hop>) -> io::Result<()> {
+    let interfaces = interfaces()?;
+    let links: Vec<IpNet> = interfaces.iter().map(|(_, subnet)| *subnet).collect();
+    let mut wanted = pod_network::hops(mode, &links, others);
+    let is_tunnel = |hop: &Hop| matches!(hop, Hop::Tunnel(_));
+    // The tunnel needs this node's own range, which comes with its next change.
+    wanted.retain(|_, hop| !(is_tunnel(hop) && own.ranges.is_empty()));
+    let mut device = String::new();
+    if wanted.values().any(is_tunnel) && nix::net::if_::if_nametoindex(DEVICE).is_err() {
+        let address = own.addresses.first().copied();
+        let (interface, subnet) = (interfaces.iter().find(|(_, subnet)| Some(subnet.addr()) == address))
+            .ok_or_else(|| io::Error::other("VXLAN needs the node's InternalIP on one of its interfaces"))?;
+        device = pod_network::create_device(subnet.addr(), interface);
+    }
+    let (ip, bridge) = pod_network::commands(&own.ranges, &present().await?, applied, &wanted);
+    // `-force`: one node's trouble does not hold up the others.
+    let mut result = Ok(());
+    for (program, input) in
+        [("ip", device + &ip), ("bridge", bridge)].into_iter().filter(|(_, input)| !input.is_empty())
+    {
+        let ran =
+            process::output(Command::new(program).args(["-force", "-batch", "-"]), input.as_bytes(), process::TIMEOUT)
+                .await;
+        result = result.and(ran.map(drop));
+    }
+    if result.is_ok() && *applied != wanted {
+        tracing::info!(
+            routes = wanted.len(),
+            tunnels = wanted.values().filter(|hop| is_tunnel(hop)).count(),
+            "pod routes changed"
+        );
+    }
+    *applied = wanted;
+    result
+}
+
+/// The ranges of our routes in the kernel.
+async fn present() -> io::Result<BTreeSet<IpNet>> {
+    let listed = process::output(
+        Command::new("ip").args(["route", "show", "table", "all", "proto", PROTOCOL]),
+        &[],
+        process::TIMEOUT,
+    )
+    .await?;
+    Ok(String::from_utf8_lossy(&listed).lines().filter_map(|line| line.split(' ').next()?.parse().ok()).collect())
+}
+
+/// Each address of this host with its prefix length, and its interface.
+pub(crate) fn interfaces() -> io::Result<Vec<(String, IpNet)>> {
+    let ip = |address: Option<SockaddrStorage>| {
+        let ipv4 = address?.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        ipv4.or(address?.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+    };
+    let subnets = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
+        Some((entry.interface_name, IpNet::with_netmask(ip(entry.address)?, ip(entry.netmask)?).ok()?))
+    });
+    Ok(subnets.collect())
 }
 
 /// A netlink handle, and the task that serves it as long as it is kept.
 pub(crate) fn connect() -> Result<(Handle, AbortOnDropHandle<()>), Error> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
     Ok((handle, AbortOnDropHandle::new(tokio::spawn(connection))))
-}
-
-/// Brings the routing table to `wanted`; says whether a step failed. One node's trouble does not hold up the others.
-async fn reconcile(handle: &Handle, wanted: &Routes) -> Result<bool, Error> {
-    let mut failed = false;
-    for step in steps(&present(handle).await?, wanted) {
-        match act(handle, step).await {
-            Ok(()) => tracing::info!(?step, "route changed"),
-            Err(error) => {
-                failed = true;
-                tracing::warn!(?step, %error, "failed to change a route");
-            }
-        }
-    }
-    Ok(failed)
-}
-
-async fn act(handle: &Handle, step: Step) -> Result<(), Error> {
-    match step {
-        Step::Set(range, gateway) => {
-            handle.route().add(route(range, gateway)).replace().execute().await?;
-        }
-        Step::Remove(range, gateway) => handle.route().del(route(range, gateway)).execute().await?,
-    }
-    Ok(())
-}
-
-fn route(range: Ipv4Net, gateway: Ipv4Addr) -> RouteMessage {
-    RouteMessageBuilder::<Ipv4Addr>::new()
-        .destination_prefix(range.network(), range.prefix_len())
-        .gateway(gateway)
-        .protocol(PROTOCOL)
-        .build()
-}
-
-/// Our routes as the kernel has them.
-async fn present(handle: &Handle) -> Result<Routes, Error> {
-    let mut routes = Routes::new();
-    let mut listing = handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
-    while let Some(message) = listing.try_next().await? {
-        if message.header.protocol != PROTOCOL {
-            continue;
-        }
-        let (mut destination, mut gateway) = (None, None);
-        for attribute in &message.attributes {
-            match attribute {
-                RouteAttribute::Destination(RouteAddress::Inet(address)) => destination = Some(*address),
-                RouteAttribute::Gateway(RouteAddress::Inet(address)) => gateway = Some(*address),
-                _ => {}
-            }
-        }
-        let range = destination.and_then(|d| Ipv4Net::new(d, message.header.destination_prefix_length).ok());
-        if let (Some(range), Some(gateway)) = (range, gateway) {
-            routes.insert(range, gateway);
-        }
-    }
-    Ok(routes)
 }

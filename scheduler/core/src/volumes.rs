@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::volume;
@@ -26,9 +26,45 @@ pub(crate) struct Storage {
     volumes: OrdMap<String, Volume>,
     classes: OrdMap<String, Arc<StorageClass>>,
     csi_nodes: OrdMap<String, Arc<CSINode>>,
+    drivers: OrdMap<String, Arc<CSIDriver>>,
+    capacities: OrdMap<(String, String), Arc<CSIStorageCapacity>>,
 }
 
 impl Storage {
+    /// Whether a claim's volume can be provisioned for a node: by the node selected earlier, the class's topologies, and the
+    /// capacity that its driver reports.
+    fn can_provision(&self, claim: &Claim, node: &NodeInfo) -> bool {
+        let Some(class) = self.classes.get(volume::class_of(claim)) else { return false };
+        let terms = class.allowed_topologies.as_deref().unwrap_or_default();
+        let accepts = |term: &k8s_openapi::api::core::v1::TopologySelectorTerm| {
+            let mut required = term.match_label_expressions.iter().flatten().peekable();
+            required.peek().is_some()
+                && required.all(|one| node.labels.get(&one.key).is_some_and(|value| one.values.contains(value)))
+        };
+        let size = claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
+            .map_or(0, crate::quantity_units);
+        let has_room = |capacity: &Arc<CSIStorageCapacity>| {
+            Some(&capacity.storage_class_name) == class.metadata.name.as_ref()
+                && capacity
+                    .maximum_volume_size
+                    .as_ref()
+                    .or(capacity.capacity.as_ref())
+                    .is_some_and(|room| crate::quantity_units(room) >= size)
+                && capacity
+                    .node_topology
+                    .as_ref()
+                    .is_some_and(|wanted| xebec_api::typed::selector::matches(wanted, Some(&node.labels)))
+        };
+        let reports_capacity =
+            self.drivers.get(&class.provisioner).is_some_and(|driver| driver.spec.storage_capacity == Some(true));
+        selected_node(claim).is_none_or(|selected| selected == &*node.name)
+            && (terms.is_empty() || terms.iter().any(accepts))
+            && (!reports_capacity || self.capacities.values().any(has_room))
+    }
+
     /// The volumes of a CSI driver that a pod uses: by handle, or by claim while they are not provisioned.
     fn csi_volumes<'a>(&'a self, pod: &'a PodInfo, driver: &'a str) -> impl Iterator<Item = String> + 'a {
         claim_names(pod).filter_map(move |name| {
@@ -68,6 +104,25 @@ fn claim_names(pod: &PodInfo) -> impl Iterator<Item = String> {
         (None, Some(_)) => Some(format!("{}-{}", pod.name, volume.name)),
         (None, None) => None,
     })
+}
+
+fn selected_node(claim: &Claim) -> Option<&str> {
+    claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
+}
+
+/// Whether a volume's zone and region labels allow a node (upstream plugin `volumezone`). A node without such labels is in
+/// every zone.
+fn is_in_zone(volume: &PersistentVolume, node: &NodeInfo) -> bool {
+    const PREFIXES: [&str; 2] = ["topology.kubernetes.io", "failure-domain.beta.kubernetes.io"];
+    let label = |labels: Option<&std::collections::BTreeMap<String, String>>, name: &str| {
+        PREFIXES.iter().find_map(|prefix| labels?.get(&format!("{prefix}/{name}")).cloned())
+    };
+    let levels =
+        ["zone", "region"].map(|name| (label(volume.metadata.labels.as_ref(), name), label(Some(&node.labels), name)));
+    levels.iter().all(|(_, own)| own.is_none())
+        || levels.iter().all(|(allowed, own)| {
+            allowed.as_ref().is_none_or(|allowed| allowed.split("__").any(|one| Some(one) == own.as_deref()))
+        })
 }
 
 /// Whether a claim is `ReadWriteOncePod` and another pod has it (upstream plugin `volumerestrictions`).
@@ -115,6 +170,16 @@ impl Snapshot {
     /// Adds, updates or removes a CSINode.
     pub fn set_csi_node(&mut self, name: &str, csi_node: Option<Arc<CSINode>>) {
         put(&mut self.storage.csi_nodes, name.to_owned(), csi_node);
+    }
+
+    /// Adds, updates or removes a CSIDriver.
+    pub fn set_csi_driver(&mut self, name: &str, driver: Option<Arc<CSIDriver>>) {
+        put(&mut self.storage.drivers, name.to_owned(), driver);
+    }
+
+    /// Adds, updates or removes a CSIStorageCapacity.
+    pub fn set_capacity(&mut self, namespace: &str, name: &str, capacity: Option<Arc<CSIStorageCapacity>>) {
+        put(&mut self.storage.capacities, (namespace.to_owned(), name.to_owned()), capacity);
     }
 
     /// What a pod's claims need before it is bound to `node`.
@@ -182,6 +247,9 @@ impl PodVolumes {
         if !self.bound.iter().all(|volume| is_accessible_from(volume, node)) {
             return Some(Reason::VolumeElsewhere);
         }
+        if !self.bound.iter().all(|volume| is_in_zone(volume, node)) {
+            return Some(Reason::Claim("node(s) had no available volume zone".to_owned()));
+        }
         if self.storage.exceeds_attach_limit(pod, node) {
             return Some(Reason::Claim(ATTACH_LIMIT.to_owned()));
         }
@@ -196,13 +264,16 @@ impl PodVolumes {
         }
         let mut steps = Vec::new();
         for (claim, is_made) in &self.open {
-            let found = volume::smallest(free.iter().copied(), claim).cloned();
+            let found =
+                volume::smallest(free.iter().copied(), claim).filter(|_| selected_node(claim).is_none()).cloned();
             match found {
                 Some(volume) => {
                     free.retain(|other| !Arc::ptr_eq(other, &volume));
                     steps.push(VolumeStep::Reserve { volume, claim: claim.clone() });
                 }
-                None if *is_made => steps.push(VolumeStep::Order { claim: claim.clone() }),
+                None if *is_made && self.storage.can_provision(claim, node) => {
+                    steps.push(VolumeStep::Order { claim: claim.clone() })
+                }
                 None => return None,
             }
         }

@@ -6,9 +6,16 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, P
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 use serde_json::json;
+use tokio::time::{Duration, Instant};
 use xebec_api::typed::volume;
 use xebec_client::ObjectKey;
 use xebec_scheduler_core::VolumeStep;
+
+/// Time for a pod's volumes to be provisioned (upstream's `bindTimeoutSeconds`).
+const PROVISIONING_MAX: Duration = Duration::from_secs(600);
+/// First and longest pause between two looks at a claim.
+const POLL_MIN: Duration = Duration::from_millis(50);
+const POLL_MAX: Duration = Duration::from_secs(2);
 
 /// Binds a pod to a node through `pods/binding`, on condition that it is still the same pod.
 pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str) -> Result<(), kube::Error> {
@@ -41,9 +48,42 @@ pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -
             VolumeStep::Order { claim } => {
                 let key = ObjectKey::of(claim.as_ref());
                 let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
-                let patch =
-                    json!({"metadata": {"uid": claim.metadata.uid, "annotations": {volume::SELECTED_NODE: node}}});
-                claims.patch(&key.name, &params, &Patch::Merge(patch)).await?;
+                // At the version that was seen, so that a node selected for another pod is never overwritten.
+                let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "annotations": {volume::SELECTED_NODE: node}}});
+                if selected_node(claim) != Some(node) {
+                    claims.patch(&key.name, &params, &Patch::Merge(patch)).await?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
+}
+
+/// Waits until the claims that [`volumes`] has ordered are bound. A provisioner that gives up on the node removes the
+/// selection, and the pod is then tried elsewhere.
+pub(crate) async fn provisioned(client: &Client, steps: &[VolumeStep], node: &str) -> Result<(), String> {
+    let deadline = Instant::now() + PROVISIONING_MAX;
+    for step in steps {
+        let VolumeStep::Order { claim } = step else { continue };
+        let (key, mut pause) = (ObjectKey::of(claim.as_ref()), POLL_MIN);
+        loop {
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(POLL_MAX);
+            let now = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace).get(&key.name).await;
+            let now = now.map_err(|error| error.to_string())?;
+            if now.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound")) {
+                break;
+            } else if selected_node(&now) != Some(node) || now.metadata.deletion_timestamp.is_some() {
+                return Err(format!("provisioning failed for PVC {:?}", key.name));
+            } else if Instant::now() >= deadline {
+                return Err(format!(
+                    "the volume of PVC {:?} was not provisioned within {PROVISIONING_MAX:?}",
+                    key.name
+                ));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,6 +24,8 @@ pub(crate) struct Informers {
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
     csi_nodes: Cache<CSINode>,
+    csi_drivers: Cache<CSIDriver>,
+    capacities: Cache<CSIStorageCapacity>,
 }
 
 impl Informers {
@@ -38,6 +40,8 @@ impl Informers {
             volumes: Cache::start(client.clone(), stop.clone()),
             classes: Cache::start(client.clone(), stop.clone()),
             csi_nodes: Cache::start(client.clone(), stop.clone()),
+            csi_drivers: Cache::start(client.clone(), stop.clone()),
+            capacities: Cache::start(client.clone(), stop.clone()),
         }
     }
 
@@ -52,6 +56,8 @@ impl Informers {
             self.volumes.synced(),
             self.classes.synced(),
             self.csi_nodes.synced(),
+            self.csi_drivers.synced(),
+            self.capacities.synced(),
         );
     }
 }
@@ -160,6 +166,12 @@ impl State {
         });
         self.follow_storage(&informers.classes, |snapshot, change| {
             snapshot.set_class(&change.key.name, change.new.clone());
+        });
+        self.follow_storage(&informers.csi_drivers, |snapshot, change| {
+            snapshot.set_csi_driver(&change.key.name, change.new.clone());
+        });
+        self.follow_storage(&informers.capacities, |snapshot, change| {
+            snapshot.set_capacity(&change.key.namespace, &change.key.name, change.new.clone());
         });
         self.follow_storage(&informers.csi_nodes, |snapshot, change| {
             snapshot.set_csi_node(&change.key.name, change.new.clone());

@@ -45,9 +45,10 @@ impl Term {
     /// Schedules until `cancel`. Writes under way are dropped with it.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         self.state.restart(&self.pods);
-        let mut writes = JoinSet::new();
+        // A pod that waits for its volumes must not hold up others. Their number is bounded by the room on the nodes.
+        let (mut writes, mut waits) = (JoinSet::new(), JoinSet::new());
         loop {
-            while writes.try_join_next().is_some() {}
+            while writes.try_join_next().or_else(|| waits.try_join_next()).is_some() {}
             if writes.len() >= WRITES_MAX {
                 tokio::select! {
                     () = cancel.cancelled() => return,
@@ -56,8 +57,8 @@ impl Term {
             }
             match self.state.next() {
                 Ok((name, snapshot)) => {
-                    if let Some(write) = self.attempt(&name, &snapshot) {
-                        writes.spawn(write);
+                    if let Some((write, is_slow)) = self.attempt(&name, &snapshot) {
+                        if is_slow { &mut waits } else { &mut writes }.spawn(write);
                     }
                     // Decisions are computation: others on this thread get their turn between them.
                     tokio::task::yield_now().await;
@@ -74,8 +75,8 @@ impl Term {
         }
     }
 
-    /// Decides about one pod, and returns the writes that are left to do.
-    fn attempt(&self, name: &str, snapshot: &Snapshot) -> Option<BoxFuture<'static, ()>> {
+    /// Decides about one pod, and returns the writes that are left to do, and whether they wait for volumes.
+    fn attempt(&self, name: &str, snapshot: &Snapshot) -> Option<(BoxFuture<'static, ()>, bool)> {
         let (namespace, pod_name) = name.split_once('/')?;
         let key = ObjectKey::new(namespace, pod_name);
         let pod = self.pods.get(&key);
@@ -92,9 +93,10 @@ impl Term {
             Decision::Bind { node } => {
                 let volumes = snapshot.volume_steps(&attempt.pod, &node);
                 let history = self.state.assume(&attempt.key, &attempt.pod, &node)?;
-                Some(attempt.bind(node, volumes, history).boxed())
+                let is_slow = !volumes.is_empty();
+                Some((attempt.bind(node, volumes, history).boxed(), is_slow))
             }
-            Decision::Unfit(unfit) => Some(attempt.unschedulable(name, snapshot, &unfit)),
+            Decision::Unfit(unfit) => Some((attempt.unschedulable(name, snapshot, &unfit), false)),
         }
     }
 }
@@ -110,9 +112,11 @@ impl Attempt {
 
     async fn bind(self, node: String, volumes: Vec<VolumeStep>, (attempts, first_tried): (u32, Instant)) {
         let Self { term, key, pod, .. } = &self;
+        let failed = |error: kube::Error| (failure::is_not_found(&error), error.to_string());
         let bound = async {
-            bind::volumes(&term.client, &volumes, &node).await?;
-            bind::bind(&term.client, key, pod, &node).await
+            bind::volumes(&term.client, &volumes, &node).await.map_err(|error| (false, error.to_string()))?;
+            bind::provisioned(&term.client, &volumes, &node).await.map_err(|reason| (false, reason))?;
+            bind::bind(&term.client, key, pod, &node).await.map_err(failed)
         };
         match bound.await {
             Ok(()) => {
@@ -121,9 +125,8 @@ impl Attempt {
                 self.event(pod, EventType::Normal, "Scheduled", format!("Successfully assigned {key} to {node}"));
                 tracing::info!(pod = %key, node, "bound pod to node");
             }
-            Err(error) => {
+            Err((gone, error)) => {
                 self.finish("error");
-                let gone = failure::is_not_found(&error);
                 term.state.forget(key, pod, !gone);
                 if !gone {
                     tracing::warn!(pod = %key, node, %error, "failed to bind pod");

@@ -100,9 +100,71 @@ pub fn assign(service: &mut Value, ip: Option<IpAddr>, range: &IpNet) {
     }
 }
 
+/// The IP family of an address.
+pub fn family_of(ip: IpAddr) -> &'static str {
+    if ip.is_ipv4() { "IPv4" } else { "IPv6" }
+}
+
+/// Completes `ipFamilies` and `ipFamilyPolicy` for a cluster with these ranges, the primary first, and returns what is
+/// wanted of each family (kubernetes `pkg/registry/core/service/storage/alloc.go`, `initIPFamilies`).
+///
+/// # Errors
+/// What the Service asks for that the cluster cannot give.
+pub fn settle_families(service: &mut Value, ranges: &[IpNet]) -> Result<Vec<(IpNet, Want)>, field::Error> {
+    let (primary, path) = (want(service), field::Path::new("spec"));
+    let Some(first) = ranges.first().filter(|_| primary != Want::Nothing) else { return Ok(Vec::new()) };
+    if primary == Want::Headless && service["spec"]["selector"].as_object().is_none_or(Map::is_empty) {
+        assign(service, None, first);
+        return Ok(Vec::new());
+    }
+    let policy = service["spec"]["ipFamilyPolicy"].as_str().unwrap_or("SingleStack").to_owned();
+    let texts = |field: &str| {
+        meta::list_at(service, &["spec", field]).iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let named: Vec<IpAddr> = texts("clusterIPs").iter().filter_map(|text| text.parse().ok()).collect();
+    let mut families = texts("ipFamilies");
+    families.extend(named.iter().skip(families.len()).map(|ip| family_of(*ip).to_owned()));
+    let invalid_policy = |why| Err(field::Error::invalid(&path.child("ipFamilyPolicy"), policy.as_str(), why));
+    match policy.as_str() {
+        "RequireDualStack" if ranges.len() < 2 => {
+            return invalid_policy("this cluster is not configured for dual-stack services");
+        }
+        "SingleStack" if named.len() > 1 => {
+            return invalid_policy(
+                "must be 'RequireDualStack' or 'PreferDualStack' when multiple cluster IPs are specified",
+            );
+        }
+        "SingleStack" if families.len() > 1 => {
+            return invalid_policy(
+                "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified",
+            );
+        }
+        _ => {}
+    }
+    for family in ranges.iter().map(|range| family_of(range.addr())) {
+        if families.is_empty() || (policy != "SingleStack" && !families.iter().any(|listed| listed == family)) {
+            families.push(family.to_owned());
+        }
+    }
+    let mut wanted = Vec::new();
+    for (index, family) in families.iter().enumerate() {
+        let missing = || {
+            field::Error::invalid(
+                &path.child("ipFamilies").index(index),
+                family.as_str(),
+                "not configured on this cluster",
+            )
+        };
+        let range = ranges.iter().find(|range| family_of(range.addr()) == family).ok_or_else(missing)?;
+        wanted.push((*range, named.get(index).map_or(Want::Any, |ip| Want::Explicit(*ip))));
+    }
+    (service["spec"]["ipFamilies"], service["spec"]["ipFamilyPolicy"]) = (families.into(), policy.into());
+    Ok(if primary == Want::Headless { Vec::new() } else { wanted })
+}
+
 /// The claim on an address: upstream's `IPAddress`, labelled as upstream's allocator labels it (KEP-1880).
 pub fn ip_address(ip: IpAddr, namespace: &str, service: &str, uid: &str, now: &str) -> Value {
-    let family = if ip.is_ipv4() { "IPv4" } else { "IPv6" };
+    let family = family_of(ip);
     json!({
         "metadata": {
             "name": ip.to_string(), "uid": uid, "generation": 1, "creationTimestamp": now,
@@ -135,6 +197,29 @@ pub fn family_error(service: &Value, range: &IpNet) -> Option<field::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_gets_the_families_that_its_policy_and_the_cluster_allow() {
+        let ranges = ["10.96.0.0/16".parse().unwrap(), "fd00::/112".parse().unwrap()];
+        let families = |spec: Value, count: usize| {
+            let mut service = json!({"spec": spec});
+            settle_families(&mut service, &ranges[..count])
+                .ok()
+                .map(|wanted| (service["spec"]["ipFamilies"].to_string(), wanted.len()))
+        };
+        let (both, require) = (r#"["IPv4","IPv6"]"#.to_owned(), json!({"ipFamilyPolicy": "RequireDualStack"}));
+        assert_eq!(families(json!({}), 2), Some((r#"["IPv4"]"#.into(), 1)));
+        assert_eq!(families(json!({"ipFamilyPolicy": "PreferDualStack"}), 1), Some((r#"["IPv4"]"#.into(), 1)));
+        assert_eq!((families(require.clone(), 2), families(require, 1)), (Some((both, 2)), None));
+        assert_eq!(
+            families(json!({"ipFamilyPolicy": "PreferDualStack", "clusterIPs": ["fd00::9"]}), 2),
+            Some((r#"["IPv6","IPv4"]"#.into(), 2))
+        );
+        assert_eq!(
+            (families(json!({"ipFamilies": ["IPv6"]}), 1), families(json!({"ipFamilies": ["IPv4", "IPv6"]}), 2)),
+            (None, None)
+        );
+    }
 
     #[test]
     fn addresses_come_from_the_upper_band_until_it_is_full() {

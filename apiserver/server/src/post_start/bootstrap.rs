@@ -10,7 +10,8 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::rbac::{Rule, bootstrap as policy, covers};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
-const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
+const NAMESPACES: [&str; 5] =
+    ["default", "kube-system", "kube-public", "kube-node-lease", xebec_api::typed::network_policy::NAMESPACE];
 /// Pause between two attempts while the store is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.

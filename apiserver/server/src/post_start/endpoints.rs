@@ -143,7 +143,7 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
 
 /// `default/kubernetes` has the first address of the range.
 fn service(app: &App) -> Result<Value, Status> {
-    let first = app.settings.service_range.hosts().next();
+    let first = app.settings.service_ranges.first().and_then(|range| range.hosts().find(|ip| *ip != range.network()));
     let ip = first.ok_or_else(|| Status::internal_error("the range of ClusterIPs is empty"))?.to_string();
     Ok(json!({
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": {"component": "apiserver", "provider": "kubernetes"}},

@@ -33,9 +33,10 @@ pub async fn run_service_cidrs(app: Arc<App>) {
 }
 
 async fn sync(app: &Arc<App>, existing: Vec<Value>) -> Result<(), Status> {
-    let range = app.settings.service_range.trunc().to_string();
+    let ranges: Vec<String> = app.settings.service_ranges.iter().map(|range| range.trunc().to_string()).collect();
+    let range = ranges[0].clone();
     if !existing.iter().any(|cidr| meta::name(cidr) == DEFAULT_NAME) {
-        ensure(app, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": [range]}})).await?;
+        ensure(app, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": ranges}})).await?;
     }
     for cidr in existing {
         if with_ready(&cidr, &range).is_some() {

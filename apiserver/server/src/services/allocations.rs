@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::service::{
-    PortError, Refusal, Want, assign, family_error, held_addresses, held_ports, ip_address, is_settled, keep_allocated,
-    pick, want,
+    PortError, Refusal, Want, held_addresses, held_ports, ip_address, is_settled, keep_allocated, pick, settle_families,
 };
 
 /// An address that the write takes.
@@ -84,16 +83,14 @@ impl Allocations {
         if !is_service(request) {
             return Ok(Self::default());
         }
-        let range = &request.app.settings.service_range;
-        // An update may keep the families that an earlier release accepted.
-        if let Some(error) =
-            family_error(new, range).filter(|_| old.is_none_or(|old| family_error(old, range).is_none()))
-        {
-            request.served.descriptor.invalid_unless_empty(new, &[error])?;
-        }
-        let explicit = held_addresses(new);
+        let (ranges, explicit) = (&request.app.settings.service_ranges, held_addresses(new));
         check_range(request, new, &explicit)?;
-        choose_address(request, new).await?;
+        match settle_families(new, ranges) {
+            Ok(wanted) => choose_addresses(request, new, wanted).await?,
+            // An update may keep the families that an earlier release accepted.
+            Err(_) if old.is_some_and(|old| settle_families(&mut old.clone(), ranges).is_err()) => {}
+            Err(error) => request.served.descriptor.invalid_unless_empty(new, &[error])?,
+        }
         let before: BTreeSet<IpAddr> = old.map(held_addresses).unwrap_or_default().into_iter().collect();
         let after: BTreeSet<IpAddr> = held_addresses(new).into_iter().collect();
         let mut allocations = Self::default();
@@ -123,32 +120,36 @@ fn is_service(request: &ResourceRequest) -> bool {
 }
 
 fn check_range(request: &ResourceRequest, service: &Value, named: &[IpAddr]) -> Result<(), Status> {
-    let range: &IpNet = &request.app.settings.service_range;
-    match named.iter().find(|ip| !range.contains(*ip)) {
+    let ranges = &request.app.settings.service_ranges;
+    match named.iter().find(|ip| !ranges.iter().any(|range| range.contains(*ip))) {
         None => Ok(()),
         Some(ip) => {
+            let range = ranges.iter().find(|range| range.addr().is_ipv4() == ip.is_ipv4()).unwrap_or(&ranges[0]);
             let why = format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}");
             Err(address_refused(request, meta::name(service), *ip, &why))
         }
     }
 }
 
-/// Gives the Service the address that it needs and does not name.
-async fn choose_address(request: &ResourceRequest, service: &mut Value) -> Result<(), Status> {
-    let ip = match want(service) {
-        Want::Nothing => return Ok(()),
-        Want::Headless => None,
-        Want::Explicit(ip) => Some(ip),
-        Want::Any => Some(free_ip(request).await?),
-    };
-    assign(service, ip, &request.app.settings.service_range);
+/// Gives the Service the addresses that it needs and does not name.
+async fn choose_addresses(
+    request: &ResourceRequest,
+    service: &mut Value,
+    wanted: Vec<(IpNet, Want)>,
+) -> Result<(), Status> {
+    let mut addresses = Vec::new();
+    for (range, want) in wanted {
+        addresses.push(if let Want::Explicit(ip) = want { ip } else { free_ip(request, &range).await? });
+    }
+    if let Some(first) = addresses.first() {
+        (service["spec"]["clusterIP"], service["spec"]["clusterIPs"]) = (json!(first), json!(addresses));
+    }
     Ok(())
 }
 
-async fn free_ip(request: &ResourceRequest) -> Result<IpAddr, Status> {
+async fn free_ip(request: &ResourceRequest, range: &IpNet) -> Result<IpAddr, Status> {
     let known = request.app.objects.all_cached("networking.k8s.io", "ipaddresses", "").await?;
     let used: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
-    let range = &request.app.settings.service_range;
     let full = || Status::internal_error("failed to allocate a serviceIP: range is full");
     pick(range, rand::random::<u64>(), |ip| !used.contains(&ip)).ok_or_else(full)
 }

@@ -10,8 +10,10 @@ mod devices;
 mod disruption;
 mod network;
 mod nodes;
+mod policies;
 mod quota;
 mod sets;
+mod storage;
 mod tokens;
 mod volumes;
 
@@ -67,6 +69,10 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &volumes::CLAIM_PROTECTION,
     &volumes::VOLUME_PROTECTION,
     &volumes::ATTRIBUTES_CLASS_PROTECTION,
+    &storage::ATTACH_DETACH,
+    &storage::LOCAL_VOLUMES,
+    &policies::NETWORK_POLICY,
+    &policies::DNS_SERVICE,
     &devices::RESOURCE_CLAIM,
     &cloud::NODES,
     &cloud::SERVICES,

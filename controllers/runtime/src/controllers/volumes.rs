@@ -3,13 +3,15 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    ephemeral_volume, meta, protection,
+    Action, ephemeral_volume, meta, protection,
     volume::{self, ClaimObserved, VolumeObserved},
 };
 
 use super::synced;
 use crate::{
+    context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
     indexes::{ATTRIBUTES_CLASS, CLAIM},
 };
 
@@ -44,26 +46,39 @@ pub(crate) static BINDER: Controller = Controller {
         });
     },
     keys: |context| context.informers.claims.keys().into_iter().chain(context.informers.volumes.keys()).collect(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        if key.namespace.is_empty() {
-            let Some(volume) = informers.volumes.get(key) else { return Vec::new() };
-            let claim = claim_of(&volume).and_then(|claim| informers.claims.get(&claim));
-            return volume::reconcile_volume(&VolumeObserved { volume, claim });
-        }
-        let Some(claim) = informers.claims.get(key) else { return Vec::new() };
-        let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
-        let observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
-        match volume::assign_default_class(&observed, &informers.classes.list()) {
-            Some(action) => vec![action],
-            None => volume::reconcile_claim(&observed),
-        }
-    }),
+    decide: Decide::Live(|context, executor, key| Box::pin(bind(context, executor, key))),
     // Two claims at once would be after the same volume.
     concurrent: false,
 };
 
-fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
+async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+    let informers = &context.informers;
+    if key.namespace.is_empty() {
+        let Some(volume) = informers.volumes.get(key) else { return Ok(Vec::new()) };
+        let named = claim_of(&volume);
+        let mut claim = named.as_ref().and_then(|claim| informers.claims.get(claim));
+        let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
+        // A released volume's data may be deleted, so the cache's word is not enough.
+        if let Some(named) =
+            named.filter(|_| !is_released && !claim.as_ref().is_some_and(|claim| volume::is_for(&volume, claim)))
+        {
+            claim = kube::Api::namespaced(executor.client.clone(), &named.namespace)
+                .get_opt(&named.name)
+                .await?
+                .map(Arc::new);
+        }
+        return Ok(volume::reconcile_volume(&VolumeObserved { volume, claim }));
+    }
+    let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
+    let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
+    let observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
+    Ok(match volume::assign_default_class(&observed, &informers.classes.list()) {
+        Some(action) => vec![action],
+        None => volume::reconcile_claim(&observed),
+    })
+}
+
+pub(super) fn claim_of(volume: &PersistentVolume) -> Option<ObjectKey> {
     let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
     Some(ObjectKey::new(reference.namespace.clone().unwrap_or_default(), reference.name.clone().unwrap_or_default()))
 }

@@ -1,12 +1,11 @@
 //! Which endpoints each port of each Service has on this node.
 
-use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{Service, ServicePort as ApiPort};
 use k8s_openapi::api::discovery::v1::{Endpoint as ApiEndpoint, EndpointSlice};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
-use super::Options;
+use super::{Family, Options};
 
 /// Longest affinity of a client, in seconds (Service validation's bound).
 const AFFINITY_SECONDS_MAX: u32 = 86_400;
@@ -19,16 +18,16 @@ const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 
 /// An address and port to send to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Endpoint {
+pub struct Endpoint<A = Ipv4Addr> {
     /// The address.
-    pub address: Ipv4Addr,
+    pub address: A,
     /// The port.
     pub port: u16,
 }
 
 /// One port of one Service, with the endpoints that traffic may go to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServicePort {
+pub struct ServicePort<A: Family = Ipv4Addr> {
     /// `namespace/name/protocol/port name`: unique, and safe in names of nftables.
     pub name: String,
     /// `tcp`, `udp` or `sctp`.
@@ -36,13 +35,13 @@ pub struct ServicePort {
     /// The port of the cluster address.
     pub port: u16,
     /// The cluster address.
-    pub cluster_ip: Ipv4Addr,
+    pub cluster_ip: A,
     /// External addresses and those of load balancers.
-    pub external_ips: BTreeSet<Ipv4Addr>,
+    pub external_ips: BTreeSet<A>,
     /// Addresses of load balancers, with `loadBalancerSourceRanges` to be respected.
-    pub load_balancer_ips: BTreeSet<Ipv4Addr>,
+    pub load_balancer_ips: BTreeSet<A>,
     /// Who may use the load balancer's addresses; everyone if empty.
-    pub source_ranges: Vec<Ipv4Net>,
+    pub source_ranges: Vec<A::Net>,
     /// The port on every node, if any.
     pub node_port: Option<u16>,
     /// How long a client stays with its endpoint, in seconds, if it does.
@@ -52,32 +51,57 @@ pub struct ServicePort {
     /// Traffic from outside stays on the node.
     pub external_local: bool,
     /// The endpoints of the whole cluster.
-    pub cluster: BTreeSet<Endpoint>,
+    pub cluster: BTreeSet<Endpoint<A>>,
     /// The endpoints of this node.
-    pub local: BTreeSet<Endpoint>,
+    pub local: BTreeSet<Endpoint<A>>,
     /// Whether there is any endpoint at all.
     pub any: bool,
 }
 
-impl ServicePort {
+impl<A: Family> ServicePort<A> {
     /// Where traffic to the cluster address goes.
-    pub fn internal_endpoints(&self) -> &BTreeSet<Endpoint> {
+    pub fn internal_endpoints(&self) -> &BTreeSet<Endpoint<A>> {
         if self.internal_local { &self.local } else { &self.cluster }
     }
 }
 
 /// Endpoints in the order of preference of KEP-1669: the ready ones; failing those, those that still serve while they
 /// terminate.
-#[derive(Default)]
-struct Candidates {
-    ready: BTreeSet<Endpoint>,
-    draining: BTreeSet<Endpoint>,
-    ready_here: BTreeSet<Endpoint>,
-    draining_here: BTreeSet<Endpoint>,
+struct Candidates<A> {
+    ready: BTreeSet<Endpoint<A>>,
+    draining: BTreeSet<Endpoint<A>>,
+    ready_here: BTreeSet<Endpoint<A>>,
+    draining_here: BTreeSet<Endpoint<A>>,
+    /// The ready ones that are hinted for this node, and for its zone; `None` once one has no such hint (KEP-4444).
+    hinted: [Option<BTreeSet<Endpoint<A>>>; 2],
 }
 
-impl Candidates {
-    fn add(&mut self, endpoint: &ApiEndpoint, port: u16, node: &str) {
+impl<A: Family> Candidates<A> {
+    fn new() -> Self {
+        let (ready, draining, ready_here, draining_here) = Default::default();
+        Self { ready, draining, ready_here, draining_here, hinted: [Some(BTreeSet::new()), Some(BTreeSet::new())] }
+    }
+
+    fn add_hints(&mut self, endpoint: &ApiEndpoint, target: Endpoint<A>, node: &str, zone: Option<&str>) {
+        let hints = endpoint.hints.as_ref();
+        let nodes = hints.and_then(|hints| hints.for_nodes.as_ref()).into_iter().flatten().map(|hint| &*hint.name);
+        let zones = hints.and_then(|hints| hints.for_zones.as_ref()).into_iter().flatten().map(|hint| &*hint.name);
+        let levels: [(Vec<&str>, _); 2] = [(nodes.collect(), Some(node)), (zones.collect(), zone)];
+        for (hinted, (names, own)) in self.hinted.iter_mut().zip(levels) {
+            match hinted {
+                _ if names.is_empty() => *hinted = None,
+                Some(hinted) if own.is_some_and(|own| names.contains(&own)) => drop(hinted.insert(target)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Those that `trafficDistribution` prefers, or all.
+    fn nearest(&self) -> &BTreeSet<Endpoint<A>> {
+        self.hinted.iter().flatten().find(|hinted| !hinted.is_empty()).unwrap_or(self.cluster())
+    }
+
+    fn add(&mut self, endpoint: &ApiEndpoint, port: u16, node: &str, zone: Option<&str>) {
         let conditions = endpoint.conditions.as_ref();
         // Absent conditions mean ready, and serving means ready (discovery/v1 EndpointConditions).
         let ready = conditions.and_then(|conditions| conditions.ready).unwrap_or(true);
@@ -87,6 +111,9 @@ impl Candidates {
         // Upstream uses the first address only; they are fungible.
         let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else { return };
         let target = Endpoint { address, port };
+        if ready {
+            self.add_hints(endpoint, target, node, zone);
+        }
         let (all, local) = match (ready, serving && terminating) {
             (true, _) => (&mut self.ready, &mut self.ready_here),
             (false, true) => (&mut self.draining, &mut self.draining_here),
@@ -98,66 +125,80 @@ impl Candidates {
         }
     }
 
-    fn cluster(&self) -> &BTreeSet<Endpoint> {
+    fn cluster(&self) -> &BTreeSet<Endpoint<A>> {
         if self.ready.is_empty() { &self.draining } else { &self.ready }
     }
 
-    fn local(&self) -> &BTreeSet<Endpoint> {
+    fn local(&self) -> &BTreeSet<Endpoint<A>> {
         if self.ready_here.is_empty() { &self.draining_here } else { &self.ready_here }
     }
 }
 
-pub(super) fn service_ports<'a>(
-    options: &Options,
-    services: impl IntoIterator<Item = &'a Service>,
+/// A Service's namespace and name.
+pub(super) fn key_of(service: &Service) -> (&str, &str) {
+    (service.metadata.namespace.as_deref().unwrap_or_default(), service.metadata.name.as_deref().unwrap_or_default())
+}
+
+pub(super) fn is_claimed_elsewhere(service: &Service) -> bool {
+    service.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROXY_LABEL))
+}
+
+pub(super) fn by_service<'a>(
     slices: impl IntoIterator<Item = &'a EndpointSlice>,
-) -> Vec<ServicePort> {
-    let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
+) -> HashMap<(&'a str, &'a str), Vec<&'a EndpointSlice>> {
+    let mut by_service: HashMap<_, Vec<_>> = HashMap::new();
     for slice in slices {
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
-        let service = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_LABEL));
-        if let (Some(service), "IPv4") = (service, slice.address_type.as_str()) {
-            by_service.entry((namespace, service)).or_default().push(slice);
+        if let Some(service) = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_LABEL)) {
+            by_service.entry((namespace, service.as_str())).or_default().push(slice);
         }
     }
-    let mut ports: Vec<ServicePort> = services
-        .into_iter()
-        .flat_map(|service| {
-            let key = (
-                service.metadata.namespace.as_deref().unwrap_or_default(),
-                service.metadata.name.as_deref().unwrap_or_default(),
-            );
-            let slices = by_service.get(&key).map(Vec::as_slice).unwrap_or_default();
-            ports_of(options, service, slices)
-        })
-        .collect();
+    by_service
+}
+
+pub(super) fn service_ports<'a, A: Family>(
+    options: &Options<A>,
+    zone: Option<&str>,
+    services: impl IntoIterator<Item = &'a Service>,
+    slices: impl IntoIterator<Item = &'a EndpointSlice>,
+) -> Vec<ServicePort<A>> {
+    let by_service = by_service(slices);
+    let slices_of = |service| by_service.get(&key_of(service)).map(Vec::as_slice).unwrap_or_default();
+    let mut ports: Vec<_> =
+        services.into_iter().flat_map(|service| ports_of(options, zone, service, slices_of(service))).collect();
     ports.sort_by(|a, b| a.name.cmp(&b.name));
     ports.dedup_by(|a, b| a.name == b.name);
     ports
 }
 
-fn ports_of(options: &Options, service: &Service, slices: &[&EndpointSlice]) -> Vec<ServicePort> {
+fn ports_of<A: Family>(
+    options: &Options<A>,
+    zone: Option<&str>,
+    service: &Service,
+    slices: &[&EndpointSlice],
+) -> Vec<ServicePort<A>> {
     let Some(spec) = &service.spec else { return Vec::new() };
-    let elsewhere = service.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROXY_LABEL));
+    let elsewhere = is_claimed_elsewhere(service);
     let external_name = spec.type_.as_deref() == Some("ExternalName");
     let families = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     // Headless Services have "None", which is no address.
-    let cluster_ip = families.filter_map(|address| address.parse::<Ipv4Addr>().ok()).next();
+    let cluster_ip = families.filter_map(|address| address.parse::<A>().ok()).next();
     let Some(cluster_ip) = cluster_ip.filter(|ip| !options.served_here.contains(ip)) else { return Vec::new() };
     if elsewhere || external_name {
         return Vec::new();
     }
-    let build = |port: &ApiPort| build(options, service, port, cluster_ip, slices);
+    let build = |port: &ApiPort| build(options, zone, service, port, cluster_ip, slices);
     spec.ports.iter().flatten().filter_map(build).collect()
 }
 
-fn build(
-    options: &Options,
+fn build<A: Family>(
+    options: &Options<A>,
+    zone: Option<&str>,
     service: &Service,
     port: &ApiPort,
-    cluster_ip: Ipv4Addr,
+    cluster_ip: A,
     slices: &[&EndpointSlice],
-) -> Option<ServicePort> {
+) -> Option<ServicePort<A>> {
     let spec = service.spec.as_ref()?;
     let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
         "TCP" => "tcp",
@@ -166,14 +207,14 @@ fn build(
         _ => return None,
     };
     let port_name = port.name.as_deref().unwrap_or_default();
-    let mut candidates = Candidates::default();
-    for slice in slices {
+    let mut candidates = Candidates::new();
+    for slice in slices.iter().filter(|slice| slice.address_type == A::NAME) {
         let matching = slice.ports.iter().flatten().find(|candidate| {
             candidate.name.as_deref().unwrap_or_default() == port_name
                 && candidate.protocol.as_deref().unwrap_or("TCP").eq_ignore_ascii_case(protocol)
         });
         if let Some(number) = matching.and_then(|found| found.port).and_then(|port| u16::try_from(port).ok()) {
-            slice.endpoints.iter().for_each(|endpoint| candidates.add(endpoint, number, &options.node_name));
+            slice.endpoints.iter().for_each(|endpoint| candidates.add(endpoint, number, &options.node_name, zone));
         }
     }
     let affinity = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
@@ -199,23 +240,22 @@ fn build(
         cluster_ip,
         external_ips: spec.external_ips.as_deref().map(parse).unwrap_or_default(),
         load_balancer_ips: ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect(),
-        source_ranges: source_ranges(spec.load_balancer_source_ranges.as_deref().unwrap_or_default()),
+        source_ranges: source_ranges::<A>(spec.load_balancer_source_ranges.as_deref().unwrap_or_default()),
         node_port: port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0),
         affinity_seconds: affinity,
         internal_local: spec.internal_traffic_policy.as_deref() == Some("Local"),
         external_local: spec.external_traffic_policy.as_deref() == Some("Local"),
-        cluster: candidates.cluster().clone(),
+        cluster: candidates.nearest().clone(),
         local: candidates.local().clone(),
         any: !candidates.cluster().is_empty(),
     })
 }
 
-/// The IPv4 ranges among `loadBalancerSourceRanges`. An empty result would admit every client, so a list without any
-/// valid one becomes `0.0.0.0/32`, which admits none.
-fn source_ranges(listed: &[String]) -> Vec<Ipv4Net> {
-    let valid: Vec<Ipv4Net> =
-        listed.iter().filter_map(|range| Some(range.trim().parse::<Ipv4Net>().ok()?.trunc())).collect();
-    if valid.is_empty() && !listed.is_empty() { vec![Ipv4Addr::UNSPECIFIED.into()] } else { valid }
+/// This family's ranges among `loadBalancerSourceRanges`. An empty result would admit every client, so a list without any
+/// becomes one range that admits none.
+fn source_ranges<A: Family>(listed: &[String]) -> Vec<A::Net> {
+    let valid: Vec<_> = listed.iter().filter_map(|range| A::net(range.trim().parse().ok()?)).collect();
+    if valid.is_empty() && !listed.is_empty() { vec![A::NOBODY] } else { valid }
 }
 
 /// Only characters that nftables takes in names; nothing else gets through validation anyway.
@@ -226,22 +266,22 @@ fn safe(name: &str) -> String {
 /// Connection tracking that has to be forgotten: UDP flows towards this address and port (of any endpoint, or of the
 /// given one).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct UdpTarget {
+pub struct UdpTarget<A = Ipv4Addr> {
     /// The service's address; `None` for a node port.
-    pub address: Option<Ipv4Addr>,
+    pub address: Option<A>,
     /// The service's port.
     pub port: u16,
     /// The endpoint that is gone; `None` if the service had none and now has some.
-    pub endpoint: Option<Ipv4Addr>,
+    pub endpoint: Option<A>,
 }
 
 /// What UDP clients would otherwise keep sending to: endpoints that are gone, and the void before there were any
 /// (`pkg/proxy/conntrack/cleanup.go`).
-pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
-    let now: BTreeMap<&str, &ServicePort> = after.iter().map(|port| (port.name.as_str(), port)).collect();
-    let known: BTreeMap<&str, &ServicePort> = before.iter().map(|port| (port.name.as_str(), port)).collect();
+pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>]) -> BTreeSet<UdpTarget<A>> {
+    let now: BTreeMap<&str, &ServicePort<A>> = after.iter().map(|port| (port.name.as_str(), port)).collect();
+    let known: BTreeMap<&str, &ServicePort<A>> = before.iter().map(|port| (port.name.as_str(), port)).collect();
     let mut stale = BTreeSet::new();
-    let mut forget = |port: &ServicePort, endpoint: Option<Ipv4Addr>| {
+    let mut forget = |port: &ServicePort<A>, endpoint: Option<A>| {
         let addresses = std::iter::once(port.cluster_ip).chain(port.external_ips.iter().copied());
         for address in addresses.chain(port.load_balancer_ips.iter().copied()) {
             stale.insert(UdpTarget { address: Some(address), port: port.port, endpoint });
@@ -260,4 +300,9 @@ pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpT
         }
     }
     stale
+}
+
+/// [`stale_flows`] of IPv4.
+pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
+    stale_flows(before, after)
 }

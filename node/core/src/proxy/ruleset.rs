@@ -1,134 +1,39 @@
-//! The text of the table.
+//! The rules for each Service port.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
-use std::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
-use super::{Endpoint, Options, ServicePort};
+use ipnet::IpNet;
 
-/// The table; it is ours alone.
-const TABLE: &str = "ip xebec-proxy";
+use super::{Endpoint, Family, Options, Ruleset, ServicePort};
+
 /// The packet mark that asks for masquerading (kube-proxy's `--iptables-masquerade-bit` 14).
 const MASQUERADE_MARK: &str = "0x4000";
 
-/// The maps every version of the table has.
-const MAPS: [(&str, &str); 4] = [
-    ("service-ips", "ipv4_addr . inet_proto . inet_service : verdict"),
-    ("node-ports", "inet_proto . inet_service : verdict"),
-    ("refused-ips", "ipv4_addr . inet_proto . inet_service : verdict"),
-    ("refused-node-ports", "inet_proto . inet_service : verdict"),
-];
-
-/// The chains every version of the table has, with their hooks.
-///
-/// What has no endpoints is refused before address translation, in prerouting for what arrives and in output for what
-/// starts here, so that no route to the service range is needed for a prompt answer.
-const BASE_CHAINS: [(&str, &str); 8] = [
-    ("nat-prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
-    ("nat-output", "type nat hook output priority -100; policy accept;"),
-    ("nat-postrouting", "type nat hook postrouting priority srcnat; policy accept;"),
-    ("filter-prerouting", "type filter hook prerouting priority dstnat - 10; policy accept;"),
-    ("filter-output", "type filter hook output priority -110; policy accept;"),
-    ("services", ""),
-    ("refusals", ""),
-    ("mark-for-masquerade", ""),
-];
-
-/// One version of the table: compare it to know whether anything changed, apply it with [`Ruleset::transaction`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ruleset {
-    /// Elements per map.
-    maps: BTreeMap<&'static str, BTreeMap<String, String>>,
-    /// Rules per chain.
-    chains: BTreeMap<String, Vec<String>>,
-    /// Affinity sets with their timeouts in seconds.
-    sets: BTreeMap<String, u32>,
-}
-
-impl Ruleset {
-    /// The input of one `nft -f -` that turns `previous` into this one atomically. Client affinities survive; without a
-    /// previous version (at start) whatever is there is replaced.
-    pub fn transaction(&self, previous: Option<&Self>) -> String {
-        let mut text = format!("add table {TABLE}\n");
-        match previous {
-            None => text.push_str(&format!("delete table {TABLE}\nadd table {TABLE}\n")),
-            Some(previous) => previous.clear(self, &mut text),
-        }
-        for (name, kind) in MAPS {
-            line(&mut text, format_args!("add map {TABLE} {name} {{ type {kind}; }}"));
-        }
-        for (name, seconds) in &self.sets {
-            line(
-                &mut text,
-                format_args!("add set {TABLE} {name} {{ type ipv4_addr; flags dynamic,timeout; timeout {seconds}s; }}"),
-            );
-        }
-        for (name, hook) in BASE_CHAINS {
-            let definition = if hook.is_empty() { String::new() } else { format!(" {{ {hook} }}") };
-            line(&mut text, format_args!("add chain {TABLE} {name}{definition}"));
-        }
-        let own = self.chains.keys().filter(|name| !is_base(name));
-        own.for_each(|name| line(&mut text, format_args!("add chain {TABLE} {name}")));
-        for (chain, rules) in &self.chains {
-            rules.iter().for_each(|rule| line(&mut text, format_args!("add rule {TABLE} {chain} {rule}")));
-        }
-        for (map, elements) in self.maps.iter().filter(|(_, elements)| !elements.is_empty()) {
-            let elements: Vec<String> = elements.iter().map(|(key, verdict)| format!("{key} : {verdict}")).collect();
-            line(&mut text, format_args!("add element {TABLE} {map} {{ {} }}", elements.join(", ")));
-        }
-        text
-    }
-
-    /// Empties what both versions have, and takes away what only the old one has.
-    fn clear(&self, next: &Self, text: &mut String) {
-        line(text, format_args!("flush table {TABLE}"));
-        MAPS.iter().for_each(|(name, _)| line(text, format_args!("flush map {TABLE} {name}")));
-        let stale = self.chains.keys().filter(|name| !is_base(name) && !next.chains.contains_key(*name));
-        stale.for_each(|name| line(text, format_args!("delete chain {TABLE} {name}")));
-        let stale = self.sets.iter().filter(|(name, seconds)| next.sets.get(*name) != Some(seconds));
-        stale.for_each(|(name, _)| line(text, format_args!("delete set {TABLE} {name}")));
-    }
-
-    /// The input of one `nft -f -` that removes the table, whatever is in it.
-    pub fn removal() -> String {
-        format!("add table {TABLE}\ndelete table {TABLE}\n")
-    }
-
-    fn rule(&mut self, chain: &str, rule: impl Into<String>) {
-        self.chains.entry(chain.to_owned()).or_default().push(rule.into());
-    }
-
-    fn element(&mut self, map: &'static str, key: String, verdict: String) {
-        // The first Service to claim an address and port keeps it; ports come ordered by name.
-        self.maps.entry(map).or_default().entry(key).or_insert(verdict);
-    }
-}
-
-fn is_base(name: &str) -> bool {
-    BASE_CHAINS.iter().any(|(base, _)| *base == name)
-}
-
-fn line(text: &mut String, arguments: std::fmt::Arguments<'_>) {
-    writeln!(text, "{arguments}").expect("writing to a String cannot fail");
-}
-
-pub(super) fn render(options: &Options, ports: &[ServicePort]) -> Ruleset {
-    let mut rules = Ruleset::default();
-    base(&mut rules);
+pub(super) fn render<A: Family>(options: &Options<A>, ports: &[ServicePort<A>], node_port_ranges: &[IpNet]) -> Ruleset {
+    let mut rules = Ruleset::new::<A>();
+    base::<A>(&mut rules, node_port_ranges);
     ports.iter().for_each(|port| service(&mut rules, options, port));
     rules
 }
 
-fn base(rules: &mut Ruleset) {
-    let to_node = "fib daddr type local ip daddr != 127.0.0.0/8";
+fn base<A: Family>(rules: &mut Ruleset, node_port_ranges: &[IpNet]) {
+    let ip = A::NFT;
+    let mut to_node = format!("fib daddr type local {ip} daddr != {}", A::LOOPBACK);
+    if !node_port_ranges.is_empty() {
+        let own = IpNet::aggregate(&node_port_ranges.to_vec()).into_iter().filter_map(A::net);
+        let own: Vec<String> = own.map(|range| range.to_string()).collect();
+        to_node +=
+            &format!(" {ip} daddr {{ {} }}", if own.is_empty() { A::NOBODY.to_string() } else { own.join(", ") });
+    }
     for (chain, rule) in [
         ("nat-prerouting", "jump services".to_owned()),
         ("nat-output", "jump services".to_owned()),
-        ("services", "ip daddr . meta l4proto . th dport vmap @service-ips".to_owned()),
+        ("services", format!("{ip} daddr . meta l4proto . th dport vmap @service-ips")),
         ("services", format!("{to_node} meta l4proto . th dport vmap @node-ports")),
         ("filter-prerouting", "ct state new jump refusals".to_owned()),
         ("filter-output", "ct state new jump refusals".to_owned()),
-        ("refusals", "ip daddr . meta l4proto . th dport vmap @refused-ips".to_owned()),
+        ("refusals", format!("{ip} daddr . meta l4proto . th dport vmap @refused-ips")),
         ("refusals", format!("{to_node} meta l4proto . th dport vmap @refused-node-ports")),
         ("mark-for-masquerade", format!("meta mark set meta mark or {MASQUERADE_MARK}")),
         ("nat-postrouting", format!("meta mark & {MASQUERADE_MARK} == 0 return")),
@@ -142,9 +47,10 @@ fn base(rules: &mut Ruleset) {
     }
 }
 
-fn service(rules: &mut Ruleset, options: &Options, port: &ServicePort) {
-    let at = |address: &Ipv4Addr| format!("{address} . {} . {}", port.protocol, port.port);
-    let from_pods = options.cluster_cidr.map(|range| format!("ip saddr {range}"));
+fn service<A: Family>(rules: &mut Ruleset, options: &Options<A>, port: &ServicePort<A>) {
+    let ip = A::NFT;
+    let at = |address: &A| format!("{address} . {} . {}", port.protocol, port.port);
+    let from_pods = options.cluster_cidr.map(|range| format!("{ip} saddr {range}"));
     // Traffic that must stay on a node without endpoints is dropped there, not rejected: elsewhere there are some
     // (upstream `internalTrafficPolicy`, `externalTrafficPolicy`).
     let refusal = if port.any { "goto do-drop" } else { "goto do-reject" };
@@ -154,21 +60,21 @@ fn service(rules: &mut Ruleset, options: &Options, port: &ServicePort) {
     if internal.is_empty() {
         rules.element("refused-ips", at(&port.cluster_ip), refusal.to_owned());
     } else {
-        let entrance = format!("internal-{}", suffix(port));
+        let entry = format!("internal-{}", suffix(port));
         if let Some(range) = options.cluster_cidr {
-            rules.rule(&entrance, format!("ip saddr != {range} jump mark-for-masquerade"));
+            rules.rule(&entry, format!("{ip} saddr != {range} jump mark-for-masquerade"));
         }
         let balanced = if port.internal_local { format!("local-{}", suffix(port)) } else { cluster_chain.clone() };
-        rules.rule(&entrance, format!("goto {balanced}"));
-        rules.element("service-ips", at(&port.cluster_ip), format!("goto {entrance}"));
+        rules.rule(&entry, format!("goto {balanced}"));
+        rules.element("service-ips", at(&port.cluster_ip), format!("goto {entry}"));
     }
 
     let outside = !port.external_ips.is_empty() || !port.load_balancer_ips.is_empty() || port.node_port.is_some();
     if outside && !port.any {
         refuse_outside(rules, port, "goto do-reject");
     } else if outside {
-        let entrance = format!("external-{}", suffix(port));
-        external(rules, port, &entrance, &cluster_chain, from_pods.as_deref());
+        let entry = format!("external-{}", suffix(port));
+        external(rules, port, &entry, &cluster_chain, from_pods.as_deref());
     }
     let uses_local = (port.internal_local || (outside && port.external_local)) && !port.local.is_empty();
     let uses_cluster = (!port.internal_local || outside) && port.any;
@@ -180,7 +86,7 @@ fn service(rules: &mut Ruleset, options: &Options, port: &ServicePort) {
     }
 }
 
-fn refuse_outside(rules: &mut Ruleset, port: &ServicePort, verdict: &str) {
+fn refuse_outside<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, verdict: &str) {
     for address in port.external_ips.iter().chain(&port.load_balancer_ips) {
         rules.element("refused-ips", format!("{address} . {} . {}", port.protocol, port.port), verdict.to_owned());
     }
@@ -189,31 +95,38 @@ fn refuse_outside(rules: &mut Ruleset, port: &ServicePort, verdict: &str) {
     }
 }
 
-fn external(rules: &mut Ruleset, port: &ServicePort, entrance: &str, cluster_chain: &str, from_pods: Option<&str>) {
+fn external<A: Family>(
+    rules: &mut Ruleset,
+    port: &ServicePort<A>,
+    entry: &str,
+    cluster_chain: &str,
+    from_pods: Option<&str>,
+) {
+    let ip = A::NFT;
     if port.external_local {
-        // Pods and the node itself are part of the cluster wherever they knock: the policy is for the others.
+        // Pods and the node itself are part of the cluster whichever address they use: the policy is for other clients.
         if let Some(from_pods) = from_pods {
-            rules.rule(entrance, format!("{from_pods} goto {cluster_chain}"));
+            rules.rule(entry, format!("{from_pods} goto {cluster_chain}"));
         }
-        rules.rule(entrance, "fib saddr type local jump mark-for-masquerade");
-        rules.rule(entrance, format!("fib saddr type local goto {cluster_chain}"));
+        rules.rule(entry, "fib saddr type local jump mark-for-masquerade");
+        rules.rule(entry, format!("fib saddr type local goto {cluster_chain}"));
         // Others keep their source address, and find only what is on this node; health checks lead them elsewhere.
         let verdict = if port.local.is_empty() { "drop".to_owned() } else { format!("goto local-{}", suffix(port)) };
-        rules.rule(entrance, verdict);
+        rules.rule(entry, verdict);
     } else {
-        rules.rule(entrance, "jump mark-for-masquerade");
-        rules.rule(entrance, format!("goto {cluster_chain}"));
+        rules.rule(entry, "jump mark-for-masquerade");
+        rules.rule(entry, format!("goto {cluster_chain}"));
     }
-    let at = |address: &Ipv4Addr| format!("{address} . {} . {}", port.protocol, port.port);
+    let at = |address: &A| format!("{address} . {} . {}", port.protocol, port.port);
     for address in &port.external_ips {
-        rules.element("service-ips", at(address), format!("goto {entrance}"));
+        rules.element("service-ips", at(address), format!("goto {entry}"));
     }
     let gate = if port.source_ranges.is_empty() || port.load_balancer_ips.is_empty() {
-        entrance.to_owned()
+        entry.to_owned()
     } else {
         let gate = format!("admission-{}", suffix(port));
         for range in &port.source_ranges {
-            rules.rule(&gate, format!("ip saddr {range} goto {entrance}"));
+            rules.rule(&gate, format!("{ip} saddr {range} goto {entry}"));
         }
         rules.rule(&gate, "drop");
         gate
@@ -222,17 +135,21 @@ fn external(rules: &mut Ruleset, port: &ServicePort, entrance: &str, cluster_cha
         rules.element("service-ips", at(address), format!("goto {gate}"));
     }
     if let Some(number) = port.node_port {
-        rules.element("node-ports", format!("{} . {number}", port.protocol), format!("goto {entrance}"));
+        rules.element("node-ports", format!("{} . {number}", port.protocol), format!("goto {entry}"));
     }
 }
 
 /// One chain that chooses among endpoints, and one chain per endpoint.
-fn balance(rules: &mut Ruleset, port: &ServicePort, chain: &str, endpoints: &BTreeSet<Endpoint>) {
-    let target = |endpoint: &Endpoint| format!("endpoint-{}/{}/{}", suffix(port), endpoint.address, endpoint.port);
-    let client = |endpoint: &Endpoint| format!("affinity-{}/{}/{}", suffix(port), endpoint.address, endpoint.port);
+fn balance<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, chain: &str, endpoints: &BTreeSet<Endpoint<A>>) {
+    let (ip, seconds) = (A::NFT, port.affinity_seconds.unwrap_or(0));
+    // Names cannot have colons.
+    let name =
+        |endpoint: &Endpoint<A>| format!("{}/{}/{}", suffix(port), endpoint.address, endpoint.port).replace(':', ".");
+    let target = |endpoint: &Endpoint<A>| format!("endpoint-{}", name(endpoint));
+    let client = |endpoint: &Endpoint<A>| format!("affinity-{}/{seconds}", name(endpoint));
     if port.affinity_seconds.is_some() {
         for endpoint in endpoints {
-            rules.rule(chain, format!("ip saddr @{} goto {}", client(endpoint), target(endpoint)));
+            rules.rule(chain, format!("{ip} saddr @{} goto {}", client(endpoint), target(endpoint)));
         }
     }
     let choices: Vec<String> =
@@ -244,17 +161,24 @@ fn balance(rules: &mut Ruleset, port: &ServicePort, chain: &str, endpoints: &BTr
             continue;
         }
         // A pod that reaches itself through its Service would answer itself directly: masquerade (hairpin).
-        rules.rule(&name, format!("ip saddr {} jump mark-for-masquerade", endpoint.address));
+        rules.rule(&name, format!("{ip} saddr {} jump mark-for-masquerade", endpoint.address));
         if let Some(seconds) = port.affinity_seconds {
             rules.sets.insert(client(endpoint), seconds);
-            rules.rule(&name, format!("update @{} {{ ip saddr }}", client(endpoint)));
+            rules.rule(&name, format!("update @{} {{ {ip} saddr }}", client(endpoint)));
         }
-        rules.rule(&name, format!("meta l4proto {} dnat to {}:{}", port.protocol, endpoint.address, endpoint.port));
+        rules.rule(
+            &name,
+            format!(
+                "meta l4proto {} dnat to {}",
+                port.protocol,
+                SocketAddr::new(endpoint.address.into(), endpoint.port)
+            ),
+        );
     }
 }
 
 /// A short hash keeps names apart should two differ only in characters that names cannot have (FNV-1a, 32 bits).
-fn suffix(port: &ServicePort) -> String {
+fn suffix<A: Family>(port: &ServicePort<A>) -> String {
     let hash = port.name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     format!("{hash:08x}-{}", port.name)
 }

@@ -1,7 +1,7 @@
 //! Questions outside the cluster are passed on as they are.
 
-use hickory_proto::op::Message;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use hickory_proto::{op::Message, rr::Name};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -14,34 +14,71 @@ const IN_FLIGHT_MAX: usize = 256;
 /// Largest message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
+/// A domain that servers of its own resolve: `corp.example=10.0.0.2`, with `+` between several servers.
+#[derive(Clone, Debug)]
+pub struct StubDomain {
+    domain: Name,
+    servers: Vec<SocketAddr>,
+}
+
+impl std::str::FromStr for StubDomain {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (domain, servers) = text.split_once('=').ok_or("use DOMAIN=SERVER")?;
+        let server = |text: &str| {
+            let with_port =
+                text.parse().or_else(|_| text.parse::<IpAddr>().map(|address| (address, super::PORT).into()));
+            with_port.map_err(|_| format!("{text:?} is neither an IP nor IP:PORT"))
+        };
+        let domain =
+            Name::from_ascii(format!("{}.", domain.trim_end_matches('.'))).map_err(|error| error.to_string())?;
+        Ok(Self { domain, servers: servers.split('+').map(server).collect::<Result<_, _>>()? })
+    }
+}
+
 /// Asks the upstream servers in turn.
 pub(super) struct Forwarder {
     upstreams: Vec<SocketAddr>,
+    pub(super) stub_domains: Vec<StubDomain>,
+    cache: super::cache::Cache,
     slots: Semaphore,
 }
 
 impl Forwarder {
     pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
-        Self { upstreams, slots: Semaphore::new(IN_FLIGHT_MAX) }
+        Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), slots: Semaphore::new(IN_FLIGHT_MAX) }
     }
 
     /// Whether there is anyone to ask.
     pub(super) fn is_configured(&self) -> bool {
-        !self.upstreams.is_empty()
+        !self.upstreams.is_empty() || !self.stub_domains.is_empty()
+    }
+
+    /// Those of the longest stub domain that has the query's name, or the default ones.
+    fn servers(&self, query: &[u8]) -> &[SocketAddr] {
+        let name = Message::from_vec(query).ok().and_then(|query| Some(query.queries.first()?.name().clone()));
+        let matching =
+            self.stub_domains.iter().filter(|stub| name.as_ref().is_some_and(|name| stub.domain.zone_of(name)));
+        matching.max_by_key(|stub| stub.domain.num_labels()).map_or(&self.upstreams, |stub| &stub.servers)
     }
 
     /// The first answer any upstream gives to `query`, under the query's own identifier.
     pub(super) async fn ask(&self, query: &[u8], tcp: bool) -> Option<Vec<u8>> {
-        let _slot = self.slots.try_acquire().ok()?;
         let (id, rest) = query.split_first_chunk::<2>()?;
+        if let Some(cached) = self.cache.get(rest, tcp) {
+            return Some([id, cached.get(2..)?].concat());
+        }
+        let _slot = self.slots.try_acquire().ok()?;
         // A fresh identifier and port for each question, so that nobody can guess an answer.
         let fresh: [u8; 2] = rand::random();
         let question = [&fresh[..], rest].concat();
-        for upstream in &self.upstreams {
+        for upstream in self.servers(query) {
             let asking =
                 async { if tcp { ask_tcp(*upstream, &question).await } else { ask_udp(*upstream, &question).await } };
             match tokio::time::timeout(UPSTREAM_TIMEOUT, asking).await {
                 Ok(Ok(mut answer)) => {
+                    self.cache.put(rest, tcp, &answer);
                     answer.get_mut(..2)?.copy_from_slice(id);
                     return Some(answer);
                 }
@@ -88,4 +125,26 @@ async fn ask_tcp(upstream: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u
     let mut answer = vec![0; usize::from(length)];
     stream.read_exact(&mut answer).await?;
     if answers(question, &answer) { Ok(answer) } else { Err(std::io::ErrorKind::InvalidData.into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::{op::Query, rr::RecordType};
+
+    use super::*;
+
+    #[test]
+    fn the_longest_stub_domain_gets_a_query() {
+        let mut forwarder = Forwarder::new(vec!["192.0.2.1:53".parse().unwrap()]);
+        forwarder.stub_domains =
+            ["corp.test=192.0.2.2", "eu.corp.test.=192.0.2.3:5353+192.0.2.4"].map(|text| text.parse().unwrap()).into();
+        for (name, server) in
+            [("a.EU.corp.test.", "192.0.2.3:5353"), ("corp.test.", "192.0.2.2:53"), ("xcorp.test.", "192.0.2.1:53")]
+        {
+            let mut query = Message::query();
+            query.add_query(Query::query(Name::from_ascii(name).unwrap(), RecordType::A));
+            assert_eq!(forwarder.servers(&query.to_vec().unwrap())[0].to_string(), server);
+        }
+        assert!("corp.test=dns.corp.test".parse::<StubDomain>().is_err());
+    }
 }

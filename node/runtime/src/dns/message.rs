@@ -1,7 +1,7 @@
 //! Questions off the wire, answers onto it.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, CNAME, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use std::str::FromStr;
 use xebec_node_core::dns::{self as records, Answer, Data, Records, TTL_SECONDS, Type};
@@ -110,6 +110,7 @@ fn with_code(mut answer: Message, code: ResponseCode) -> Reply {
 fn kind(kind: RecordType) -> Type {
     match kind {
         RecordType::A => Type::A,
+        RecordType::AAAA => Type::Aaaa,
         RecordType::SRV => Type::Srv,
         RecordType::PTR => Type::Ptr,
         RecordType::TXT => Type::Txt,
@@ -123,7 +124,10 @@ fn kind(kind: RecordType) -> Type {
 
 fn fill(records: &Records, answer: &mut Message, question: &Query, found: Answer) -> Option<()> {
     match found {
-        Answer::Found { answers, additionals } => {
+        Answer::Found { mut answers, additionals } => {
+            // Clients take the first address. Aliases keep their place before it.
+            let aliases = answers.iter().take_while(|found| matches!(found.data, Data::Cname(_))).count();
+            rand::seq::SliceRandom::shuffle(&mut answers[aliases..], &mut rand::rng());
             let asked = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
             for found in &answers {
                 // The asker's own spelling comes back: some compare it (draft-vixie-dnsext-dns0x20).
@@ -152,6 +156,7 @@ fn name(text: &str) -> Option<Name> {
 fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record> {
     let data = match data {
         Data::A(address) => RData::A(A(*address)),
+        Data::Aaaa(address) => RData::AAAA(AAAA(*address)),
         Data::Srv { weight, port, target } => RData::SRV(SRV::new(0, *weight, *port, name(target)?)),
         Data::Ptr(target) => RData::PTR(PTR(name(target)?)),
         Data::Cname(target) => RData::CNAME(CNAME(name(target)?)),

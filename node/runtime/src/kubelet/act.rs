@@ -119,6 +119,20 @@ impl Worker {
                 self.remove_container_files(pod, actual, &id);
             }
             Action::StartContainer { name, restart_count, after_failure } => {
+                // A static pod must start while no master responds.
+                let is_exempt = xebec_node_core::labels::is_static_uid(&self.uid) || pod::host_network(pod);
+                if let Some(policies) = self.kubelet.options.network_policy.as_ref().filter(|_| !is_exempt)
+                    && !policies.covers(&self.uid, actual.sandbox().map_or(&[], |sandbox| &sandbox.ips)).await
+                {
+                    self.kubelet.event(
+                        pod,
+                        None,
+                        true,
+                        "NetworkNotReady",
+                        "the pod's NetworkPolicy rules are not applied yet".into(),
+                    );
+                    return Ok(Some(now));
+                }
                 return self.start(pod, actual, &name, restart_count, after_failure, now).await;
             }
             Action::ResizeContainer { id, name } => {

@@ -256,6 +256,7 @@ pub(super) fn container(inputs: &ContainerInputs<'_>) -> Result<cri::ContainerCo
             .iter()
             .map(|(key, value)| cri::KeyValue { key: key.clone(), value: value.clone().into_bytes().into() })
             .collect(),
+        devices: if inputs.real { devices(inputs)? } else { Vec::new() },
         mounts: if inputs.real { mounts(inputs, &known, message_path)? } else { Vec::new() },
         labels: container_labels,
         annotations: annotations.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
@@ -386,6 +387,18 @@ fn mounts(
         mounts.push(cri::Mount { selinux_relabel: inputs.security.selinux, ..bind(message_path, path.clone(), false) });
     }
     Ok(mounts)
+}
+
+fn devices(inputs: &ContainerInputs<'_>) -> Result<Vec<cri::Device>, String> {
+    let device = |wanted: &k8s_openapi::api::core::v1::VolumeDevice| {
+        let volume = inputs.mounts.get(&wanted.name).filter(|volume| !volume.path.is_dir());
+        let volume = volume
+            .ok_or_else(|| format!("volume {:?} is no block device; its claim needs volumeMode: Block", wanted.name))?;
+        let (host_path, permissions) =
+            (volume.path.display().to_string(), if volume.read_only { "r" } else { "mrw" }.to_owned());
+        Ok(cri::Device { container_path: wanted.device_path.clone(), host_path, permissions })
+    };
+    inputs.spec.volume_devices.iter().flatten().map(device).collect()
 }
 
 fn volume_mount(

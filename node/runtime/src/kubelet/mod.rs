@@ -286,6 +286,10 @@ impl Kubelet {
         self.addresses.lock().values().any(|addresses| addresses.contains(&address))
     }
 
+    pub(crate) fn has_worker(&self, uid: &str) -> bool {
+        self.workers.lock().contains_key(uid)
+    }
+
     pub(crate) fn wake(&self, uid: &str) -> bool {
         self.workers.lock().get(uid).map(Handle::wake).is_some()
     }
@@ -295,6 +299,7 @@ impl Kubelet {
         self.admitted.lock().remove(uid);
         self.addresses.lock().remove(uid);
         self.counters.forget_pod(uid);
+        self.options.network_policy.iter().for_each(|policies| policies.forget(uid));
     }
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {

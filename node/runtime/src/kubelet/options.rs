@@ -41,6 +41,8 @@ pub struct Options {
     pub device_plugins: Option<Arc<DevicePlugins>>,
     /// An image that is never garbage-collected, beside the runtime's own sandbox image.
     pub sandbox_image: Option<String>,
+    /// Holds a container back until its pod's NetworkPolicies are enforced.
+    pub network_policy: Option<std::sync::Arc<crate::Enforcer>>,
 }
 
 /// What depends on the runtime's configuration. It is read once: a change of cgroup driver needs a restart of the node.

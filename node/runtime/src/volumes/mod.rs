@@ -4,6 +4,10 @@
 //! under the data directory. An `emptyDir` in memory gets a tmpfs of its own.
 
 mod atomic;
+mod csi;
+mod node;
+mod ownership;
+mod records;
 pub(crate) mod sub_path;
 mod tmpfs;
 
@@ -23,6 +27,7 @@ use xebec_node_core::{
     validate::path_component,
 };
 
+pub(crate) use self::node::NodeVolumes;
 use crate::objects::ObjectError;
 
 /// A volume that is in place.
@@ -143,13 +148,6 @@ impl HostVolumes {
             return Ok(Mounted { path, read_only: true });
         }
         if let Some(source) = pod::claim_name(pod, volume).and_then(|claim| objects.volumes.get(&claim)) {
-            // Only the top directory gets the group, so the policy that demands every file cannot be met.
-            let policy =
-                pod::spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref());
-            if source.local.is_some() && group.is_some() && policy == Some("Always") {
-                let message = "spec.securityContext.fsGroupChangePolicy: Always is not supported for local volumes";
-                return Err(failed(io::Error::other(message)));
-            }
             return claimed(source, volume, group);
         }
         let Some(source) = &volume.empty_dir else {
@@ -229,7 +227,7 @@ impl Volumes for HostVolumes {
     }
 }
 
-/// A PersistentVolume that is a path of this host. Others need a driver that is not here.
+/// A PersistentVolume that is a path of this host. A real node mounts all but `hostPath` volumes itself.
 fn claimed(source: &PersistentVolumeSpec, volume: &Volume, group: Option<i64>) -> Result<Mounted, VolumeError> {
     let read_only = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only).unwrap_or(false);
     if source.mount_options.as_ref().is_some_and(|options| !options.is_empty()) {

@@ -1,0 +1,77 @@
+//! A NetworkPolicy with its peers resolved to addresses. A controller writes one ConfigMap for each policy, and nodes
+//! enforce those, so that no node needs to see other nodes' pods (ADR 0053).
+
+use ipnet::IpNet;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::{Deserialize, Serialize};
+
+/// The namespace of the ConfigMaps.
+pub const NAMESPACE: &str = "xebec-network-policy";
+/// The key of a ConfigMap that has a [`Policy`] as JSON.
+pub const KEY: &str = "policy.v1.json";
+
+/// What one policy allows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Policy {
+    /// The namespace of its pods.
+    pub namespace: String,
+    /// Its pods.
+    pub pod_selector: LabelSelector,
+    /// Absent if the policy does not isolate them for ingress.
+    pub ingress: Option<Vec<Rule>>,
+    /// Likewise for egress; its ports have no names.
+    pub egress: Option<Vec<Rule>>,
+}
+
+/// Traffic with one of the peers on one of the ports.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Rule {
+    /// Ranges that do not overlap; absent for every peer.
+    pub peers: Option<Vec<IpNet>>,
+    /// Absent for every protocol and port.
+    pub ports: Option<Vec<Port>>,
+}
+
+/// Ports of one protocol.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Port {
+    /// `TCP`, `UDP` or `SCTP`.
+    pub protocol: String,
+    /// Which ones.
+    pub numbers: Numbers,
+}
+
+/// See [`Port`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Numbers {
+    /// The first and the last.
+    Range(u16, u16),
+    /// The pod's container port of this name.
+    Named(String),
+}
+
+/// The number of a pod's named port.
+pub fn named_port(pod: &k8s_openapi::api::core::v1::Pod, protocol: &str, name: &str) -> Option<u16> {
+    let spec = pod.spec.as_ref()?;
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let port = ports
+        .find(|port| port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol)?;
+    u16::try_from(port.container_port).ok()
+}
+
+/// The addresses of a pod that policies apply to: none on the host's network, and none that it has given back.
+pub fn addresses(pod: &k8s_openapi::api::core::v1::Pod) -> Vec<std::net::IpAddr> {
+    let has_own_network = pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true));
+    let status = pod
+        .status
+        .as_ref()
+        .filter(|status| has_own_network && !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
+    status
+        .into_iter()
+        .flat_map(|status| status.pod_ips.iter().flatten())
+        .filter_map(|entry| entry.ip.parse().ok())
+        .collect()
+}

@@ -1,0 +1,192 @@
+//! VolumeAttachments for the CSI volumes of a node's pods (upstream `pkg/controller/volume/attachdetach`). The drivers'
+//! attachers do the work.
+
+use std::{sync::Arc, time::Duration};
+
+use k8s_openapi::api::{
+    core::v1::{AttachedVolume, Node, PersistentVolume, Pod},
+    storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec},
+};
+use serde_json::json;
+use xebec_api::typed::csi;
+
+use crate::{action::Action, meta};
+
+/// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
+const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// A volume that a pod on the node needs attached.
+#[derive(Debug)]
+pub struct Needed {
+    /// The pod.
+    pub pod: Arc<Pod>,
+    /// The volume.
+    pub volume: Arc<PersistentVolume>,
+    /// Whether it has an attachment to another node.
+    pub is_attached_elsewhere: bool,
+}
+
+/// An attachment to the node.
+#[derive(Debug)]
+pub struct Attached {
+    /// The object.
+    pub attachment: Arc<VolumeAttachment>,
+    /// Its volume, unless that is deleted.
+    pub volume: Option<Arc<PersistentVolume>>,
+    /// For how long no pod on the node has needed it.
+    pub unneeded_for: Duration,
+}
+
+/// What is seen of one node.
+#[derive(Debug)]
+pub struct Observed {
+    /// Its name.
+    pub name: String,
+    /// The Node, unless it is deleted.
+    pub node: Option<Arc<Node>>,
+    /// What its pods need.
+    pub needed: Vec<Needed>,
+    /// What it has.
+    pub attached: Vec<Attached>,
+}
+
+/// Whether the node's kubelet leaves attaching to the controller.
+#[must_use]
+pub fn is_managed(node: &Node) -> bool {
+    meta::annotation(node, "volumes.kubernetes.io/controller-managed-attach-detach") == Some("true")
+}
+
+/// The name of the volume's attachment to a node, if it is a CSI volume.
+#[must_use]
+pub fn attachment_name(volume: &PersistentVolume, node: &str) -> Option<String> {
+    volume.spec.as_ref()?.csi.as_ref().map(|source| csi::attachment_name(&source.driver, &source.volume_handle, node))
+}
+
+fn unique_name(volume: &PersistentVolume) -> Option<String> {
+    volume.spec.as_ref()?.csi.as_ref().map(|source| csi::unique_name(&source.driver, &source.volume_handle))
+}
+
+/// The Node stops reporting a volume as attached before its attachment is deleted.
+#[must_use]
+pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    let (mut reported, mut actions) = (Vec::new(), Vec::new());
+    for attached in observed.attached.iter().filter(|attached| !meta::is_deleting(&*attached.attachment)) {
+        let attachment = &*attached.attachment;
+        let users = observed.needed.iter().filter(|needed| {
+            attachment_name(&needed.volume, &observed.name).as_deref() == Some(meta::name(attachment))
+        });
+        let (users, status): (Vec<_>, _) = (users.collect(), attachment.status.clone().unwrap_or_default());
+        if users.is_empty() {
+            let Some(wait) = detach_wait(observed.node.as_deref(), attached) else {
+                actions.push(Action::delete(attachment));
+                continue;
+            };
+            actions.push(Action::Wake { after: wait });
+        }
+        if let Some(message) = status.attach_error.and_then(|error| error.message) {
+            let message = |needed: &Needed| {
+                format!("AttachVolume.Attach failed for volume {:?}: {message}", meta::name(&*needed.volume))
+            };
+            actions.extend(
+                users.iter().map(|needed| Action::event(&*needed.pod, true, "FailedAttachVolume", message(needed))),
+            );
+        }
+        let name = attached.volume.as_deref().and_then(unique_name).filter(|_| status.attached);
+        reported.extend(name.map(|name| AttachedVolume { name, device_path: String::new() }));
+    }
+    let mut known: Vec<String> =
+        observed.attached.iter().map(|attached| meta::name(&*attached.attachment).to_owned()).collect();
+    for needed in &observed.needed {
+        if let Some(name) = attachment_name(&needed.volume, &observed.name).filter(|name| !known.contains(name)) {
+            actions.extend(attach(&observed.name, needed, &name));
+            known.push(name);
+        }
+    }
+    reported.sort_by(|a, b| a.name.cmp(&b.name));
+    let node = observed.node.as_deref().filter(|node| is_managed(node));
+    let outdated = node.filter(|node| {
+        node.status.as_ref().and_then(|status| status.volumes_attached.as_deref()).unwrap_or_default() != reported
+    });
+    outdated
+        .map(|node| Action::patch_status(node, json!({"volumesAttached": reported})))
+        .into_iter()
+        .chain(actions)
+        .collect()
+}
+
+/// `None` if a volume that no pod needs may be detached now; otherwise when to look again.
+fn detach_wait(node: Option<&Node>, attached: &Attached) -> Option<Duration> {
+    let (node, name) = (node?, unique_name(attached.volume.as_deref()?)?);
+    let status = node.status.as_ref()?;
+    let is_ready =
+        status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let is_out_of_service =
+        node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
+    match status.volumes_in_use.as_ref()?.contains(&name) && !is_out_of_service {
+        true if is_ready => Some(UNMOUNT_WAIT_MAX),
+        true => UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for),
+        false => None,
+    }
+}
+
+fn attach(node: &str, Needed { pod, volume, is_attached_elsewhere }: &Needed, name: &str) -> Option<Action> {
+    let spec = volume.spec.as_ref()?;
+    if *is_attached_elsewhere && !spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")) {
+        let message = format!(
+            "Multi-Attach error for volume {:?} Volume is already exclusively attached to one node and can't be attached to another",
+            meta::name(&**volume)
+        );
+        return Some(Action::event(&**pod, true, "FailedAttachVolume", message));
+    }
+    let source =
+        VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };
+    let spec = VolumeAttachmentSpec { attacher: spec.csi.as_ref()?.driver.clone(), node_name: node.to_owned(), source };
+    let mut attachment = VolumeAttachment { spec, ..VolumeAttachment::default() };
+    attachment.metadata.name = Some(name.to_owned());
+    Some(Action::create(&attachment))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn volume() -> Arc<PersistentVolume> {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "csi": {"driver": "d", "volumeHandle": "h"}});
+        serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap()
+    }
+
+    fn verbs(node: serde_json::Value, needed: Vec<Needed>, attached: Vec<Attached>) -> Vec<String> {
+        let actions =
+            reconcile(&Observed { name: "n".into(), node: serde_json::from_value(node).unwrap(), needed, attached });
+        actions.iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn an_exclusive_volume_is_attached_to_one_node_at_a_time() {
+        let needed = |is_attached_elsewhere| Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere };
+        assert_eq!(verbs(json!({}), vec![needed(false), needed(false)], Vec::new()), ["create"]);
+        assert_eq!(verbs(json!({}), vec![needed(true)], Vec::new()), ["event"]);
+    }
+
+    #[test]
+    fn a_mounted_volume_is_detached_only_from_a_node_that_has_been_lost_for_long() {
+        let detach = |ready: &str, in_use: &[&str], seconds| {
+            let node = json!({"status": {"conditions": [{"type": "Ready", "status": ready}], "volumesInUse": in_use}});
+            verbs(
+                node,
+                Vec::new(),
+                vec![Attached {
+                    attachment: Arc::default(),
+                    volume: Some(volume()),
+                    unneeded_for: Duration::from_secs(seconds),
+                }],
+            )
+        };
+        let mounted = ["kubernetes.io/csi/d^h"];
+        assert_eq!(detach("True", &[], 0), ["delete"]);
+        assert_eq!(detach("True", &mounted, 9999), ["wake"]);
+        assert_eq!(detach("Unknown", &mounted, 300), ["wake"]);
+        assert_eq!(detach("Unknown", &mounted, 361), ["delete"]);
+    }
+}

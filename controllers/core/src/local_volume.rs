@@ -1,0 +1,195 @@
+//! The provisioner of node-local volumes (ADR 0055). It only writes objects: the node makes a volume's directory when a pod
+//! first mounts it, and deletes it when its Node has the order.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::{
+    core::v1::{Node, PersistentVolume, PersistentVolumeClaim},
+    storage::v1::{CSIDriver, StorageClass},
+};
+use serde_json::{Value, json};
+use xebec_api::typed::{
+    csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER},
+    volume::SELECTED_NODE,
+};
+
+use crate::{action::Action, meta, volume::PROVISIONER};
+
+const CLASS: &str = "local";
+/// Keeps a volume with the policy `Delete` until its node has the order, also if the volume is deleted before its claim.
+const FINALIZER: &str = "local.xebec.io/delete-data";
+/// The volume attribute that names the node.
+const NODE: &str = "node";
+
+fn create<K: meta::Object + serde::Serialize + serde::de::DeserializeOwned>(object: Value) -> Action
+where
+    K::Scope: 'static,
+{
+    Action::create(&serde_json::from_value::<K>(object).expect("the object is written for its type"))
+}
+
+/// Creates the CSIDriver, and with it the StorageClass, which is the default unless there is one. The driver marks that this
+/// was done, so a class that an administrator has deleted stays away.
+#[must_use]
+pub fn install(has_driver: bool, classes: &[Arc<StorageClass>]) -> Vec<Action> {
+    const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+    if has_driver {
+        return Vec::new();
+    }
+    let is_default = !classes.iter().any(|class| meta::annotation(&**class, IS_DEFAULT) == Some("true"));
+    let class = json!({
+        "metadata": {"name": CLASS, "annotations": {IS_DEFAULT: is_default.to_string()}},
+        "provisioner": LOCAL_DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    match classes.iter().any(|class| meta::name(&**class) == CLASS) {
+        false => vec![create::<StorageClass>(class), Action::Wake { after: std::time::Duration::ZERO }],
+        true => vec![create::<CSIDriver>(
+            json!({"metadata": {"name": LOCAL_DRIVER}, "spec": {"attachRequired": false, "fsGroupPolicy": "File"}}),
+        )],
+    }
+}
+
+/// The name of a claim's volume.
+#[must_use]
+pub fn volume_name(claim: &PersistentVolumeClaim) -> String {
+    format!("pvc-{}", meta::uid(claim))
+}
+
+/// Whether the claim waits for this provisioner.
+#[must_use]
+pub fn is_waiting(claim: &PersistentVolumeClaim) -> bool {
+    let is_unbound = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.as_deref().unwrap_or_default().is_empty());
+    is_unbound && !meta::is_deleting(claim) && meta::annotation(claim, PROVISIONER) == Some(LOCAL_DRIVER)
+}
+
+fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<&'static str> {
+    let spec = claim.spec.as_ref()?;
+    let reasons = [
+        (
+            spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")),
+            "a local volume is on one node; use ReadWriteOnce",
+        ),
+        (spec.volume_mode.as_deref() == Some("Block"), "local volumes are directories, not block devices"),
+        (spec.data_source.is_some() || spec.data_source_ref.is_some(), "local volumes cannot be cloned or restored"),
+        (spec.selector.is_some(), "a claim with a selector cannot be provisioned"),
+        (
+            spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()),
+            "local volumes have no attributes",
+        ),
+        (
+            class.parameters.as_ref().is_some_and(|all| !all.is_empty()),
+            "the StorageClass has parameters, and local volumes take none",
+        ),
+        (
+            meta::annotation(claim, SELECTED_NODE).is_none(),
+            "the StorageClass needs volumeBindingMode: WaitForFirstConsumer",
+        ),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+}
+
+/// The volume for a waiting claim that has none yet. `node` is the one that the scheduler has selected, if it exists.
+#[must_use]
+pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>) -> Vec<Action> {
+    if let Some(reason) = unsupported(claim, class) {
+        return vec![Action::event(claim, true, "ProvisioningFailed", reason.to_owned())];
+    }
+    let (Some(spec), Some(node)) = (&claim.spec, node) else {
+        // The scheduler then selects another.
+        return vec![Action::patch(claim, json!({"metadata": {"annotations": {SELECTED_NODE: null}}}))];
+    };
+    let (name, policy) = (volume_name(claim), class.reclaim_policy.as_deref().unwrap_or("Delete"));
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [meta::label(node, "kubernetes.io/hostname").unwrap_or(meta::name(node))]});
+    let volume = json!({
+        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": LOCAL_DRIVER}, "finalizers": [FINALIZER]},
+        "spec": {
+            "accessModes": spec.access_modes,
+            "capacity": {"storage": spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()?.get("storage"))},
+            "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta::namespace(claim), "name": meta::name(claim), "uid": meta::uid(claim)},
+            "csi": {"driver": LOCAL_DRIVER, "volumeHandle": name, "volumeAttributes": {NODE: meta::name(node)}},
+            "mountOptions": class.mount_options,
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}},
+            "persistentVolumeReclaimPolicy": policy,
+            "storageClassName": meta::name(class),
+        },
+    });
+    let message = format!("Successfully provisioned volume {name}");
+    vec![create::<PersistentVolume>(volume), Action::event(claim, false, "ProvisioningSucceeded", message)]
+}
+
+/// The node that has a volume of this provisioner.
+#[must_use]
+pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
+    let csi = volume
+        .spec
+        .as_ref()?
+        .csi
+        .as_ref()
+        .filter(|csi| csi.driver == LOCAL_DRIVER && meta::has_finalizer(volume, FINALIZER))?;
+    csi.volume_attributes.as_ref()?.get(NODE).map(String::as_str)
+}
+
+/// Does what the volume's policy says. Data is deleted only for a released volume with the policy `Delete`.
+#[must_use]
+pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
+    let Some(spec) = &volume.spec else { return Vec::new() };
+    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let deletes_data = phase == Some("Released") && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    if !meta::is_deleting(volume) {
+        // At this version: an administrator may just have changed the policy.
+        let options = crate::action::DeleteOptions {
+            resource_version: volume.metadata.resource_version.clone(),
+            ..Default::default()
+        };
+        return deletes_data
+            .then(|| Action::Delete { target: crate::action::Target::of(volume), options })
+            .into_iter()
+            .collect();
+    }
+    if phase == Some("Bound") {
+        return Vec::new();
+    }
+    let handle = spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
+    let order = node.filter(|_| deletes_data).map(|node| {
+        Action::patch(node, json!({"metadata": {"annotations": {format!("{DELETE_LOCAL_PREFIX}{handle}"): ""}}}))
+    });
+    let kept: Vec<_> =
+        volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER).collect();
+    let release = json!({"metadata": {"resourceVersion": volume.metadata.resource_version, "finalizers": kept}});
+    order.into_iter().chain([Action::patch(volume, release)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn described(actions: Vec<Action>) -> Vec<String> {
+        actions
+            .iter()
+            .map(|action| action.to_string().split([' ', ':']).take(2).collect::<Vec<_>>().join(" "))
+            .collect()
+    }
+
+    #[test]
+    fn data_is_deleted_only_when_the_policy_says_so() {
+        let node: Node = serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap();
+        let actions = |policy: &str, phase: &str, deleted: Value| {
+            let volume = json!({"metadata": {"name": "v", "deletionTimestamp": deleted}, "status": {"phase": phase}, "spec": {"persistentVolumeReclaimPolicy": policy}});
+            described(reclaim(&serde_json::from_value(volume).unwrap(), Some(&node)))
+        };
+        let now = || json!("2026-01-01T00:00:00Z");
+        assert_eq!(actions("Delete", "Released", Value::Null), ["delete persistentvolumes"]);
+        assert_eq!(actions("Delete", "Released", now()), ["patch nodes", "patch persistentvolumes"]);
+        assert_eq!(actions("Retain", "Released", now()), ["patch persistentvolumes"]);
+        assert!(actions("Retain", "Released", Value::Null).is_empty() && actions("Delete", "Bound", now()).is_empty());
+    }
+
+    #[test]
+    fn a_claim_that_cannot_be_met_gets_an_event() {
+        let claim =
+            json!({"metadata": {"annotations": {SELECTED_NODE: "n"}}, "spec": {"accessModes": ["ReadWriteMany"]}});
+        let actions =
+            provision(&serde_json::from_value(claim).unwrap(), &StorageClass::default(), Some(&Node::default()));
+        assert_eq!(described(actions), ["event ProvisioningFailed"]);
+    }
+}

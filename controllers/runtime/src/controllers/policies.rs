@@ -1,0 +1,114 @@
+//! What nodes need for NetworkPolicies and DNS.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use xebec_api::typed::network_policy::addresses;
+use xebec_client::ObjectKey;
+use xebec_controllers_core::{
+    dns_service, meta,
+    network_policy::{self, Cluster},
+};
+
+use super::synced;
+use crate::{
+    engine::{Controller, Decide},
+    indexes::POLICY,
+    informers::Informers,
+};
+
+fn dns_key() -> ObjectKey {
+    ObjectKey::new(dns_service::KEY.0, dns_service::KEY.1)
+}
+
+fn source(map: &ConfigMap) -> Vec<ObjectKey> {
+    let source = meta::annotation(map, network_policy::SOURCE).and_then(|source| source.split_once('/'));
+    source.map(|(namespace, name)| ObjectKey::new(namespace, name)).into_iter().collect()
+}
+
+/// The policies whose peers or named ports may be in a namespace.
+fn concerned(informers: &Informers, namespace: &str) -> Vec<ObjectKey> {
+    let policies = informers.network_policies.list();
+    let has_egress = |policy: &k8s_openapi::api::networking::v1::NetworkPolicy| {
+        policy.spec.as_ref().is_some_and(|spec| spec.egress.is_some())
+    };
+    let concerned = policies.iter().filter(|policy| {
+        meta::namespace(&***policy) == namespace || network_policy::selects_namespaces(policy) || has_egress(policy)
+    });
+    concerned.map(|policy| ObjectKey::of(&**policy)).collect()
+}
+
+pub(crate) static NETWORK_POLICY: Controller = Controller {
+    name: "network-policy-controller",
+    synced: synced!(network_policies, resolved_policies, pods, namespaces, services),
+    wake: |context, queue| {
+        let informers = &context.informers;
+        informers.network_policies.feed(queue);
+        informers.resolved_policies.feed_with(queue, source);
+        let weak = Arc::downgrade(informers);
+        informers
+            .namespaces
+            .feed_with(queue, move |_| weak.upgrade().map(|informers| concerned(&informers, "")).unwrap_or_default());
+        let weak = Arc::downgrade(informers);
+        informers.services.feed_with(queue, move |service| {
+            weak.upgrade()
+                .filter(|_| ObjectKey::of(service) == dns_key())
+                .map(|informers| informers.network_policies.keys())
+                .unwrap_or_default()
+        });
+        let (weak, queue) = (Arc::downgrade(informers), queue.clone());
+        informers.pods.on_change(move |change| {
+            let Some(informers) = weak.upgrade().filter(|informers| !informers.network_policies.is_empty()) else {
+                return;
+            };
+            let as_peer = |pod: &Option<Arc<Pod>>| {
+                pod.as_ref().map(|pod| (addresses(pod), pod.metadata.labels.clone())).filter(|(ips, _)| !ips.is_empty())
+            };
+            if as_peer(&change.old) != as_peer(&change.new) {
+                concerned(&informers, &change.key.namespace).into_iter().for_each(|key| queue.add(key));
+            }
+        });
+    },
+    keys: |context| {
+        let informers = &context.informers;
+        informers
+            .resolved_policies
+            .list()
+            .iter()
+            .flat_map(|map| source(map))
+            .chain(informers.network_policies.keys())
+            .collect()
+    },
+    decide: Decide::Cached(|context, key, _| {
+        let informers = &context.informers;
+        // Another API server than Xebec's has no namespace for the result.
+        if informers.namespaces.get(&ObjectKey::cluster(xebec_api::typed::network_policy::NAMESPACE)).is_none() {
+            return Vec::new();
+        }
+        let pods_with = |namespace: &str, labels: Option<&_>| informers.pods_with(namespace, labels);
+        let cluster = Cluster {
+            namespaces: informers.namespaces.list(),
+            pods_with: &pods_with,
+            dns: informers.services.get(&dns_key()),
+        };
+        let existing = informers.resolved_policies.indexed(POLICY, &key.to_string());
+        network_policy::reconcile(informers.network_policies.get(key).as_deref(), &existing, &cluster)
+    }),
+    concurrent: true,
+};
+
+pub(crate) static DNS_SERVICE: Controller = Controller {
+    name: "dns-service-controller",
+    synced: synced!(services),
+    wake: |context, queue| {
+        context.informers.services.feed_with(queue, |service| {
+            Some(dns_key()).filter(|key| *key == ObjectKey::of(service)).into_iter().collect()
+        })
+    },
+    keys: |_| vec![dns_key()],
+    decide: Decide::Cached(|context, key, _| {
+        let missing = context.settings.cluster_dns.filter(|_| context.informers.services.get(key).is_none());
+        missing.map(dns_service::create).into_iter().collect()
+    }),
+    concurrent: false,
+};

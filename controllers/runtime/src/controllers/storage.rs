@@ -1,0 +1,185 @@
+//! Attaching CSI volumes, and provisioning local ones.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use tokio::time::Instant;
+use xebec_api::typed::csi::LOCAL_DRIVER;
+use xebec_client::ObjectKey;
+use xebec_controllers_core::{
+    Action,
+    attach_detach::{self, Attached, Needed, Observed},
+    local_volume, meta, pods, protection, volume,
+};
+
+use super::synced;
+use crate::{
+    context::Context,
+    engine::{Controller, Decide},
+    indexes::{CLAIM, NODE, VOLUME},
+    informers::Informers,
+};
+
+/// The key of the local provisioner's own objects.
+const INSTALL: &str = "/install";
+
+/// Keys are nodes.
+pub(crate) static ATTACH_DETACH: Controller = Controller {
+    name: "persistentvolume-attach-detach-controller",
+    synced: synced!(nodes, pods, claims, volumes, attachments, csi_drivers),
+    wake: |context, queue| {
+        let informers = &context.informers;
+        informers
+            .pods
+            .feed_with(queue, |pod| if protection::claims_of(pod).is_empty() { Vec::new() } else { node_key(pod) });
+        informers.nodes.feed_with(queue, |node| if has_volumes(node) { vec![ObjectKey::of(node)] } else { Vec::new() });
+        let weak = Arc::downgrade(informers);
+        informers.volumes.feed_with(queue, move |volume| {
+            weak.upgrade().map(|informers| users_of(&informers, volume)).unwrap_or_default()
+        });
+        let weak = Arc::downgrade(informers);
+        informers.claims.feed_with(queue, move |claim| {
+            let pods = weak.upgrade().map(|informers| informers.pods.indexed(CLAIM, &ObjectKey::of(claim).to_string()));
+            pods.iter().flatten().flat_map(|pod| node_key(pod)).collect()
+        });
+        let weak = Arc::downgrade(informers);
+        // Also the nodes that wait for the volume to be detached elsewhere.
+        informers.attachments.feed_with(queue, move |attachment| {
+            let users = weak.upgrade().and_then(|informers| {
+                let volume = informers
+                    .volumes
+                    .get(&ObjectKey::cluster(attachment.spec.source.persistent_volume_name.as_ref()?))?;
+                Some(users_of(&informers, &volume))
+            });
+            users.into_iter().flatten().chain([ObjectKey::cluster(&attachment.spec.node_name)]).collect()
+        });
+        let weak = Arc::downgrade(informers);
+        informers
+            .csi_drivers
+            .feed_with(queue, move |_| weak.upgrade().map(|informers| informers.nodes.keys()).unwrap_or_default());
+    },
+    keys: |context| {
+        let attachments = context.informers.attachments.list();
+        attachments
+            .iter()
+            .map(|attachment| ObjectKey::cluster(&attachment.spec.node_name))
+            .chain(context.informers.nodes.keys())
+            .collect()
+    },
+    decide: Decide::Cached(|context, key, _| attach_detach::reconcile(&observe(context, key))),
+    // Two nodes at once could both be given an exclusive volume.
+    concurrent: false,
+};
+
+fn has_volumes(node: &Node) -> bool {
+    node.status.as_ref().is_some_and(|status| status.volumes_in_use.is_some() || status.volumes_attached.is_some())
+}
+
+fn node_key(pod: &Pod) -> Vec<ObjectKey> {
+    Some(pods::node_name(pod)).filter(|name| !name.is_empty()).map(ObjectKey::cluster).into_iter().collect()
+}
+
+fn users_of(informers: &Informers, volume: &PersistentVolume) -> Vec<ObjectKey> {
+    let claim = super::volumes::claim_of(volume).map(|claim| informers.pods.indexed(CLAIM, &claim.to_string()));
+    claim.iter().flatten().flat_map(|pod| node_key(pod)).collect()
+}
+
+/// The volumes of a pod that need attaching.
+fn attachable(informers: &Informers, pod: &Pod) -> Vec<Arc<PersistentVolume>> {
+    let volume = |name: String| {
+        let claim = informers.claims.get(&ObjectKey::new(meta::namespace(pod), name))?;
+        let found = informers.volumes.get(&ObjectKey::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))?;
+        let name = &found.spec.as_ref()?.csi.as_ref()?.driver;
+        let driver = informers.csi_drivers.get(&ObjectKey::cluster(name));
+        let is_required =
+            name != LOCAL_DRIVER && driver.is_none_or(|driver| driver.spec.attach_required != Some(false));
+        (is_required && volume::is_for(&found, &claim)).then_some(found)
+    };
+    protection::claims_of(pod).into_iter().filter_map(volume).collect()
+}
+
+fn observe(context: &Context, key: &ObjectKey) -> Observed {
+    let (informers, name) = (&context.informers, key.name.clone());
+    let node = informers.nodes.get(key);
+    let (mut term, mut needed) = (context.term.lock(), Vec::new());
+    term.attaching.retain(|_, (_, since)| since.elapsed() < crate::engine::WRITE_REMEMBERED_MAX);
+    let pods = if node.as_deref().is_some_and(attach_detach::is_managed) {
+        informers.pods.indexed(NODE, &name)
+    } else {
+        Vec::new()
+    };
+    for pod in pods.into_iter().filter(|pod| !pods::is_terminated(pod)) {
+        for volume in attachable(informers, &pod) {
+            let attachments = informers.attachments.indexed(VOLUME, meta::name(&*volume));
+            let mut is_attached_elsewhere = attachments.iter().any(|attachment| attachment.spec.node_name != name);
+            // The cache may not have an attachment yet that was just created for another node.
+            if attachments.is_empty() {
+                is_attached_elsewhere =
+                    term.attaching.entry(meta::name(&*volume).to_owned()).or_insert((name.clone(), Instant::now())).0
+                        != name;
+            } else {
+                term.attaching.remove(meta::name(&*volume));
+            }
+            needed.push(Needed { pod: pod.clone(), volume, is_attached_elsewhere });
+        }
+    }
+    let mut before = term.unneeded.remove(&name).unwrap_or_default();
+    let attached = informers.attachments.indexed(NODE, &name).into_iter().filter_map(|attachment| {
+        let volume =
+            informers.volumes.get(&ObjectKey::cluster(attachment.spec.source.persistent_volume_name.as_ref()?));
+        let own = meta::name(&*attachment).to_owned();
+        let since = before.remove(&own).unwrap_or_else(Instant::now);
+        if !needed.iter().any(|needed| attach_detach::attachment_name(&needed.volume, &name).as_ref() == Some(&own)) {
+            term.unneeded.entry(name.clone()).or_default().insert(own, since);
+        }
+        Some(Attached { attachment, volume, unneeded_for: since.elapsed() })
+    });
+    let attached = attached.collect();
+    Observed { name, node, needed, attached }
+}
+
+/// Keys are claims, and without a namespace volumes.
+pub(crate) static LOCAL_VOLUMES: Controller = Controller {
+    name: "local-volume-controller",
+    synced: synced!(nodes, claims, volumes, classes, csi_drivers),
+    wake: |context, queue| {
+        context.informers.claims.feed(queue);
+        context.informers.volumes.feed(queue);
+    },
+    keys: |context| {
+        let informers = &context.informers;
+        informers
+            .claims
+            .keys()
+            .into_iter()
+            .chain(informers.volumes.keys())
+            .chain([ObjectKey::cluster(INSTALL)])
+            .collect()
+    },
+    decide: Decide::Cached(|context, key, _| {
+        if context.settings.local_volumes { local(&context.informers, key).unwrap_or_default() } else { Vec::new() }
+    }),
+    concurrent: true,
+};
+
+fn local(informers: &Informers, key: &ObjectKey) -> Option<Vec<Action>> {
+    if key.name == INSTALL {
+        return Some(local_volume::install(
+            informers.csi_drivers.get(&ObjectKey::cluster(LOCAL_DRIVER)).is_some(),
+            &informers.classes.list(),
+        ));
+    }
+    let node = |name: &str| informers.nodes.get(&ObjectKey::cluster(name));
+    if key.namespace.is_empty() {
+        let volume = informers.volumes.get(key)?;
+        return Some(local_volume::reclaim(&volume, node(local_volume::node_of(&volume)?).as_deref()));
+    }
+    let has_volume = |claim: &_| informers.volumes.get(&ObjectKey::cluster(local_volume::volume_name(claim))).is_some();
+    let claim = informers.claims.get(key).filter(|claim| local_volume::is_waiting(claim) && !has_volume(claim))?;
+    let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)))?;
+    let selected = meta::annotation(&*claim, volume::SELECTED_NODE);
+    if selected.is_none() && volume::waits_for_consumer(Some(&class)) {
+        return None;
+    }
+    Some(local_volume::provision(&claim, &class, selected.and_then(node).as_deref()))
+}

@@ -1,0 +1,132 @@
+//! The content of the proxy's table, and the transactions that change it.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::net::Ipv4Addr;
+
+use super::Family;
+
+/// The table's name in each family; it is ours alone.
+const TABLE: &str = "xebec-proxy";
+
+/// The maps every version of the table has, and whether their keys begin with an address.
+const MAPS: [(&str, bool); 4] =
+    [("service-ips", true), ("node-ports", false), ("refused-ips", true), ("refused-node-ports", false)];
+
+/// The chains every version of the table has, with their hooks.
+///
+/// What has no endpoints is refused before address translation, in prerouting for what arrives and in output for what
+/// starts here, so that no route to the service range is needed for a prompt answer.
+const BASE_CHAINS: [(&str, &str); 5] = [
+    ("nat-prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
+    ("nat-output", "type nat hook output priority -100; policy accept;"),
+    ("nat-postrouting", "type nat hook postrouting priority srcnat; policy accept;"),
+    ("filter-prerouting", "type filter hook prerouting priority dstnat - 10; policy accept;"),
+    ("filter-output", "type filter hook output priority -110; policy accept;"),
+];
+
+/// One version of the table: compare it to know whether anything changed, apply it with [`Ruleset::transaction`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ruleset {
+    family: &'static str,
+    address_type: &'static str,
+    /// Verdicts by map and key.
+    elements: BTreeMap<(&'static str, String), String>,
+    /// Rules per chain.
+    pub(super) chains: BTreeMap<String, Vec<String>>,
+    /// Affinity sets with their timeouts in seconds; the timeout is part of the name.
+    pub(super) sets: BTreeMap<String, u32>,
+}
+
+impl Default for Ruleset {
+    fn default() -> Self {
+        Self::new::<Ipv4Addr>()
+    }
+}
+
+impl Ruleset {
+    pub(super) fn new<A: Family>() -> Self {
+        let (elements, chains, sets) = Default::default();
+        Self { family: A::NFT, address_type: A::NFT_ADDRESS, elements, chains, sets }
+    }
+
+    /// The table and a chain of it that always has rules.
+    pub fn probe(&self) -> [&'static str; 3] {
+        [self.family, TABLE, "services"]
+    }
+
+    /// The input of one `nft -f -` that turns `previous` into this one atomically, and touches only what differs. Without a
+    /// previous version, whatever is there is replaced.
+    pub fn transaction(&self, previous: Option<&Self>) -> String {
+        let (table, mut text) = (format!("{} {TABLE}", self.family), String::new());
+        let mut line = |verb: &str, rest: &str| {
+            writeln!(text, "{}", format!("{verb} {table} {rest}").trim_end()).expect("a String takes any text")
+        };
+        let empty = Self::default();
+        if previous.is_none() {
+            ["add table", "delete table", "add table"].into_iter().for_each(|verb| line(verb, ""));
+            for (name, has_address) in MAPS {
+                let address = if has_address { format!("{} . ", self.address_type) } else { String::new() };
+                line("add map", &format!("{name} {{ type {address}inet_proto . inet_service : verdict; }}"));
+            }
+            for (name, hook) in BASE_CHAINS {
+                line("add chain", &format!("{name} {{ {hook} }}"));
+            }
+        }
+        let previous = previous.unwrap_or(&empty);
+        for (name, seconds) in differing(&self.sets, &previous.sets) {
+            line(
+                "add set",
+                &format!("{name} {{ type {}; flags dynamic,timeout; timeout {seconds}s; }}", self.address_type),
+            );
+        }
+        // In this order, because nothing may refer to a chain or set that does not exist yet, or is deleted.
+        for (name, _) in differing(&previous.chains, &self.chains) {
+            line("flush chain", name);
+        }
+        let is_new = |name: &&String| !previous.chains.contains_key(*name) && !has_hook(name);
+        self.chains.keys().filter(is_new).for_each(|name| line("add chain", name));
+        for (name, rules) in differing(&self.chains, &previous.chains) {
+            rules.iter().for_each(|rule| line("add rule", &format!("{name} {rule}")));
+        }
+        for ((map, key), _) in differing(&previous.elements, &self.elements) {
+            line("delete element", &format!("{map} {{ {key} }}"));
+        }
+        for ((map, key), verdict) in differing(&self.elements, &previous.elements) {
+            line("add element", &format!("{map} {{ {key} : {verdict} }}"));
+        }
+        previous
+            .chains
+            .keys()
+            .filter(|name| !self.chains.contains_key(*name))
+            .for_each(|name| line("delete chain", name));
+        differing(&previous.sets, &self.sets).for_each(|(name, _)| line("delete set", name));
+        text
+    }
+
+    /// The input of one `nft -f -` that removes the tables of both families, whatever is in them.
+    pub fn removal() -> String {
+        ["ip", "ip6"].map(|family| format!("add table {family} {TABLE}\ndelete table {family} {TABLE}\n")).concat()
+    }
+
+    pub(super) fn rule(&mut self, chain: &str, rule: impl Into<String>) {
+        self.chains.entry(chain.to_owned()).or_default().push(rule.into());
+    }
+
+    pub(super) fn element(&mut self, map: &'static str, key: String, verdict: String) {
+        // The first Service to claim an address and port keeps it; ports come ordered by name.
+        self.elements.entry((map, key)).or_insert(verdict);
+    }
+}
+
+/// The entries of `these` that `those` lack, or have with another value.
+fn differing<'a, K: Ord, V: PartialEq>(
+    these: &'a BTreeMap<K, V>,
+    those: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    these.iter().filter(|(key, value)| those.get(key) != Some(value))
+}
+
+fn has_hook(name: &str) -> bool {
+    BASE_CHAINS.iter().any(|(base, _)| *base == name)
+}

@@ -1,0 +1,155 @@
+//! Announces the addresses of the `metal` provider's load balancers.
+
+mod link;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use k8s_openapi::api::{
+    core::v1::{Node, Service},
+    discovery::v1::EndpointSlice,
+};
+use tokio::time::{Instant, MissedTickBehavior};
+use xebec_client::{Cache, ObjectKey};
+use xebec_node_core::{
+    announcement::{self, Candidate, Heard},
+    proxy::ready_on,
+};
+
+use self::link::{Link, Sockets};
+use crate::routes;
+
+const TICK: Duration = Duration::from_millis(100);
+/// Time between two looks at the Services while this node is a candidate for nothing.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+/// Time after which the addresses are chosen again without a change of a Service: the Node or an interface may have changed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+
+pub(crate) struct Announcer {
+    pub(crate) node_name: String,
+    pub(crate) nodes: Cache<Node>,
+    pub(crate) services: Cache<Service>,
+    pub(crate) slices: Cache<EndpointSlice>,
+}
+
+#[derive(Default)]
+struct State {
+    sockets: Sockets,
+    candidates: BTreeMap<IpAddr, (Link, Candidate)>,
+}
+
+impl Announcer {
+    pub(crate) async fn run(self) {
+        let is_changed = Arc::new(AtomicBool::new(true));
+        let (of_service, of_slice) = (is_changed.clone(), is_changed.clone());
+        self.services.on_change(move |_| of_service.store(true, Ordering::Relaxed));
+        self.slices.on_change(move |_| of_slice.store(true, Ordering::Relaxed));
+        tokio::join!(self.services.synced(), self.slices.synced(), self.nodes.synced());
+        let (mut state, started, mut chosen) = (State::default(), Instant::now(), Instant::now());
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                // Packets first: after a pause of this process, the announcements that wait must count.
+                biased;
+                (heard, index, sender) = state.sockets.receive() => state.hear(heard, index, sender, started.elapsed()),
+                _ = ticks.tick() => {}
+            }
+            if chosen.elapsed() >= TICK && is_changed.swap(false, Ordering::Relaxed)
+                || chosen.elapsed() >= RECHECK_INTERVAL
+            {
+                state.choose(&self.wanted(), started.elapsed());
+                chosen = Instant::now();
+            }
+            state.announce(started.elapsed());
+            if state.candidates.is_empty() {
+                ticks.reset_after(IDLE_TICK);
+            }
+        }
+    }
+
+    /// The addresses that this node can serve.
+    fn wanted(&self) -> BTreeSet<IpAddr> {
+        let node = self.nodes.get(&ObjectKey::cluster(&self.node_name));
+        if node
+            .is_none_or(|node| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDE_LABEL)))
+        {
+            return BTreeSet::new();
+        }
+        let has_local_endpoint = |service: &Service| {
+            let slices = self.slices.namespace(service.metadata.namespace.as_deref().unwrap_or_default());
+            let is_own = |slice: &&EndpointSlice| {
+                slice.metadata.labels.as_ref().and_then(|all| all.get(SERVICE_LABEL)) == service.metadata.name.as_ref()
+            };
+            ready_on(&self.node_name, slices.iter().map(AsRef::as_ref).filter(is_own)) > 0
+        };
+        let is_local = |service: &Service| {
+            service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
+        };
+        let services = self.services.list();
+        services
+            .iter()
+            .filter(|service| !is_local(service) || has_local_endpoint(service))
+            .flat_map(|service| announcement::addresses(service))
+            .collect()
+    }
+}
+
+impl State {
+    /// Becomes a candidate for those of the addresses that are on a link of this node.
+    fn choose(&mut self, wanted: &BTreeSet<IpAddr>, now: Duration) {
+        let interfaces = if wanted.is_empty() { Vec::new() } else { routes::interfaces().unwrap_or_default() };
+        let mut before = std::mem::take(&mut self.candidates);
+        for address in wanted {
+            let on_link = interfaces.iter().find(|(_, subnet)| subnet.contains(address) && subnet.addr() != *address);
+            let Some(link) = on_link.and_then(|(name, _)| Link::find(name)) else { continue };
+            let entry = match before.remove(address).filter(|(known, _)| *known == link) {
+                Some(entry) => entry,
+                None => match self.sockets.listen(*address, &link) {
+                    Ok(()) => (link, Candidate::new(link.mac, rand::random(), now)),
+                    Err(error) => {
+                        tracing::warn!(%address, %error, "failed to listen for a load balancer's address; retrying");
+                        continue;
+                    }
+                },
+            };
+            self.candidates.insert(*address, entry);
+        }
+        before.iter().for_each(|(address, (link, _))| self.sockets.leave(*address, link));
+    }
+
+    fn hear(&mut self, heard: Heard, index: usize, sender: link::Sender, now: Duration) {
+        let (Heard::Announcement(address, _) | Heard::Request(address)) = heard;
+        let Some((link, candidate)) =
+            self.candidates.get_mut(&address).filter(|(link, _)| [0, link.index()].contains(&index))
+        else {
+            return;
+        };
+        match heard {
+            Heard::Announcement(_, from) => candidate.hear(from, now),
+            Heard::Request(_) if candidate.is_holder() => self.sockets.send(address, link, Some(sender)),
+            Heard::Request(_) => {}
+        }
+    }
+
+    fn announce(&mut self, now: Duration) {
+        for (address, (link, candidate)) in &mut self.candidates {
+            let was_holder = candidate.is_holder();
+            if candidate.is_due(now) {
+                self.sockets.send(*address, link, None);
+            }
+            if candidate.is_holder() && !was_holder {
+                tracing::info!(%address, "announcing a load balancer's address");
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The service proxy: keeps the node's nftables tables in step with Services and EndpointSlices.
+//!
+//! Fail-static: when the agent ends, or every master is gone, the tables stay as they are.
+
+mod health;
+mod table;
+
+use std::{net::Ipv6Addr, sync::Arc, time::Duration};
+
+use ipnet::IpNet;
+use k8s_openapi::api::{
+    core::v1::{Node, Service},
+    discovery::v1::EndpointSlice,
+};
+use tokio::{sync::Notify, time::Instant};
+use tokio_util::sync::CancellationToken;
+use xebec_client::{ObjectKey, cache::Cache};
+use xebec_node_core::proxy::{Options, Ruleset, health_checks};
+
+pub(crate) use self::health::HealthServers;
+use self::table::Table;
+use crate::{metrics, nftables};
+
+/// Changes that come this close together make one transaction.
+const SETTLE: Duration = Duration::from_millis(20);
+/// No change waits longer than this, however many follow it.
+const SETTLE_MAX: Duration = Duration::from_millis(200);
+/// First and longest pause after a failed transaction.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
+/// Why the proxy cannot change the node's rules.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// `nft` cannot be run.
+    #[error("failed to run {command}: {source}")]
+    Run {
+        /// The command.
+        command: &'static str,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// It ran and failed.
+    #[error("{command} failed: {message}")]
+    Failed {
+        /// The command.
+        command: &'static str,
+        /// Its first line of complaint.
+        message: String,
+    },
+    /// It did not end in time.
+    #[error("{command} timed out")]
+    Timeout {
+        /// The command.
+        command: &'static str,
+    },
+}
+
+/// The proxy of a node.
+pub(crate) struct Proxy {
+    pub(crate) ipv4: Options,
+    /// Absent in a cluster without IPv6.
+    pub(crate) ipv6: Option<Options<Ipv6Addr>>,
+    pub(crate) node_port_ranges: Vec<IpNet>,
+    /// Has this node, for its zone.
+    pub(crate) nodes: Cache<Node>,
+    pub(crate) health: HealthServers,
+}
+
+/// Runs the proxy for IPv4 until `stop`. Failures are logged and retried; the rules stay when it ends.
+pub async fn run(options: Options, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
+    let (nodes, health) = (Cache::fixed([]), HealthServers::default());
+    let proxy = Proxy { ipv4: options, ipv6: None, node_port_ranges: Vec::new(), nodes, health };
+    stop.run_until_cancelled(proxy.run(services, slices)).await;
+}
+
+/// Removes the tables. Only on request: an agent that merely ends leaves them.
+pub async fn clean_up() -> Result<(), Error> {
+    nftables::apply(&Ruleset::removal()).await.map_err(|source| Error::Run { command: "nft", source })
+}
+
+fn zone(node: &Node) -> Option<&str> {
+    node.metadata.labels.as_ref()?.get(ZONE_LABEL).map(String::as_str)
+}
+
+impl Proxy {
+    pub(crate) async fn run(mut self, services: Cache<Service>, slices: Cache<EndpointSlice>) {
+        let changed = self.changes(&services, &slices);
+        // Rules from half a cluster would cut off the other half.
+        tokio::join!(services.synced(), slices.synced());
+        let (mut ipv4, mut ipv6) = (Table::new(self.ipv4.clone()), self.ipv6.clone().map(Table::new));
+        let (mut pause, mut pending) = (RETRY_MIN, None);
+        loop {
+            let timer = metrics::PROXY_SYNC.start(&[]);
+            let (node, services, slices) =
+                (self.nodes.get(&ObjectKey::cluster(&self.ipv4.node_name)), services.list(), slices.list());
+            let zone = node.as_deref().and_then(zone);
+            let mut result = ipv4.sync(zone, &services, &slices, &self.node_port_ranges).await;
+            if let Some(ipv6) = &mut ipv6 {
+                result = result.and(ipv6.sync(zone, &services, &slices, &self.node_port_ranges).await);
+            }
+            let checks = health_checks(
+                &self.ipv4.node_name,
+                services.iter().map(AsRef::as_ref),
+                slices.iter().map(AsRef::as_ref),
+            );
+            let is_served = self.health.update(result.is_ok(), checks).await;
+            drop(timer);
+            if let Err(error) = result {
+                tracing::error!(%error, ?pause, "failed to apply service rules; retrying");
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(RETRY_MAX);
+                continue;
+            }
+            pause = RETRY_MIN;
+            drop(pending.take());
+            while tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.is_err() {
+                let mut is_intact = ipv4.check().await;
+                if let Some(ipv6) = &mut ipv6 {
+                    is_intact &= ipv6.check().await;
+                }
+                if !(is_intact && is_served) {
+                    break;
+                }
+            }
+            pending = Some(metrics::NETWORK_PROGRAMMING.start(&[]));
+            let first = Instant::now();
+            while first.elapsed() < SETTLE_MAX && tokio::time::timeout(SETTLE, changed.notified()).await.is_ok() {}
+        }
+    }
+
+    fn changes(&self, services: &Cache<Service>, slices: &Cache<EndpointSlice>) -> Arc<Notify> {
+        let changed = Arc::new(Notify::new());
+        let (of_service, of_slice, of_node) = (changed.clone(), changed.clone(), changed.clone());
+        services.on_change(move |_| of_service.notify_one());
+        slices.on_change(move |_| of_slice.notify_one());
+        let name = self.ipv4.node_name.clone();
+        self.nodes.on_change(move |change| {
+            if change.key.name == name && change.old.as_deref().and_then(zone) != change.new.as_deref().and_then(zone) {
+                of_node.notify_one();
+            }
+        });
+        changed
+    }
+}

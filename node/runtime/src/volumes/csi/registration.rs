@@ -1,0 +1,176 @@
+//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fs, io,
+    os::unix::fs::{FileTypeExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use k8s_openapi::api::{
+    core::v1::Node,
+    storage::v1::{CSINode, CSINodeDriver, VolumeNodeResources},
+};
+use kube::{
+    Resource as _,
+    api::{Api, Patch, PatchParams, PostParams},
+};
+use serde_json::json;
+use tokio::time::Instant;
+use xebec_proto::{
+    csi::v1::{Empty, NodeGetInfoResponse, node_client::NodeClient},
+    pluginregistration::{InfoRequest, PluginInfo, RegistrationStatus, registration_client::RegistrationClient},
+};
+
+use super::{Csi, call};
+use crate::cri::unix_channel;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// First and longest pause after a registration has failed.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(120);
+const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+
+/// A socket's path, inode and change time: a driver that restarts makes a new one.
+type Socket = (PathBuf, u64, i64, i64);
+
+enum Plugin {
+    Registered(String),
+    /// When to try again, and the pause before that.
+    Failed(Instant, Duration),
+}
+
+impl Csi {
+    pub(in crate::volumes) async fn register_drivers(&self) {
+        let dir = self.dir.join("plugins_registry");
+        for dir in [&dir, &self.dir.join("plugins"), &self.dir.join("pods")] {
+            if let Err(error) = fs::create_dir_all(dir) {
+                tracing::error!(dir = %dir.display(), %error, "failed to create a directory for CSI drivers");
+            }
+        }
+        let (mut plugins, mut is_published) = (HashMap::<Socket, Plugin>::new(), false);
+        loop {
+            let present = sockets(&dir);
+            plugins.retain(|socket, _| present.contains(socket));
+            for socket in present {
+                let pause = match plugins.get(&socket) {
+                    None => RETRY_MIN,
+                    Some(Plugin::Failed(due, pause)) if *due <= Instant::now() => (*pause * 2).min(RETRY_MAX),
+                    Some(_) => continue,
+                };
+                let plugin = self.register(&socket.0).await.map_or_else(
+                    |error| {
+                        tracing::warn!(socket = %socket.0.display(), %error, "failed to register a plugin; retrying");
+                        Plugin::Failed(Instant::now() + pause, pause)
+                    },
+                    Plugin::Registered,
+                );
+                plugins.insert(socket, plugin);
+            }
+            let is_registered =
+                |name: &str| plugins.values().any(|plugin| matches!(plugin, Plugin::Registered(own) if own == name));
+            is_published &= self.drivers.lock().extract_if(|name, _| !is_registered(name)).count() == 0;
+            if !is_published {
+                let updated =
+                    self.update_csi_node(|drivers| drivers.retain(|driver| is_registered(&driver.name))).await;
+                is_published = updated
+                    .inspect_err(|error| tracing::debug!(%error, "failed to update the CSINode; retrying"))
+                    .is_ok();
+            }
+            tokio::time::sleep(SCAN_INTERVAL).await;
+        }
+    }
+
+    /// Returns the driver's name.
+    async fn register(&self, socket: &Path) -> io::Result<String> {
+        let mut plugin = RegistrationClient::new(unix_channel(socket.to_owned()));
+        let info = call("GetInfo", plugin.get_info(InfoRequest {})).await?;
+        let result = self.add_driver(&info, socket).await;
+        let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let status = RegistrationStatus { plugin_registered: result.is_ok(), error };
+        let notified = call("NotifyRegistrationStatus", plugin.notify_registration_status(status)).await;
+        result.and(notified).map(|_| info.name)
+    }
+
+    async fn add_driver(&self, info: &PluginInfo, socket: &Path) -> io::Result<()> {
+        if info.r#type != "CSIPlugin"
+            || !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1."))
+        {
+            return Err(io::Error::other(format!(
+                "only CSI 1.x is supported, not {} {:?}",
+                info.r#type, info.supported_versions
+            )));
+        }
+        let endpoint = if info.endpoint.is_empty() {
+            socket.to_owned()
+        } else {
+            info.endpoint.trim_start_matches("unix://").into()
+        };
+        let mut driver = NodeClient::new(unix_channel(endpoint));
+        let NodeGetInfoResponse { node_id, max_volumes_per_node, accessible_topology } =
+            call("NodeGetInfo", driver.node_get_info(Empty {})).await?;
+        let labels: BTreeMap<String, String> =
+            accessible_topology.into_iter().flat_map(|topology| topology.segments).collect();
+        let count = Some(i32::try_from(max_volumes_per_node).unwrap_or(i32::MAX)).filter(|count| *count > 0);
+        let entry = CSINodeDriver {
+            name: info.name.clone(),
+            node_id,
+            topology_keys: Some(labels.keys().cloned().collect()),
+            allocatable: count.map(|count| VolumeNodeResources { count: Some(count) }),
+        };
+        let published = async {
+            let patch = Patch::Merge(json!({"metadata": {"labels": labels}}));
+            Api::<Node>::all(self.client.clone()).patch(&self.node_name, &PatchParams::default(), &patch).await?;
+            // A driver's ID and topology are immutable, so an entry with others goes first.
+            let is_outdated = |other: &CSINodeDriver| {
+                other.name == entry.name
+                    && (other.node_id != entry.node_id || !other.topology_keys.iter().flatten().eq(labels.keys()))
+            };
+            self.update_csi_node(|drivers| drivers.retain(|other| !is_outdated(other))).await?;
+            self.update_csi_node(|drivers| {
+                drivers.retain(|other| other.name != entry.name);
+                drivers.push(entry.clone());
+            })
+            .await
+        };
+        published.await.map_err(io::Error::other)?;
+        self.drivers.lock().insert(info.name.clone(), driver);
+        tracing::info!(driver = info.name, "CSI driver registered");
+        Ok(())
+    }
+
+    async fn update_csi_node(&self, change: impl FnOnce(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {
+        let (nodes, api) = (Api::<Node>::all(self.client.clone()), Api::<CSINode>::all(self.client.clone()));
+        let (node, old) = (nodes.get(&self.node_name).await?, api.get_opt(&self.node_name).await?);
+        let mut new = old.clone().unwrap_or_default();
+        new.metadata.name = Some(self.node_name.clone());
+        new.metadata.owner_references = node.owner_ref(&()).map(|owner| vec![owner]);
+        change(&mut new.spec.drivers);
+        match old {
+            None => drop(api.create(&PostParams::default(), &new).await?),
+            Some(old) if old != new => drop(api.replace(&self.node_name, &PostParams::default(), &new).await?),
+            Some(_) => {}
+        }
+        let ids: BTreeMap<_, _> = new.spec.drivers.iter().map(|driver| (&driver.name, &driver.node_id)).collect();
+        let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
+        if node.metadata.annotations.as_ref().and_then(|all| all.get(NODE_IDS)) != ids.as_ref() {
+            let patch = Patch::Merge(json!({"metadata": {"annotations": {NODE_IDS: ids}}}));
+            nodes.patch(&self.node_name, &PatchParams::default(), &patch).await?;
+        }
+        Ok(())
+    }
+}
+
+fn sockets(dir: &Path) -> Vec<Socket> {
+    let entries = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let socket = |entry: fs::DirEntry| {
+        let found = entry.metadata().ok().filter(|found| found.file_type().is_socket())?;
+        Some((entry.path(), found.ino(), found.ctime(), found.ctime_nsec()))
+    };
+    entries.filter_map(socket).collect()
+}
