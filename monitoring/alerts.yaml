@@ -1,0 +1,76 @@
+# Prometheus alert rules for Xebec's masters. docs/monitoring.md has the scrape jobs that they expect.
+groups:
+  - name: xebec
+    rules:
+      - alert: XebecMasterDown
+        expr: up{job="xebec-store"} == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The master {{ $labels.instance }} does not respond. Run `xebec status` on another one."
+      - alert: XebecQuorumLost
+        expr: sum(etcd_server_has_leader{job="xebec-store"}) == 0 or absent(etcd_server_has_leader{job="xebec-store"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member of the store has a leader, so nothing can be written."
+      - alert: XebecFrequentLeaderChanges
+        expr: increase(etcd_server_leader_changes_seen_total{job="xebec-store"}[15m]) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store's leader changes often. Check the masters' network and disks."
+      - alert: XebecSlowFsync
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="xebec-store"}[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "An fsync of the Raft log takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+      - alert: XebecStoreAlarm
+        expr: etcd_debugging_server_alarms{job="xebec-store"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The store has a NOSPACE or CORRUPT alarm, and rejects writes."
+      - alert: XebecDiskNearlyFull
+        expr: xebec_server_disk_nearly_full == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full."
+      - alert: XebecAPIErrors
+        expr: sum(rate(apiserver_request_total{code=~"5.."}[5m])) / sum(rate(apiserver_request_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of API requests fail."
+      - alert: XebecAPISlow
+        expr: histogram_quantile(0.99, sum by (le) (rate(apiserver_request_sli_duration_seconds_bucket{verb!~"LIST|WATCH|CONNECT"}[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "API requests for single objects take {{ $value | humanizeDuration }}."
+      - alert: XebecNoLeader
+        expr: sum by (name) (leader_election_master_status) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No master leads {{ $labels.name }}."
+      - alert: XebecCertificateExpiring
+        expr: xebec_certificate_expiration_timestamp_seconds - time() < 21 * 86400
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Run `xebec certs check`."
+      - alert: XebecBackupFailing
+        expr: xebec_backup_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.instance }}, or its upload, failed."
+      - alert: XebecBackupOld
+        expr: time() - max(xebec_backup_last_timestamp_seconds) > 86400
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest backup is {{ $value | humanizeDuration }} old."

@@ -31,8 +31,7 @@ enum Command {
     #[command(flatten)]
     Task(Task),
     /// Manage the reference cluster on this machine: three masters and their nodes
-    #[command(subcommand)]
-    Cluster(xebec_cluster::Command),
+    Cluster(xebec_cluster::CommandLine),
     /// Print the script with which a shell completes commands and flags
     Completion {
         /// The shell
@@ -61,6 +60,8 @@ enum Task {
     Scheduler(Box<xebec_scheduler::Flags>),
     /// Run the controller manager
     Controllers(Box<xebec_controllers::Flags>),
+    /// Run the cloud controller manager: load balancers, and on AWS also nodes and routes
+    CloudController(Box<xebec_controllers::cloud_manager::Flags>),
     /// Run a worker node: kubelet, service proxy and DNS
     Node(Box<xebec_node::Flags>),
     /// Serve the dashboard, and print a link to it
@@ -120,6 +121,7 @@ async fn perform(task: Task) -> Result<()> {
         Task::Apiserver(flags) => Ok(xebec_apiserver::run(*flags, stop).await?),
         Task::Scheduler(flags) => Ok(xebec_scheduler::run(*flags, stop).await?),
         Task::Controllers(flags) => Ok(xebec_controllers::run(*flags, stop).await?),
+        Task::CloudController(flags) => xebec_controllers::cloud_manager::run(*flags, stop).await,
         Task::Node(flags) => Ok(xebec_node::run(*flags, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),

@@ -7,7 +7,10 @@ use clap::{Args, ValueEnum};
 use tokio_util::sync::CancellationToken;
 use xebec_cluster::{
     commands::Location,
-    machine::{Machine, NODE_BALANCER_PORT_BESIDE_MASTER, config::Config},
+    machine::{
+        Machine, NODE_BALANCER_PORT_BESIDE_MASTER,
+        config::{CloudProvider, Config},
+    },
     maintenance::{End, Maintenance},
 };
 
@@ -46,10 +49,18 @@ pub fn check_args(config: &Config) -> Result<()> {
         let parsed = Overrides::new::<F>(component, args).and_then(|overrides| overrides.over_defaults::<F>());
         parsed.map(drop).with_context(|| format!("args.{component} in config.yaml"))
     }
+    for range in &config.cluster.load_balancer_addresses {
+        check::<xebec_controllers::cloud_manager::Flags>(
+            "cloud-controller",
+            &[format!("load-balancer-addresses={range}")],
+        )
+        .context("cluster.loadBalancerAddresses in config.yaml")?;
+    }
     check::<xebec_store::Flags>("store", &config.args.store)?;
     check::<xebec_apiserver::Flags>("apiserver", &config.args.apiserver)?;
     check::<xebec_scheduler::Flags>("scheduler", &config.args.scheduler)?;
     check::<xebec_controllers::Flags>("controllers", &config.args.controllers)?;
+    check::<xebec_controllers::cloud_manager::Flags>("cloud-controller", &config.args.cloud_controller)?;
     check::<xebec_node::Flags>("node", &config.args.node)
 }
 
@@ -90,12 +101,32 @@ fn master_flags(machine: &Machine) -> Result<master::Flags> {
     (flags.store_arg, flags.apiserver_arg) = (args.store, args.apiserver);
     (flags.scheduler_arg, flags.controllers_arg) = (args.scheduler, args.controllers);
     flags.store_arg.extend(member.force_new_cluster.then(|| "force-new-cluster".to_owned()));
-    let given = Overrides::new::<xebec_apiserver::Flags>("apiserver", &flags.apiserver_arg)?;
-    if !given.has("encryption_provider_config") {
-        let file = machine.cert_dir().join(xebec_pki::ENCRYPTION_FILE);
-        flags.apiserver_arg.push(format!("encryption-provider-config={}", file.display()));
+    (flags.secondary.cluster_cidr, flags.secondary.service_cluster_ip_range) =
+        (cluster.secondary_pod_cidr, cluster.secondary_service_cidr);
+    let encryption = machine.cert_dir().join(xebec_pki::ENCRYPTION_FILE);
+    add_unless_given(&mut flags.apiserver_arg, "encryption-provider-config", encryption.display());
+    add_unless_given(&mut flags.controllers_arg, "cluster-dns", cluster.dns_service_ip()?);
+    add_unless_given(&mut flags.controllers_arg, "local-volumes", true);
+    flags.cloud_controller_arg = args.cloud_controller;
+    match cluster.cloud_provider {
+        Some(CloudProvider::Metal) => {
+            add_unless_given(&mut flags.cloud_controller_arg, "cloud-provider", "metal");
+            add_unless_given(
+                &mut flags.cloud_controller_arg,
+                "load-balancer-addresses",
+                cluster.load_balancer_addresses.join(","),
+            );
+        }
+        Some(CloudProvider::Aws) => add_unless_given(&mut flags.cloud_controller_arg, "cloud-provider", "aws"),
+        Some(CloudProvider::External) | None => {}
     }
     Ok(flags)
+}
+
+fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Display) {
+    if !args.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some(flag)) {
+        args.push(format!("{flag}={value}"));
+    }
 }
 
 fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
@@ -113,6 +144,8 @@ fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
         cluster_dns: vec![cluster.dns_service_ip()?],
         cluster_domain: cluster.domain.clone(),
         cluster_cidr: cluster.pod_cidr,
+        secondary.cluster_cidr: cluster.secondary_pod_cidr,
+        cloud_provider: cluster.cloud_provider.filter(|provider| *provider != CloudProvider::Metal).map(|_| "external".to_owned()),
     });
     if installation.master.is_some() {
         set_unless_overridden!(flags, overrides, { balancer_listen: (Ipv4Addr::LOCALHOST, NODE_BALANCER_PORT_BESIDE_MASTER).into() });

@@ -19,7 +19,8 @@ pub use flags::Flags;
 /// restarts the whole master.
 pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     let mut components: JoinSet<(&str, Result<()>)> = JoinSet::new();
-    let Components { store, apiserver, scheduler, controllers } = Components::configure(&flags, env::vars_os())?;
+    let Components { store, apiserver, scheduler, controllers, cloud_controller } =
+        Components::configure(&flags, env::vars_os())?;
     // Clients stop before the servers they talk to.
     let (servers_stop, clients_stop) = (CancellationToken::new(), stop.child_token());
     let token = servers_stop.clone();
@@ -28,6 +29,10 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     components.spawn(async move { ("apiserver", xebec_apiserver::run(apiserver, token).await.map_err(Into::into)) });
     let token = clients_stop.clone();
     components.spawn(async move { ("scheduler", xebec_scheduler::run(scheduler, token).await.map_err(Into::into)) });
+    if let Some(flags) = cloud_controller {
+        let running = xebec_controllers::cloud_manager::run(flags, clients_stop.clone());
+        components.spawn(async move { ("cloud-controller", running.await) });
+    }
     components.spawn(async move {
         ("controllers", xebec_controllers::run(controllers, clients_stop).await.map_err(Into::into))
     });

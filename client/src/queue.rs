@@ -155,10 +155,15 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
 
     /// Adds a key after its retry pause, and counts a failure; returns the pause.
     pub fn add_rate_limited(&self, key: K) -> Duration {
+        self.add_rate_limited_from(key, RETRY_MIN)
+    }
+
+    /// As [`Self::add_rate_limited`], with `first` as the pause after the first failure.
+    pub fn add_rate_limited_from(&self, key: K, first: Duration) -> Duration {
         let pause = {
             let mut state = self.0.state.lock();
             let failures = state.failures.entry(key.clone()).or_insert(0);
-            let pause = RETRY_MIN.saturating_mul(1_u32.checked_shl(*failures).unwrap_or(u32::MAX)).min(RETRY_MAX);
+            let pause = first.saturating_mul(1_u32.checked_shl(*failures).unwrap_or(u32::MAX)).min(RETRY_MAX);
             *failures = failures.saturating_add(1);
             pause
         };

@@ -13,6 +13,30 @@ use xebec_machine::{entrance, preflight};
 
 use crate::{Cluster, ClusterSpec, Host, Placement, Role, State, create_token, kill_worker_host, start_host};
 
+/// The command line of `xebec cluster`.
+#[derive(Debug, clap::Args)]
+pub struct CommandLine {
+    #[command(subcommand)]
+    command: Command,
+    /// With `up`: give hosts, pods and Services IPv6 addresses too
+    #[arg(long, global = true)]
+    dual_stack: bool,
+}
+
+impl CommandLine {
+    /// See [`Command::run`].
+    ///
+    /// # Errors
+    /// A prerequisite is missing, or a step failed.
+    pub fn run(self) -> Result<()> {
+        match self.command {
+            command if !self.dual_stack => command.run(),
+            Command::Up { hollow: None } => up(None, true),
+            _ => bail!("--dual-stack is for `up` without --hollow"),
+        }
+    }
+}
+
 /// Subcommands of `xebec cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -62,7 +86,7 @@ impl Command {
     /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
         match self {
-            Self::Up { hollow } => up(hollow),
+            Self::Up { hollow } => up(hollow, false),
             Self::Down => down(),
             Self::Join { token } => join(&token),
             Self::Host(HostCommand::List) => list(),
@@ -112,7 +136,7 @@ fn this_program() -> Result<PathBuf> {
     env::current_exe().context("cannot find this program")
 }
 
-fn up(hollow_nodes: Option<u8>) -> Result<()> {
+fn up(hollow_nodes: Option<u8>, is_dual_stack: bool) -> Result<()> {
     let spec = match hollow_nodes {
         Some(nodes) if !(1..=HOLLOW_NODES_MAX).contains(&nodes) => {
             bail!("--hollow takes 1 to {HOLLOW_NODES_MAX} nodes")
@@ -127,6 +151,9 @@ fn up(hollow_nodes: Option<u8>) -> Result<()> {
         None => reference(this_program()?),
     };
     let _lock = lock(&spec)?;
+    if is_dual_stack {
+        spec.enable_dual_stack()?;
+    }
     let cluster = Cluster::new(spec);
     let started = Instant::now();
     crate::install(&cluster)?;

@@ -10,7 +10,7 @@ use crate::{
     Cluster, Host, State,
     machine::{
         INSTALLATION_FILE, Installation, Machine, MasterInstallation,
-        config::Config,
+        config::{CloudProvider, Config},
         keys::{Keys, SharedKeys},
     },
     master::NODE_MONITOR_GRACE_PERIOD,
@@ -47,6 +47,14 @@ pub fn install(cluster: &Cluster) -> Result<()> {
 fn machine(cluster: &Cluster, host: &Host) -> Result<Machine> {
     let mut config = Config { data_dir: host.dir.join("data"), ..Config::default() };
     config.cluster.tls_sans = vec![cluster.spec.balancer().ip().to_string()];
+    config.cluster.cloud_provider = Some(CloudProvider::Metal);
+    let [a, b, c, _] = host.address.octets();
+    config.cluster.load_balancer_addresses = vec![format!("{a}.{b}.{c}.200-{a}.{b}.{c}.239")];
+    if cluster.spec.is_dual_stack() {
+        config.cluster.load_balancer_addresses.push(format!("{}/124", crate::network::ipv6([a, b, c, 200].into())));
+        config.cluster.secondary_pod_cidr = Some(crate::network::IPV6_POD_CIDR.parse()?);
+        config.cluster.secondary_service_cidr = Some(crate::network::IPV6_SERVICE_CIDR.parse()?);
+    }
     config.backup.directory = host.dir.join("backups");
     config.args.controllers = vec![format!("node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}")];
     let master = MasterInstallation {

@@ -30,10 +30,10 @@ mod up;
 mod worker;
 
 pub use cluster::Cluster;
-pub use command::Command;
+pub use command::{Command, CommandLine};
 pub use down::{down, kill_worker_host};
 pub use installed::install;
 pub use spec::{ClusterSpec, Host, Placement, Role};
 pub use state::State;
-pub use up::{create_token, join, start_host, up};
+pub use up::{create_token, join, join_routed, start_host, up};
 pub use worker::Worker;

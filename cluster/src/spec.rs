@@ -12,6 +12,10 @@ use xebec_pki::ClientTls;
 pub const MASTERS: u8 = 3;
 /// At most this many workers fit the address plan.
 pub const WORKERS_MAX: u8 = 100;
+/// The number of the worker on a subnet of its own, behind a router.
+pub const ROUTED_WORKER: u8 = WORKERS_MAX + 1;
+/// An empty file in the directory of a dual-stack cluster.
+const DUAL_STACK_FILE: &str = "dual-stack";
 /// The first worker's last address byte.
 const FIRST_WORKER: u8 = 21;
 /// The first master's last address byte.
@@ -109,7 +113,8 @@ impl ClusterSpec {
         let name = format!("{letter}{}", index + 1);
         let (address, network_namespace, ports) = match self.placement {
             Placement::Namespaces { subnet } => {
-                let address = Ipv4Addr::new(10, 77, subnet, first + index);
+                let address =
+                    Ipv4Addr::new(10, if index + 1 == ROUTED_WORKER { 79 } else { 77 }, subnet, first + index);
                 (address, Some(format!("{}-{name}", self.name)), [6443, 2379, 2380])
             }
             Placement::Loopback { base_port } => {
@@ -132,6 +137,21 @@ impl ClusterSpec {
     /// Service.
     pub fn api_addresses(&self) -> Vec<IpAddr> {
         vec![self.balancer().ip(), Ipv4Addr::LOCALHOST.into(), Ipv4Addr::new(10, 96, 0, 1).into()]
+    }
+
+    /// Gives hosts, pods and Services IPv6 addresses too. Call it before [`crate::install`].
+    ///
+    /// # Errors
+    /// The cluster has run without them, or its directory cannot be written.
+    pub fn enable_dual_stack(&self) -> anyhow::Result<()> {
+        let is_new = !self.masters()[0].dir.exists();
+        anyhow::ensure!(is_new || self.is_dual_stack(), "the existing cluster has IPv4 only; take it down first");
+        std::fs::create_dir_all(&self.dir)?;
+        Ok(std::fs::write(self.dir.join(DUAL_STACK_FILE), "")?)
+    }
+
+    pub(crate) fn is_dual_stack(&self) -> bool {
+        self.dir.join(DUAL_STACK_FILE).exists()
     }
 
     /// Name of the bridge.

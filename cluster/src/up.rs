@@ -12,7 +12,7 @@ use crate::{
     network,
     process::{Launch, wait_for},
     progress::{Progress, Step},
-    spec::WORKERS_MAX,
+    spec::{ROUTED_WORKER, WORKERS_MAX},
 };
 
 /// Time for a master to become ready; generous, for loaded machines.
@@ -146,14 +146,30 @@ pub fn start_host(cluster: &Cluster, host: &Host) -> Result<()> {
 /// # Errors
 /// The cluster does not run, is full, or the node does not become ready (a wrong token, for one).
 pub fn join(cluster: &Cluster, token: &str) -> Result<Host> {
+    let workers = State::load(&cluster.spec.dir)?.unwrap_or_default().workers;
+    let number = workers.into_iter().filter(|number| *number != ROUTED_WORKER).max().unwrap_or(0) + 1;
+    if number > WORKERS_MAX {
+        bail!("the address plan holds {WORKERS_MAX} workers, and all are taken");
+    }
+    join_as(cluster, token, number)
+}
+
+/// As [`join`], for the one worker that is on a subnet of its own, behind a router.
+///
+/// # Errors
+/// As for [`join`], or that worker has joined already.
+pub fn join_routed(cluster: &Cluster, token: &str) -> Result<Host> {
+    join_as(cluster, token, ROUTED_WORKER)
+}
+
+fn join_as(cluster: &Cluster, token: &str, number: u8) -> Result<Host> {
     let spec = &cluster.spec;
     if !spec.has_containers() {
         bail!("hollow clusters take no further nodes; start one with more: {} up --hollow N", entrance());
     }
     let Some(mut state) = State::load(&spec.dir)? else { bail!("no cluster is running: {} up", entrance()) };
-    let number = state.workers.iter().max().copied().unwrap_or(0) + 1;
-    if number > WORKERS_MAX {
-        bail!("the address plan holds {WORKERS_MAX} workers, and all are taken");
+    if state.workers.contains(&number) {
+        bail!("n{number} has joined already");
     }
     let host = spec.worker(number);
     let authorities = ClusterAuthorities::load_or_create(&spec.dir.join("pki"))?;

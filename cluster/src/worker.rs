@@ -11,6 +11,7 @@ use xebec_machine::{preflight::CNI_BIN_DIR, shell};
 use crate::{
     Cluster, Host,
     images::PAUSE_IMAGE,
+    network,
     process::{Launch, wait_for},
 };
 
@@ -49,12 +50,17 @@ impl Cluster {
             format!("--container-logs-dir={}", host.dir.join("log/containers").display()),
             format!("--pod-manifest-path={}", host.dir.join("manifests").display()),
             format!("--device-plugin-dir={}", host.dir.join("device-plugins").display()),
+            format!("--kubelet-dir={}", host.dir.join("kubelet").display()),
             // The disk and the memory are the machine's: others fill them, and the nodes deserve no protection.
             "--image-gc-high-threshold=100".into(),
             "--oom-score-adj=0".into(),
+            "--conntrack-max-per-core=0".into(),
             "--cluster-dns=10.96.0.10".into(),
             "--cluster-domain=cluster.local".into(),
         ]);
+        if self.spec.is_dual_stack() {
+            argv.push(format!("--cluster-cidr=10.244.0.0/16,{}", network::IPV6_POD_CIDR));
+        }
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
@@ -90,11 +96,12 @@ impl Cluster {
 
     fn node_argv(&self, host: &Host, entry: &Worker) -> Vec<String> {
         let servers: Vec<_> = self.spec.masters().iter().map(Host::api_url).collect();
+        let second = self.spec.is_dual_stack().then(|| format!(",{}", network::ipv6(host.address)));
         vec![
             self.spec.binary.display().to_string(),
             "node".into(),
             format!("--node-name={}", host.name),
-            format!("--node-ip={}", host.address),
+            format!("--node-ip={}{}", host.address, second.unwrap_or_default()),
             format!("--data-dir={}", host.dir.join("data").display()),
             format!("--server={}", servers.join(",")),
             format!("--ca-cert-hash={}", entry.ca_hash),

@@ -13,10 +13,6 @@ spec:
     spec:
       # busybox does not listen to SIGTERM as the first process, so waiting longer gains nothing.
       terminationGracePeriodSeconds: 1
-      # A node that is gone for five seconds is given up; the default is five minutes.
-      tolerations:
-        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
-        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
       containers:
         - name: httpd
           image: xebec.local/busybox:1
@@ -43,7 +39,18 @@ spec:
             defaultMode: 0755
             items: [{key: backend.cgi, path: entries}]
         - name: data
-          emptyDir: {}
+          persistentVolumeClaim: {claimName: entries}
+---
+# The default StorageClass keeps the entries on one node, so the back end runs only there.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: entries
+  labels: {app: guestbook, tier: backend}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Mi}
 ---
 apiVersion: v1
 kind: Service

@@ -53,7 +53,7 @@ metadata:
   name: frontend
   labels: {app: guestbook, tier: frontend}
 spec:
-  type: NodePort
+  type: LoadBalancer
   selector: {app: guestbook, tier: frontend}
   ports:
     - {name: http, port: 80, targetPort: http, nodePort: 30080}

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aws;
 mod bench;
 mod build;
 mod chaos;
@@ -61,6 +62,8 @@ enum Command {
     Conformance(conformance::Flags),
     /// Run the dashboard's browser tests against a reference cluster of their own
     Dashboard,
+    /// Test the AWS provider against an emulator
+    Aws,
     /// Run the example operator in a reference cluster of its own, and kill the masters under it
     Operator,
     /// Install a cluster on hosts made of namespaces, then replace a master, rotate all keys, and restore a backup
@@ -153,6 +156,7 @@ fn run(arguments: Arguments) -> Result<()> {
             build::install_missing(Need::Cluster)?;
             dashboard::test(&build::xebec(Profile::Dev)?)
         }
+        Command::Aws => aws::test(),
         Command::Lifecycle => lifecycle::run(),
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),

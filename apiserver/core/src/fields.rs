@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_custom_resources_fields_have_no_aliases() {
-        let object = |api_version: &str| json!({"apiVersion": api_version, "spec": {"host": "own", "nodeName": "alias"}});
+        let object =
+            |api_version: &str| json!({"apiVersion": api_version, "spec": {"host": "own", "nodeName": "alias"}});
         assert!(fits("spec.host=alias", object("v1")) && fits("spec.host=own", object("example.com/v1")));
     }
 

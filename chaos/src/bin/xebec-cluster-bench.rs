@@ -69,6 +69,7 @@ fn row(figure: &str, measured: String, target: &str) -> Row {
 fn measure(cluster: &Cluster, guestbook: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let started = Instant::now();
+    xebec_cluster::install(cluster)?;
     xebec_cluster::up(cluster)?;
     rows.push(row("start to ready", format!("{:.1} s", started.elapsed().as_secs_f64()), "under 60 s"));
     rows.extend(deployment(cluster, guestbook)?);

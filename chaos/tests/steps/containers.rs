@@ -60,6 +60,14 @@ pub fn replacement(setting: &Setting) -> Result<()> {
         let restarts = pod.pointer("/status/containerStatuses/0/restartCount").and_then(|count| count.as_u64());
         Ok((restarts == Some(1) && is_ready(&pod)).then_some(()))
     })?;
+    setting.kubectl.run(&["delete", "pod", &pod_name])?;
+    setting.eventually("the entries in the back end's next pod", || {
+        Ok(setting
+            .kubectl
+            .run(&["exec", "deploy/backend", "--", "cat", "/data/entries"])?
+            .contains("ahoy2")
+            .then_some(()))
+    })?;
     let pod = name(&setting.ready_pods("tier=frontend")?[0]);
     setting.kubectl.run(&["delete", "pod", &pod])?;
     setting.eventually("another pod in its place", || {

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::setting::{Setting, is_ready, name};
+use crate::setting::{Setting, is_ready};
 
 pub fn third_node_joins(setting: &Setting) -> Result<()> {
     xebec_cluster::join(&setting.cluster, "abcdef.0123456789abcdef").expect_err("an unknown token is rejected");
@@ -19,28 +19,26 @@ pub fn third_node_joins(setting: &Setting) -> Result<()> {
 }
 
 pub fn node_dies(setting: &Setting) -> Result<()> {
-    let victim = setting.cluster.spec.worker(2);
-    let doomed: Vec<_> = setting
-        .items(&["pods", "-l", "app=guestbook", "--field-selector=spec.nodeName=n2"])?
-        .iter()
-        .map(name)
-        .collect();
+    // Not the back end's node: its volume is there.
+    let number = if setting.ready_pods("tier=backend")?[0]["spec"]["nodeName"] == "n2" { 1 } else { 2 };
+    let victim = setting.cluster.spec.worker(number);
+    let node = victim.name.as_str();
+    let doomed = setting.items(&["pods", "-l", "app=guestbook", &format!("--field-selector=spec.nodeName={node}")])?;
     ensure!(!doomed.is_empty(), "there must be pods to lose");
     xebec_cluster::kill_worker_host(&setting.cluster, &victim)?;
     setting.eventually("the node to be NotReady", || {
-        let node = setting.kubectl.get(&["node", "n2"])?;
-        Ok((!is_ready(&node)).then_some(()))
+        Ok((!is_ready(&setting.kubectl.get(&["node", node])?)).then_some(()))
     })?;
     let table = setting.kubectl.run(&["get", "nodes"])?;
-    ensure!(table.lines().any(|line| line.starts_with("n2") && line.contains("NotReady")), "{table}");
+    ensure!(table.lines().any(|line| line.starts_with(node) && line.contains("NotReady")), "{table}");
     setting.eventually("the pods to run elsewhere", || {
         let pods = setting.ready_pods("app=guestbook")?;
-        let elsewhere = pods.iter().all(|pod| pod["spec"]["nodeName"] != "n2");
+        let elsewhere = pods.iter().all(|pod| pod["spec"]["nodeName"] != node);
         Ok((pods.len() == 7 && elsewhere).then_some(()))
     })?;
     xebec_cluster::start_host(&setting.cluster, &victim)?;
     setting
-        .eventually("the node to come back", || Ok(is_ready(&setting.kubectl.get(&["node", "n2"])?).then_some(())))?;
+        .eventually("the node to come back", || Ok(is_ready(&setting.kubectl.get(&["node", node])?).then_some(())))?;
     setting.kubectl.run(&["scale", "deployment/frontend", "--replicas=3"])?;
     Ok(())
 }

@@ -33,6 +33,7 @@ impl Setting {
         });
         // What an interrupted run left behind.
         xebec_cluster::down(&cluster)?;
+        cluster.spec.enable_dual_stack()?;
         xebec_cluster::install(&cluster)?;
         let setting = Self { kubectl: cluster.kubectl(), cluster };
         if let Err(error) = xebec_cluster::up(&setting.cluster) {
@@ -95,6 +96,23 @@ impl Setting {
             }
         });
         answer.with_context(|| format!("last error: {}", last_error.borrow()))
+    }
+
+    pub fn apply(&self, object: &Value) -> Result<()> {
+        self.kubectl.run_with_input(&["apply", "-f", "-"], &object.to_string()).map(drop)
+    }
+
+    /// The page at a URL, as a pod gets it.
+    pub fn get_from(&self, pod: &str, url: &str) -> Result<String> {
+        self.kubectl.run(&["exec", pod, "--", "timeout", "2", "wget", "-q", "-O", "-", url])
+    }
+
+    /// Waits for an Event about the named object that contains `text`.
+    pub fn event(&self, name: &str, text: &str) -> Result<()> {
+        let selector = format!("--field-selector=involvedObject.name={name}");
+        self.eventually(&format!("an Event on {name} with {text:?}"), || {
+            Ok(self.kubectl.run(&["get", "events", &selector])?.contains(text).then_some(()))
+        })
     }
 
     /// Running, ready pods with a label that are not on their way out.

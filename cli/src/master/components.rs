@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::json;
+use xebec_controllers::cloud_manager;
 
 use super::{
     Flags,
@@ -25,6 +26,7 @@ pub(super) struct Components {
     pub(super) apiserver: xebec_apiserver::Flags,
     pub(super) scheduler: xebec_scheduler::Flags,
     pub(super) controllers: xebec_controllers::Flags,
+    pub(super) cloud_controller: Option<cloud_manager::Flags>,
 }
 
 impl Components {
@@ -39,7 +41,9 @@ impl Components {
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
         let (scheduler, controllers) = (scheduler(master, &apiserver)?, controllers(master, &apiserver)?);
-        Ok(Self { store, apiserver, scheduler, controllers })
+        let has_cloud = !master.cloud_controller_arg.is_empty();
+        let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
+        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller })
     }
 }
 
@@ -105,6 +109,10 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
     let overrides = Overrides::new::<xebec_apiserver::Flags>("apiserver", &master.apiserver_arg)?;
     let mut flags: xebec_apiserver::Flags = overrides.over_defaults()?;
     let file = |name: &str| master.cert_dir.join(name);
+    let service_ranges = [master.service_cluster_ip_range]
+        .into_iter()
+        .chain(master.secondary.service_cluster_ip_range)
+        .map(|range| range.to_string());
     set_unless_overridden!(flags, overrides, {
         advertise_address: Some(master.advertise_address),
         bind_address: bind_address(master.advertise_address),
@@ -119,7 +127,7 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
         client_ca_file: file("ca.crt"),
         service_account_key_file: vec![file("sa.pub")],
         service_account_signing_key_file: file("sa.key"),
-        service_cluster_ip_range: master.service_cluster_ip_range.to_string(),
+        service_cluster_ip_range: service_ranges.collect::<Vec<_>>().join(","),
         kubelet_client_certificate: Some(file("apiserver-kubelet-client.crt")),
         kubelet_client_key: Some(file("apiserver-kubelet-client.key")),
         kubelet_certificate_authority: Some(file("ca.crt")),
@@ -166,6 +174,8 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
         allocate_node_cidrs: true,
         cluster_cidr: Some(master.cluster_cidr),
         service_cluster_ip_range: Some(master.service_cluster_ip_range),
+        secondary.cluster_cidr: master.secondary.cluster_cidr,
+        secondary.service_cluster_ip_range: master.secondary.service_cluster_ip_range,
         root_ca_file: file("ca.crt"),
         service_account_private_key_file: file("sa.key"),
         cluster_signing_cert_file: file("ca.crt"),
@@ -174,6 +184,18 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
         use_service_account_credentials: true,
         node_monitor_grace_period: master.node_monitor_grace_period,
         health_address: master.controllers_health_address,
+    });
+    Ok(flags)
+}
+
+fn cloud_controller(master: &Flags, controllers: &xebec_controllers::Flags) -> Result<cloud_manager::Flags> {
+    let overrides = Overrides::new::<cloud_manager::Flags>("cloud-controller", &master.cloud_controller_arg)?;
+    anyhow::ensure!(overrides.has("cloud_provider"), "--cloud-controller-arg: cloud-provider is required");
+    let mut flags: cloud_manager::Flags = overrides.over_defaults()?;
+    set_unless_overridden!(flags, overrides, {
+        kubeconfig: controllers.kubeconfig.clone(),
+        leader_elect_identity: Some(master.name.clone()),
+        cluster_cidr: [master.cluster_cidr].into_iter().chain(master.secondary.cluster_cidr).collect(),
     });
     Ok(flags)
 }

@@ -9,10 +9,14 @@ use std::{
 use clap::Args;
 use ipnet::IpNet;
 use jiff::SignedDuration;
+use xebec_client::dual_stack;
 
 /// Flags of `xebec master`. The components' other settings follow from the certificate directory.
 #[derive(Args, Debug)]
 pub struct Flags {
+    #[allow(missing_docs, reason = "clap would show it as help")]
+    #[command(flatten)]
+    pub secondary: dual_stack::SecondaryFamily,
     /// Name of this master, as in --initial-cluster
     #[arg(long)]
     pub name: String,
@@ -43,11 +47,11 @@ pub struct Flags {
     /// Token that distinguishes this cluster from others with the same members
     #[arg(long, default_value = "xebec")]
     pub initial_cluster_token: String,
-    /// CIDR range of Service ClusterIPs
-    #[arg(long, default_value = "10.96.0.0/16")]
+    /// CIDR range of Service ClusterIPs; with a comma, a second one of the other family
+    #[arg(long, default_value = "10.96.0.0/16", value_parser = dual_stack::primary::<IpNet>)]
     pub service_cluster_ip_range: IpNet,
-    /// CIDR range of pod addresses
-    #[arg(long, default_value = "10.244.0.0/16")]
+    /// CIDR range of pod addresses; with a comma, a second one of the other family
+    #[arg(long, default_value = "10.244.0.0/16", value_parser = dual_stack::primary::<IpNet>)]
     pub cluster_cidr: IpNet,
     /// Time without a heartbeat after which a node is marked not ready, such as 40s or 1m30s
     #[arg(long, default_value = "50s", value_parser = duration)]
@@ -70,6 +74,9 @@ pub struct Flags {
     /// A flag of `xebec controllers` to pass to the controllers; overrides the master's own setting. Repeatable
     #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
     pub controllers_arg: Vec<String>,
+    /// A flag of `xebec cloud-controller`, which runs if there is any, such as cloud-provider=metal. Repeatable
+    #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
+    pub cloud_controller_arg: Vec<String>,
 }
 
 impl Flags {

@@ -74,6 +74,9 @@ pub struct Init {
     /// CIDR range of Service ClusterIPs [default: 10.96.0.0/16]
     #[arg(long, value_name = "CIDR")]
     service_cidr: Option<IpNet>,
+    /// Unused addresses on the nodes' subnet for LoadBalancer Services: FIRST-LAST or a CIDR. Repeatable
+    #[arg(long, value_name = "RANGE", value_delimiter = ',')]
+    load_balancer_addresses: Vec<String>,
 }
 
 /// Flags of `xebec join`.
@@ -118,6 +121,10 @@ pub(super) async fn init(flags: Init, check_args: CheckArgs) -> Result<()> {
     cluster.virtual_ip = flags.virtual_ip.or(cluster.virtual_ip);
     cluster.pod_cidr = flags.pod_cidr.unwrap_or(cluster.pod_cidr);
     cluster.service_cidr = flags.service_cidr.unwrap_or(cluster.service_cidr);
+    if !flags.load_balancer_addresses.is_empty() {
+        cluster.cloud_provider = Some(crate::machine::config::CloudProvider::Metal);
+        cluster.load_balancer_addresses = flags.load_balancer_addresses;
+    }
     let is_consistent = *cluster == before || Config::load(&machine.dir)?.is_none();
     ensure!(
         is_consistent,
@@ -249,8 +256,12 @@ fn adopt_config(machine: &mut Machine, offered: Config) -> Result<()> {
         machine.config = offered;
         return Ok(());
     };
-    let essentials =
-        |config: &Config| (config.cluster.pod_cidr, config.cluster.service_cidr, config.cluster.domain.clone());
+    let essentials = |config: &Config| crate::machine::config::Cluster {
+        tls_sans: Vec::new(),
+        virtual_ip: None,
+        load_balancer_addresses: Vec::new(),
+        ..config.cluster.clone()
+    };
     let is_master = machine.cert_dir().exists();
     ensure!(
         essentials(&own) == essentials(&offered) && (!is_master || own.cluster == offered.cluster),

@@ -119,8 +119,11 @@ fn remove_network() -> Result<()> {
     }
     // The protocol number of the node's routes to other nodes' pods.
     shell::run("ip", &["route", "flush", "proto", "88"])?;
-    if shell::succeeds("ip", &["link", "show", "xebec-dns"]) {
-        shell::run("ip", &["link", "delete", "xebec-dns"])?;
+    if Path::new("/proc/net/if_inet6").exists() {
+        shell::run("ip", &["-6", "route", "flush", "proto", "88"])?;
+    }
+    for link in ["xebec-dns", "xebec-vxlan"].into_iter().filter(|link| shell::succeeds("ip", &["link", "show", link])) {
+        shell::run("ip", &["link", "delete", link])?;
     }
     Ok(())
 }

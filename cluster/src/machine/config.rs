@@ -64,6 +64,30 @@ pub struct Cluster {
     pub service_cidr: IpNet,
     /// The DNS domain of Services.
     pub domain: String,
+    /// For dual stack: the pods' range of the other family.
+    #[serde(rename = "secondaryPodCIDR", skip_serializing_if = "Option::is_none")]
+    pub secondary_pod_cidr: Option<IpNet>,
+    /// For dual stack: the ClusterIPs' range of the other family.
+    #[serde(rename = "secondaryServiceCIDR", skip_serializing_if = "Option::is_none")]
+    pub secondary_service_cidr: Option<IpNet>,
+    /// Where the nodes run.
+    #[serde(rename = "cloudProvider", skip_serializing_if = "Option::is_none")]
+    pub cloud_provider: Option<CloudProvider>,
+    /// The address pool of `metal`.
+    #[serde(rename = "loadBalancerAddresses", skip_serializing_if = "Vec::is_empty")]
+    pub load_balancer_addresses: Vec<String>,
+}
+
+/// Where the nodes run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CloudProvider {
+    /// Machines of one's own.
+    Metal,
+    /// EC2 instances.
+    Aws,
+    /// Wherever another cloud controller manager says.
+    External,
 }
 
 /// Backups that each master takes of itself.
@@ -129,6 +153,9 @@ pub struct Args {
     pub scheduler: Vec<String>,
     /// Of `xebec controllers`.
     pub controllers: Vec<String>,
+    /// Of `xebec cloud-controller`.
+    #[serde(rename = "cloudController", skip_serializing_if = "Vec::is_empty")]
+    pub cloud_controller: Vec<String>,
     /// Of `xebec node`.
     pub node: Vec<String>,
 }
@@ -149,6 +176,10 @@ impl Default for Cluster {
             pod_cidr: range(244),
             service_cidr: range(96),
             domain: "cluster.local".into(),
+            secondary_pod_cidr: None,
+            secondary_service_cidr: None,
+            cloud_provider: None,
+            load_balancer_addresses: Vec::new(),
         }
     }
 }
@@ -198,6 +229,17 @@ impl Config {
             "cluster.podCIDR {pod_cidr} and cluster.serviceCIDR {service_cidr} overlap"
         );
         self.cluster.dns_service_ip()?;
+        let is_other_family = |range: IpNet| range.addr().is_ipv4() != pod_cidr.addr().is_ipv4();
+        let secondary = [self.cluster.secondary_pod_cidr, self.cluster.secondary_service_cidr];
+        ensure!(
+            secondary == [None, None] || secondary.iter().all(|range| range.is_some_and(is_other_family)),
+            "cluster.secondaryPodCIDR and cluster.secondaryServiceCIDR must be set together, in the other IP family than podCIDR"
+        );
+        ensure!(
+            (self.cluster.cloud_provider == Some(CloudProvider::Metal))
+                != self.cluster.load_balancer_addresses.is_empty(),
+            "cluster.cloudProvider: metal and cluster.loadBalancerAddresses must be set together"
+        );
         ensure!(is_dns_name(domain), "cluster.domain {domain:?} is not a DNS name");
         for name in tls_sans {
             let is_valid = name.parse::<IpAddr>().is_ok() || is_dns_name(name.trim_start_matches("*."));
@@ -296,6 +338,8 @@ mod tests {
             ("backup: {interval: 5s}", &["at least 1m"]),
             ("backup: {s3: {url: bucket}}", &["s3://BUCKET"]),
             ("backup: {s3: {url: 's3://b', secretAccessKey: s3cr3t}}", &["together"]),
+            ("cluster: {secondaryPodCIDR: 'fd00::/48'}", &["together"]),
+            ("cluster: {cloudProvider: metal}", &["loadBalancerAddresses"]),
             ("dataDir: data", &["absolute"]),
         ] {
             let error = Config::parse(text).unwrap_err().to_string();

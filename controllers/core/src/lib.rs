@@ -12,6 +12,7 @@ pub mod autoscaler;
 pub mod bootstrap_signer;
 pub mod claim;
 pub mod cloud;
+pub mod cloud_manager;
 pub mod cluster_role;
 pub mod cron_job;
 pub mod csr;

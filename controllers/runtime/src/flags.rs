@@ -102,7 +102,7 @@ pub struct Flags {
     /// Address of `/healthz`, `/livez`, `/readyz` and `/metrics`, plain HTTP on the loopback by default.
     #[arg(long, default_value = "127.0.0.1:10257")]
     pub health_address: std::net::SocketAddr,
-    /// Name of the cluster, with which a cloud provider marks what it creates.
+    /// Name of the cluster. kubeadm passes it; only `xebec cloud-controller` has a use for it.
     #[arg(long, default_value = "kubernetes")]
     pub cluster_name: String,
     #[allow(missing_docs, reason = "clap would show it as help")]

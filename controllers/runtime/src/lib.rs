@@ -9,6 +9,7 @@
 mod accounts;
 #[cfg(test)]
 mod accounts_tests;
+pub mod cloud_manager;
 mod context;
 mod controllers;
 mod discovery;

@@ -51,11 +51,17 @@ fn register<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, 
 
 impl Default for Metrics {
     fn default() -> Self {
+        Self::of(LEADERSHIP)
+    }
+}
+
+impl Metrics {
+    pub(crate) fn of(leadership: &'static str) -> Self {
         let durations = || Durations::new_with_constructor(|| Histogram::new(exponential_buckets(1e-8, 10.0, 10)));
         let mut registry = Registry::default();
         let leading: Family<Name, Gauge> =
             register(&mut registry, "leader_election_master_status", "1 while this process leads", Family::default());
-        let leading = leading.get_or_create(&[("name", LEADERSHIP)]).clone();
+        let leading = leading.get_or_create(&[("name", leadership)]).clone();
         let queues = registry.sub_registry_with_prefix("workqueue");
         Self {
             leading,
@@ -79,9 +85,7 @@ impl Default for Metrics {
             registry,
         }
     }
-}
 
-impl Metrics {
     pub(crate) fn queue(&self, controller: &'static str) -> QueueMetrics {
         let name = [("name", controller)];
         QueueMetrics {

@@ -168,10 +168,12 @@ impl LeaderTask {
 }
 
 fn identity(flags: &Flags) -> String {
-    flags.leader_elect_identity.clone().unwrap_or_else(|| {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        format!("{}_{}", host.trim(), uuid::Uuid::new_v4())
-    })
+    flags.leader_elect_identity.clone().unwrap_or_else(default_identity)
+}
+
+pub(crate) fn default_identity() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{}_{}", host.trim(), uuid::Uuid::new_v4())
 }
 
 fn settings(flags: &Flags) -> Result<Settings, Error> {

@@ -72,6 +72,12 @@ impl WorkQueue {
         self.0.queue.add_rate_limited(key)
     }
 
+    /// As [`Self::failed`], with a back-off that begins at `first`.
+    pub(crate) fn failed_for_at_least(&self, key: ObjectKey, first: Duration) -> Duration {
+        self.0.metrics.retries.inc();
+        self.0.queue.add_rate_limited_from(key, first)
+    }
+
     /// The reconcile in flight that began first, and how long it has run.
     pub(crate) fn longest_running(&self) -> Option<(ObjectKey, Duration)> {
         let started = self.0.started.lock();

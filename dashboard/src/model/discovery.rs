@@ -70,7 +70,10 @@ impl Resource {
     /// Whether its group is none of Kubernetes' own.
     pub fn is_custom(&self) -> bool {
         let is_built_in = self.group.strip_suffix(".k8s.io").is_some_and(|name| !name.contains('.'))
-            || matches!(&*self.group, "rbac.authorization.k8s.io" | "flowcontrol.apiserver.k8s.io" | "internal.apiserver.k8s.io");
+            || matches!(
+                &*self.group,
+                "rbac.authorization.k8s.io" | "flowcontrol.apiserver.k8s.io" | "internal.apiserver.k8s.io"
+            );
         self.group.contains('.') && !is_built_in
     }
 }

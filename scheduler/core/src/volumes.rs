@@ -45,14 +45,14 @@ impl Storage {
             .spec
             .as_ref()
             .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
-            .map_or(0, crate::quantity_units);
+            .map_or(0, |size| crate::quantity_units(&size.0));
         let has_room = |capacity: &Arc<CSIStorageCapacity>| {
             Some(&capacity.storage_class_name) == class.metadata.name.as_ref()
                 && capacity
                     .maximum_volume_size
                     .as_ref()
                     .or(capacity.capacity.as_ref())
-                    .is_some_and(|room| crate::quantity_units(room) >= size)
+                    .is_some_and(|room| crate::quantity_units(&room.0) >= size)
                 && capacity
                     .node_topology
                     .as_ref()

@@ -6,7 +6,7 @@ use xebec_api::{GroupResource, Status, meta};
 use super::{Operation, Request, Snapshot};
 
 /// Namespaces that stay.
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+const IMMORTAL: [&str; 4] = ["default", "kube-system", "kube-public", xebec_api::typed::network_policy::NAMESPACE];
 
 pub(super) fn lifecycle(snapshot: &dyn Snapshot, request: &Request<'_>) -> Result<(), Status> {
     if request.operation == Operation::Delete && request.is("", "namespaces") && IMMORTAL.contains(&request.name) {

@@ -367,7 +367,11 @@ mod tests {
             ),
             (json!({"enum": ["x", "y"]}), json!("z"), r#"a: Unsupported value: "z": supported values: "x", "y""#),
             (json!({"maxLength": -1}), json!(""), "a: Too long: may not be more than 0 bytes"),
-            (json!({"type": "integer"}), json!(1u64 << 63), r#"a: Invalid value: "number": a in body must be of type integer: "number""#),
+            (
+                json!({"type": "integer"}),
+                json!(1u64 << 63),
+                r#"a: Invalid value: "number": a in body must be of type integer: "number""#,
+            ),
             (json!({"maxLength": 2}), json!("abc"), "a: Too long: may not be more than 2 bytes"),
             (
                 json!({"minLength": 2}),

@@ -88,7 +88,10 @@ pub(crate) fn prepare_update(new: &mut Value, old: &Value) {
     if new["spec"]["ipFamilyPolicy"] == "SingleStack" && old["spec"]["ipFamilyPolicy"] != "SingleStack" {
         for field in ["clusterIPs", "ipFamilies"] {
             if is_same(new, field) {
-                meta::get_mut(new, &["spec", field]).and_then(Value::as_array_mut).into_iter().for_each(|list| list.truncate(1));
+                meta::get_mut(new, &["spec", field])
+                    .and_then(Value::as_array_mut)
+                    .into_iter()
+                    .for_each(|list| list.truncate(1));
             }
         }
     }
@@ -119,7 +122,8 @@ mod tests {
 
     #[test]
     fn going_back_to_one_family_drops_the_second() {
-        let service = |policy: &str, families: Value| json!({"spec": {"ipFamilyPolicy": policy, "ipFamilies": families}});
+        let service =
+            |policy: &str, families: Value| json!({"spec": {"ipFamilyPolicy": policy, "ipFamilies": families}});
         let mut new = service("SingleStack", json!(["IPv4", "IPv6"]));
         prepare_update(&mut new, &service("RequireDualStack", json!(["IPv4", "IPv6"])));
         assert_eq!(new, service("SingleStack", json!(["IPv4"])));

@@ -259,7 +259,11 @@ fn a_deployments_annotations_make_a_generation_except_its_revision() {
 
 #[test]
 fn an_empty_class_annotation_may_be_removed_from_a_claim() {
-    let mut claim = object("v1", "PersistentVolumeClaim", json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}, "storageClassName": ""}));
+    let mut claim = object(
+        "v1",
+        "PersistentVolumeClaim",
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}, "storageClassName": ""}),
+    );
     let key = "volume.beta.kubernetes.io/storage-class";
     claim["metadata"]["annotations"] = json!({key: ""});
     let claim = create(claim).unwrap();

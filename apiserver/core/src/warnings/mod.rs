@@ -79,7 +79,7 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
                 warnings.add("spec.externalID: this field is deprecated, and is unused by Kubernetes");
             }
         }
-        "NetworkPolicy" => network_policy(new, changes("spec"), &mut warnings),
+        "NetworkPolicy" => network_policy(new, &mut warnings),
         "EndpointSlice" if new["addressType"] == "FQDN" => {
             warnings.add("spec.addressType: FQDN endpoints are deprecated")
         }
@@ -207,10 +207,7 @@ fn service(service: &Value, warnings: &mut Warnings) {
     }
 }
 
-fn network_policy(policy: &Value, changes_spec: bool, warnings: &mut Warnings) {
-    if changes_spec {
-        warnings.add(unenforced::NETWORK_POLICY);
-    }
+fn network_policy(policy: &Value, warnings: &mut Warnings) {
     for (rules, peers) in [("spec.ingress", "from"), ("spec.egress", "to")] {
         for (peer, path) in items(policy, &Path::root(), rules).flat_map(|(rule, path)| items(rule, &path, peers)) {
             ambiguous_cidr(&peer["ipBlock"]["cidr"], &path.child("ipBlock.cidr"), warnings);
@@ -255,7 +252,6 @@ mod tests {
 
     #[test]
     fn what_is_not_enforced_is_said() {
-        assert_eq!(of_object(&json!({"kind": "NetworkPolicy"}), None), [unenforced::NETWORK_POLICY]);
         let warnings =
             of_object(&json!({"kind": "Pod", "metadata": {"name": "p"}, "spec": {"hostUsers": false}}), None);
         assert!(matches!(&warnings[..], [one] if one.starts_with("spec.hostUsers: ")), "{warnings:?}");

@@ -5,8 +5,6 @@ use xebec_api::field::Path;
 
 use super::{Warnings, items};
 
-pub(super) const NETWORK_POLICY: &str = "Xebec's pod network does not enforce NetworkPolicies: without a network plugin that does, this policy restricts no traffic";
-
 const REJECTED: &str = "not supported by Xebec's node agent, which rejects the pod";
 
 /// The fields that Xebec's node agent enforces on no host. Whether a host has AppArmor or SELinux only its agent knows,

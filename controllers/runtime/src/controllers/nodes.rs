@@ -139,12 +139,13 @@ pub(crate) static NODE_IPAM: Controller = Controller {
     keys: |_| vec![ObjectKey::cluster(ALL)],
     decide: Decide::Cached(|context, _, _| {
         let Some(cluster) = context.settings.cluster_cidr else { return Vec::new() };
-        node_cidr::reconcile(&node_cidr::Observed {
+        let observed = node_cidr::Observed {
             nodes: context.informers.nodes.list(),
             cluster,
             services: context.settings.service_cidr,
             mask: context.settings.node_mask,
-        })
+        };
+        node_cidr::reconcile_dual_stack(&observed, context.settings.secondary_cidr)
     }),
     concurrent: false,
 };

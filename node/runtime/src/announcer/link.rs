@@ -51,6 +51,7 @@ pub(super) struct Sockets {
 
 impl Sockets {
     pub(super) fn listen(&mut self, address: IpAddr, link: &Link) -> io::Result<()> {
+        #[allow(deprecated, reason = "a Socket owns its descriptor, which is all that the unsafe successor demands")]
         let open = |domain, protocol| AsyncFd::new(Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?);
         match (address, &self.ndp) {
             (IpAddr::V4(_), _) if self.arp.is_none() => {

@@ -190,7 +190,8 @@ impl NodeVolumes {
 
     /// Carries out the orders in the Node's annotations.
     async fn delete_local(&self, node: Option<&Node>) -> io::Result<()> {
-        for key in node.into_iter().flat_map(|node| node.metadata.annotations.iter().flat_map(|all| all.keys())) {
+        let Some(annotations) = node.and_then(|node| node.metadata.annotations.as_ref()) else { return Ok(()) };
+        for key in annotations.keys() {
             let Some(handle) = key.strip_prefix(DELETE_LOCAL_PREFIX) else { continue };
             let path = self.local_dir.join(&*path_component(handle));
             if self.records.list().iter().any(|record| record.target == path) {

@@ -1,0 +1,6 @@
+//! The decisions of the cloud controller manager, whatever the provider.
+
+pub mod node;
+pub mod pool;
+pub mod route;
+pub mod service;
