@@ -29,7 +29,7 @@ pub fn run() -> Result<()> {
 
 /// Packs `binary` into files in `dir`.
 pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
-    let root = dir.join("root");
+    let root = dir.join("package-staging");
     if root.exists() {
         fs::remove_dir_all(&root)?;
     }

@@ -52,7 +52,9 @@ impl Network {
     pub(crate) fn start(self, tasks: &mut JoinSet<()>, stop: &CancellationToken) {
         let mut spawn = |task: futures::future::BoxFuture<'static, ()>| {
             let stop = stop.clone();
-            tasks.spawn(async move { drop(stop.run_until_cancelled(task).await) });
+            tasks.spawn(async move {
+                stop.run_until_cancelled(task).await;
+            });
         };
         let Self { flags, node_name, nodes, services, slices } = self.clone();
         if flags.pod_network != Mode::None {

@@ -80,7 +80,9 @@ impl Enforcer {
             enforcer.change();
         });
         let enforcer = self.clone();
-        pods.on_change(move |_| drop(enforcer.change()));
+        pods.on_change(move |_| {
+            enforcer.change();
+        });
         tokio::join!(sources.synced(), pods.synced());
         let (mut table, mut changes) = (Table::new(["inet", TABLE, CHAIN]), self.changes.subscribe());
         let mut checks = tokio::time::interval(nftables::CHECK_INTERVAL);
@@ -114,7 +116,10 @@ impl Enforcer {
         let mut has_warned = false;
         loop {
             match api.list_metadata(&ListParams::default().limit(1)).await {
-                Ok(_) => return drop(self.applied.send_replace(0)),
+                Ok(_) => {
+                    self.applied.send_replace(0);
+                    return;
+                }
                 Err(kube::Error::Api(status)) if status.code == 403 => {
                     if !std::mem::replace(&mut has_warned, true) {
                         tracing::warn!(
