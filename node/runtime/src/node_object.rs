@@ -180,6 +180,9 @@ impl NodeUpdater {
                 let mut patch = json!({"status": status});
                 if self.config.external_cloud {
                     patch["status"].as_object_mut().map(|status| status.remove("addresses"));
+                } else if let Some(addresses) = patch["status"]["addresses"].as_array_mut() {
+                    // The list's merge key is the type, which a dual-stack node has twice.
+                    addresses.push(json!({"$patch": "replace"}));
                 }
                 for name in self.withdrawn() {
                     patch["status"]["allocatable"][name] = Value::Null;

@@ -164,6 +164,10 @@ fn merge_list(
         Some(key) => apply_directives(&mut original, patch, key)?,
         None => patch.iter().collect(),
     };
+    if key.is_some() && patch.iter().any(|item| item[DIRECTIVE] == "replace") {
+        // As it is, also with a merge key twice: a dual-stack kubelet sends its addresses so.
+        return Ok(changes.into_iter().map(strip).collect());
+    }
     let before = positions(&original, key);
     let wanted = order.map_or_else(|| positions(changes.iter().copied(), key), |order| positions(order, key));
     let places: Vec<_> = changes.iter().filter_map(|item| identity(item, key)).map(|id| wanted.get(id)).collect();
@@ -203,10 +207,7 @@ fn apply_directives<'a>(list: &mut Vec<Value>, patch: &'a [Value], key: &str) ->
                 };
                 deleted.insert(id);
             }
-            Some("replace") => {
-                list.clear();
-                changes.extend(Some(item).filter(|_| map.len() > 1));
-            }
+            Some("replace") => {}
             Some("merge") => return malformed("merging lists cannot yet be specified in the patch".into()),
             Some(other) => return malformed(format!("Unknown patch type found: {other}")),
         }
@@ -289,6 +290,9 @@ mod tests {
             pod(object.clone(), containers(json!([{"name": "z", "image": "9"}, {"$patch": "replace"}]))),
             Ok(containers(json!([{"name": "z", "image": "9"}])))
         );
+        let twice = json!([{"name": "z", "image": "1"}, {"name": "z", "image": "2"}]);
+        let replacement = json!([twice[0], twice[1], {"$patch": "replace"}]);
+        assert_eq!(pod(object.clone(), containers(replacement)), Ok(containers(twice)));
         assert!(pod(object, containers(json!([{"image": "2"}]))).is_err());
     }
 

@@ -121,7 +121,10 @@ impl ResourceDescriptor {
         let errors = validate::ratchet(errors_of(new), || errors_of(old));
         // However many errors a stored object has, its finalizers stay removable.
 
-        let keeps_content = || content(new, StatusRule::Plain) == content(old, StatusRule::Plain);
+        let keeps_content = || {
+            new["metadata"]["generateName"] == old["metadata"]["generateName"]
+                && content(new, StatusRule::Plain) == content(old, StatusRule::Plain)
+        };
         if !errors.is_empty() && meta::annotations(new) == meta::annotations(old) && keeps_content() {
             Vec::new()
         } else {
