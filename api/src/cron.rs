@@ -14,7 +14,7 @@ const NANOS_OF_SECOND: i64 = 1_000_000_000;
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
-/// Why a schedule was refused, in the words of robfig/cron.
+/// Why a schedule was rejected, in the words of robfig/cron.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(String);

@@ -136,7 +136,7 @@ impl GroupVersionKind {
         Ok(api_version.parse::<GroupVersion>()?.with_kind(kind))
     }
 
-    /// What stands in an object's `apiVersion`.
+    /// An object's `apiVersion`.
     pub fn api_version(&self) -> String {
         self.group_version().to_string()
     }

@@ -1,4 +1,4 @@
-//! What names, label keys and label values may look like, with upstream's wording of the refusals
+//! What names, label keys and label values may look like, with upstream's wording of the rejections
 //! (apimachinery `pkg/util/validation/validation.go`).
 
 /// Longest DNS label, in bytes.

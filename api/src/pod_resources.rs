@@ -1,4 +1,4 @@
-//! What a pod asks for as a whole, of cpu, memory and the like.
+//! A pod's total requests and limits.
 
 use std::collections::BTreeMap;
 

@@ -226,7 +226,7 @@ fn decimal(whole: &str, fraction: &str, exponent: i64, factor: i128) -> i128 {
     if digits.is_empty() {
         return 0;
     }
-    // Where the point stands in `digits`; it may be outside.
+    // The position of the decimal point in `digits`; it may be outside.
     let point = whole.len() as i64 - zeros as i64 + exponent;
     if point > WHOLE_DIGITS_MAX.into() {
         return NANOS_MAX;

@@ -11,7 +11,7 @@ use crate::{meta, name_rules};
 /// Longest selector that is parsed, in bytes.
 const SELECTOR_BYTES_MAX: usize = 64 * 1024;
 
-/// Why a selector was refused.
+/// Why a selector was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A label selector that does not parse.
@@ -414,7 +414,7 @@ impl FieldSelector {
         Ok(Self { requirements })
     }
 
-    /// Whether an object is selected whose fields `lookup` tells; what it does not know reads as `""`, as upstream's do.
+    /// Whether the selector matches the fields that `lookup` returns; a missing field reads as `""`, as upstream.
     pub fn matches<'v>(&self, lookup: impl Fn(&str) -> Option<&'v str>) -> bool {
         self.requirements.iter().all(|wanted| (lookup(&wanted.field).unwrap_or("") == wanted.value) != wanted.negated)
     }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::field;
 use crate::gvk::{GroupKind, GroupResource};
 
-/// The answer to a request that has no object to show, failures above all.
+/// The response to a request without an object to return, above all a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Status {
     /// HTTP status code.
@@ -33,7 +33,7 @@ pub struct Details {
     pub uid: String,
     /// One entry per thing wrong.
     pub causes: Vec<Cause>,
-    /// When to try again; 0 when that says nothing. Seconds.
+    /// Seconds until a retry; 0 for none.
     pub retry_after_seconds: u32,
 }
 
@@ -73,7 +73,7 @@ impl Status {
         Self::new(404, "NotFound", format!("{resource} {name:?} not found")).about(resource, name)
     }
 
-    /// 404 for a URL nobody serves.
+    /// 404 for an unknown URL.
     pub fn path_not_found() -> Self {
         Self::new(404, "NotFound", "the server could not find the requested resource").retry_after(0)
     }
@@ -96,7 +96,7 @@ impl Status {
         Self::new(401, "Unauthorized", if message.is_empty() { "not authorized" } else { message })
     }
 
-    /// 403: who may not do what; `name` may be empty.
+    /// 403 with its reason; `name` may be empty.
     pub fn forbidden(resource: &GroupResource, name: &str, why: &str) -> Self {
         let message = match (resource.resource.is_empty(), name.is_empty()) {
             (true, _) => format!("forbidden: {why}"),

@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 use jiff::tz::Offset;
 
-/// Why a time or duration was refused.
+/// Why a time or duration was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not a time of the layout Go expects there.

@@ -1,4 +1,4 @@
-//! What comes from outside is decoded or refused, never a panic.
+//! What comes from outside is decoded or rejected, never a panic.
 #![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
 
 use proptest::prelude::*;

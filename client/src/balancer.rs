@@ -1,4 +1,4 @@
-//! A layer-4 balancer over the masters: no master's death cuts off who stands behind it.
+//! A layer-4 load balancer over the masters, so that the loss of one disconnects no client for long.
 //!
 //! It chooses a backend that has not failed lately, goes on to the next at once when one does not connect, and copies
 //! both ways. TLS passes through untouched. Because the kernel of a stopped process still accepts connections, a client's
@@ -21,7 +21,7 @@ use crate::socket;
 
 /// How long connecting to a backend may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a backend may take to answer a TLS ClientHello until another one is tried.
+/// Time for a backend to respond to a TLS ClientHello before another is tried.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long a backend that failed is tried last.
 const PENALTY: Duration = Duration::from_secs(2);
@@ -178,7 +178,7 @@ async fn relay(mut client: TcpStream, pool: &Pool) -> std::io::Result<()> {
     Ok(())
 }
 
-/// A backend that has taken the client's first flight, with its first answer (empty where it was not waited for).
+/// A backend that has received the client's first flight, with its first response (empty if that was not awaited).
 async fn establish(flight: &[u8], pool: &Pool) -> std::io::Result<(TcpStream, Vec<u8>)> {
     let mut failure = std::io::Error::from(std::io::ErrorKind::NotConnected);
     for round in 0..ROUNDS_MAX {

@@ -1,8 +1,8 @@
 //! A local copy of all objects of a kind, kept by list and watch.
 //!
-//! Readers get `Arc`s out of an ordered map; whoever wants to be woken registers a feed, which maps each change to
-//! keys, synchronously and in order, and hands them to a deduplicating [`Queue`]. So a slow consumer can never lose a
-//! change nor hold up the watch: what waits is bounded by the number of keys.
+//! Readers get `Arc`s from an ordered map. Event handlers map each change to keys, synchronously and in order, and add them to a
+//! deduplicating [`Queue`]. So a slow consumer neither loses a change nor blocks the watch, and the backlog is bounded by the
+//! number of keys.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Api, Resource, runtime::watcher};
@@ -70,7 +70,7 @@ impl<K: Cached> CacheBuilder<K> {
         self
     }
 
-    /// Strips what nobody reads before an object enters the cache (`managedFields` always goes).
+    /// Strips unused fields before an object enters the cache; `managedFields` is always stripped.
     #[must_use]
     pub fn transform(mut self, strip: impl Fn(&mut K) + Send + Sync + 'static) -> Self {
         self.transform = Some(Box::new(strip));
@@ -97,7 +97,7 @@ impl<K> Clone for Cache<K> {
 
 struct Inner<K> {
     store: RwLock<Store<K>>,
-    /// Held while a change is applied and told, so that every feed sees every change once and in order.
+    /// Held while a change is applied and delivered, so that every handler sees every change once and in order.
     feeds: Mutex<Vec<Feed<K>>>,
     indexes: HashMap<&'static str, IndexFn<K>>,
     synced: watch::Sender<bool>,
@@ -211,7 +211,7 @@ impl<K: Cached> Cache<K> {
         self.on_change(move |change| queue.add(change.key.clone()));
     }
 
-    /// Adds to `queue` the keys that `keys` derives from each change; it is asked for the old and the new object.
+    /// Adds to `queue` the keys that `keys` derives from the old and the new object of each change.
     pub fn feed_with<Q>(&self, queue: &Queue<Q>, keys: impl Fn(&K) -> Vec<Q> + Send + Sync + 'static)
     where
         Q: Clone + Eq + Hash + Send + Debug + 'static,
@@ -234,7 +234,7 @@ impl<K: Cached> Cache<K> {
         self.change(key.clone(), None, &self.0.feeds.lock());
     }
 
-    /// Replaces everything after a list: feeds hear only of what differs.
+    /// Replaces the content after a list; handlers get only the differences.
     pub(crate) fn replace(&self, objects: Vec<K>) {
         let feeds = self.0.feeds.lock();
         let fresh: BTreeMap<_, _> = objects.into_iter().map(|object| (ObjectKey::of(&object), object)).collect();

@@ -1,7 +1,7 @@
 //! Connections to the API server.
 //!
-//! A master can vanish (no packets), die (reset) or stop (its kernel answers, the process does not). TCP options
-//! notice the first, HTTP/2 pings the last, so even an idle watch fails over within seconds.
+//! A master can become unreachable (no packets), exit (reset) or hang (only its kernel responds). TCP keepalives detect the
+//! first and HTTP/2 pings the last, so even an idle watch fails over within seconds.
 
 use http::{HeaderValue, Method, Request, Response, Uri};
 use hyper::body::Incoming;
@@ -29,7 +29,7 @@ use crate::service_account::ServiceAccountToken;
 const PING_INTERVAL: Duration = Duration::from_millis(2_000);
 /// How long a ping may stay unanswered until the connection counts as dead.
 const PING_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// Default bound on waiting for the head of an answer. Watches and log streams answer their head at once too.
+/// Default timeout for a response's headers. Watches and log streams send theirs at once too.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle connections kept for reuse, per server.
 const IDLE_CONNECTIONS_MAX: usize = 8;
@@ -55,7 +55,7 @@ pub struct ConnectOptions {
     pub tls: Option<Arc<ClientConfig>>,
     /// The component's name, for the User-Agent: `xebec-<component>/<version>`.
     pub component: String,
-    /// Bound on waiting for the head of an answer; [`HEAD_TIMEOUT`] if `None`.
+    /// Timeout for a response's headers; [`HEAD_TIMEOUT`] if `None`.
     pub head_timeout: Option<Duration>,
     /// Speak HTTP/1.1 only. Needed for WebSocket upgrades (`kube::Client::connect`).
     pub http1_only: bool,
@@ -81,7 +81,7 @@ pub enum ConnectError {
     /// TLS or authentication settings are unusable.
     #[error("invalid connection settings: {0}")]
     Settings(#[source] Box<kube::Error>),
-    /// A bearer token or component name that cannot stand in a header.
+    /// A bearer token or component name that is not a valid header value.
     #[error("{0} is not a valid HTTP header value")]
     Header(&'static str),
 }
@@ -122,7 +122,7 @@ impl Connection {
         })
     }
 
-    /// The same settings with connections of its own, so that its traffic waits for nobody else's.
+    /// The same settings with separate connections, to avoid head-of-line blocking.
     pub fn separate(&self) -> Self {
         Self { http: http_client(self.dial.clone()), ..self.clone() }
     }
@@ -255,12 +255,12 @@ static REQUEST_DURATION: xebec_metrics::Histogram = xebec_metrics::Histogram::ne
     &[0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0],
 );
 
-/// A request was not answered in time.
+/// A request timed out.
 #[derive(Debug, thiserror::Error)]
 #[error("no response from the API server within {0:?}")]
 pub struct NoAnswer(Duration);
 
-/// Adds the User-Agent and the fence, and bounds the wait for an answer's head.
+/// Adds the User-Agent and the fencing token, and applies the header timeout.
 #[derive(Clone)]
 struct Transport {
     http: HttpClient<Dial, Body>,

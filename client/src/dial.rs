@@ -1,7 +1,7 @@
-//! Dials one of several masters, and the others at once when it does not answer.
+//! Dials one of several masters, and the others at once if it does not respond.
 //!
-//! Every connection begins behind the last one: who was hung up on, or asked to connect anew by a master that is cut off from the
-//! others, comes to another one.
+//! Each connection starts with the next master, so a client that was disconnected, or got a GOAWAY from a partitioned master,
+//! reaches another.
 
 use http::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection};
@@ -48,7 +48,7 @@ pub enum DialError {
         #[source]
         source: std::io::Error,
     },
-    /// The server did not answer in time.
+    /// The server did not respond in time.
     #[error("timed out connecting to {server}")]
     Timeout {
         /// Host and port.

@@ -29,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 1_024;
 pub enum EventType {
     /// Nothing to worry about.
     Normal,
-    /// Something to look at.
+    /// A problem that may need attention.
     Warning,
 }
 
@@ -137,7 +137,7 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
             result = writing => result,
         };
         if let Err(error) = result {
-            // Events are best effort: one that cannot be written is told here and forgotten.
+            // Events are best effort: one that cannot be written is logged and dropped.
             let object = note.regarding.name.as_deref().unwrap_or_default();
             tracing::debug!(%error, object, reason = note.reason, message = note.message, "failed to write an event");
         }
@@ -166,7 +166,7 @@ async fn write(
         let patch = serde_json::json!({ "count": earlier.count, "lastTimestamp": Time(note.at) });
         match events.patch(&earlier.name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => return Ok(()),
-            // It has expired on the server; below it is written anew.
+            // It has expired on the server; below it is written again.
             Err(error) if failure::is_not_found(&error) => {}
             Err(error) => return Err(error),
         }

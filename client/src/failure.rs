@@ -2,10 +2,10 @@
 
 use kube::Error;
 
-/// The reason of writes refused because the leadership they were made under no longer stands.
+/// The Status reason of a write with a stale fencing token.
 pub const LEADERSHIP_LOST: &str = "LeadershipLost";
 
-/// The `(code, reason)` of an answer of the API server, if there was an answer.
+/// The `(code, reason)` of the API server's response, if there was one.
 pub fn status(error: &Error) -> Option<(u16, &str)> {
     match error {
         Error::Api(status) => Some((status.code, status.reason.as_str())),
@@ -37,7 +37,7 @@ pub fn is_forbidden(error: &Error) -> bool {
     matches!(status(error), Some((403, _)))
 }
 
-/// The object was refused as invalid; trying the same again is of no use.
+/// The object was rejected as invalid, so a retry cannot succeed.
 pub fn is_invalid(error: &Error) -> bool {
     matches!(status(error), Some((422, _) | (400, _)))
 }

@@ -23,7 +23,7 @@ enum State {
     Leading(Option<HeaderValue>),
 }
 
-/// What the fence says about a write.
+/// Whether a write may be sent, and with which fencing token.
 pub(crate) enum FenceDecision {
     /// Send it, with this token.
     Tagged(HeaderValue),
@@ -41,7 +41,7 @@ impl Fence {
 
     /// A standing fence with the server's opaque token; `None` for elections without fencing.
     ///
-    /// A token that cannot stand in a header cannot come from a server that keeps the contract; it yields a lost fence.
+    /// A token that is not a valid header value violates the protocol, and counts as a lost leadership.
     pub fn leading(token: Option<&str>) -> Self {
         let state = match token.map(HeaderValue::from_str) {
             None => State::Leading(None),
@@ -59,7 +59,7 @@ impl Fence {
         *self.0.write() = State::Lost;
     }
 
-    /// Whether the leadership still stands, as far as this process knows.
+    /// Whether this process is still the leader, as far as it knows.
     pub fn stands(&self) -> bool {
         matches!(*self.0.read(), State::Leading(_))
     }
@@ -74,7 +74,7 @@ impl Fence {
 }
 
 impl std::fmt::Debug for Fence {
-    /// Says whether it stands; the token is a capability and is never printed.
+    /// Prints only whether it leads; the token is a capability.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fence").field("stands", &self.stands()).finish()
     }

@@ -14,16 +14,16 @@ use crate::failure;
 use crate::fence::Fence;
 use crate::lease;
 
-/// A leader that has heard nothing for this long counts as deposed. The server speaks every 500 ms and its lease lasts 2 s.
+/// Time without a heartbeat after which a leader steps down. The server sends one every 500 ms, and its lease lasts 2 s.
 pub const SILENCE_MAX: Duration = Duration::from_millis(1_500);
-/// A candidate that has heard nothing for this long connects anew.
+/// Time without a heartbeat after which a candidate reconnects.
 const CANDIDATE_SILENCE_MAX: Duration = Duration::from_millis(3_000);
-/// Pause between two campaigns, so that a server that refuses is not flooded.
+/// Pause between two campaigns, so that a server that rejects is not flooded.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(200);
-/// How long cancelled work may take to end by itself before it is dropped. Its writes are refused from the start.
+/// How long cancelled work may take to end by itself before it is dropped. Its writes are rejected from the start.
 const WORK_END_MAX: Duration = Duration::from_millis(1_000);
 
-/// Who campaigns for what.
+/// The election, and this candidate's identity.
 #[derive(Clone)]
 pub struct Campaign {
     /// The connection to the API server; the campaign takes connections of its own from it.
@@ -61,10 +61,10 @@ pub(crate) enum CampaignEnd {
     /// The stream broke.
     #[error("leader election stream failed: {0}")]
     Stream(#[source] std::io::Error),
-    /// The server closed the stream or said that the leadership is lost.
+    /// The server closed the stream, or reported the leadership as lost.
     #[error("leadership lost")]
     Lost,
-    /// Nothing was heard for too long.
+    /// The server's heartbeats stopped.
     #[error("no election heartbeat from the API server for 1.5 s")]
     Silent,
     /// The work ended by itself.

@@ -43,7 +43,7 @@ pub(crate) async fn mirror(campaign: &Campaign, fence: Fence) {
 /// What an attempt to hold the Lease found.
 enum Attempt {
     Held,
-    /// Somebody else holds it; the record as seen.
+    /// Another identity holds it; the observed record.
     Other(String),
 }
 

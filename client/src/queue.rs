@@ -20,7 +20,7 @@ pub const RETRY_MIN: Duration = Duration::from_millis(5);
 /// a quarter of an hour for its controllers.
 pub const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// What a successful reconciliation asks for.
+/// The result of a successful reconcile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Nothing until the next change.
@@ -171,12 +171,12 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
         pause
     }
 
-    /// Forgets a key's failures.
+    /// Resets a key's back-off.
     pub fn forget(&self, key: &K) {
         self.0.state.lock().failures.remove(key);
     }
 
-    /// How often a key has failed since it was last forgotten.
+    /// The number of a key's failures since its back-off was reset.
     pub fn failures(&self, key: &K) -> u32 {
         self.0.state.lock().failures.get(key).copied().unwrap_or(0)
     }
@@ -231,7 +231,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
             state.processing.insert(key.clone());
             Item { key, queue: self.clone() }
         });
-        // Whoever takes an item passes the watch over the next deadline on as well, for it may be the only waiter.
+        // The worker that takes an item wakes another, since it may have been the only one waiting for the next deadline.
         let more = item.is_some() && (!state.ready.is_empty() || due.is_some());
         (item, more, due)
     }

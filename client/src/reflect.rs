@@ -43,8 +43,8 @@ impl Backoff for RetryDelays {
     }
 }
 
-/// An object of any kind as it came. Can be read from an event whose `type` stands before its `object`: where it does for every
-/// API server that is built on upstream's `metav1.WatchEvent`, and for ours.
+/// An undecoded object of any kind. The event's `type` must precede its `object`, as it does with every server built on
+/// upstream's `metav1.WatchEvent`, and with ours.
 #[derive(Clone, Debug)]
 struct Raw {
     /// Holds the version alone, which the watch resumes from.
@@ -102,7 +102,7 @@ impl Resource for Raw {
     }
 }
 
-/// Keeps `cache` as the API server has it, until `stop`. `strip` takes away what nobody reads.
+/// The reflector: keeps `cache` in sync with the API server until `stop`. `strip` removes unused fields.
 pub(crate) fn start<K: Cached>(
     api: Api<K>,
     config: watcher::Config,

@@ -184,7 +184,7 @@ async fn converse(address: SocketAddr, words: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn the_balancer_passes_over_dead_backends_and_passes_half_closes_on() {
-    // A port that was free a moment ago refuses.
+    // A port that was free a moment ago rejects.
     let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let balancer = balance(vec![dead, echo().await]).await;
     for _ in 0..4 {

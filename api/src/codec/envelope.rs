@@ -113,8 +113,8 @@ const NONCE_TAG: u8 = 15 << 3 | 5;
 /// What means nothing behind JSON, in place of two bits each.
 const BLANKS: [u8; 4] = *b" \t\n\r";
 
-/// Makes a stored object differ from any other with the same content, in a way that every reader skips. Whoever has lost the
-/// answer to a write sees by it whether what is there is its own: two clients may write the same thing within one second.
+/// Appends a nonce that every reader skips. A client that lost a write's response can then tell whether the stored object is its
+/// own: two clients may write the same content within one second.
 pub fn append_write_nonce(stored: &[u8], number: u32) -> Vec<u8> {
     let mut signed = stored.to_vec();
     if stored.starts_with(MAGIC) {

@@ -13,7 +13,7 @@ pub enum Error {
     /// Not JSON.
     #[error("{0}")]
     Syntax(String),
-    /// A JSON value of another type than the schema's, or of a form its type refuses; in Go's words.
+    /// A JSON value of another type than the schema's, or of a form its type rejects; in Go's words.
     #[error("{0}")]
     Type(String),
     /// Not the protobuf the schema says.
@@ -33,7 +33,7 @@ pub enum Error {
     TooLarge(usize),
 }
 
-/// A field that decoding passed over but strict validation refuses.
+/// A field that decoding passed over but strict validation rejects.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StrictError {
     /// The schema has no such field.

@@ -23,7 +23,7 @@ const STRICT_ERRORS_MAX: usize = 100;
 pub struct Decoded {
     /// The object.
     pub value: Value,
-    /// What strict validation refuses, in the order of the document.
+    /// What strict validation rejects, in the order of the document.
     pub strict: Vec<StrictError>,
 }
 
@@ -85,12 +85,12 @@ pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, Error> {
     Ok(Decoded { value, strict: context.strict })
 }
 
-/// What `fieldValidation=Strict` would refuse in this JSON.
+/// What `fieldValidation=Strict` would reject in this JSON.
 pub fn validate_fields(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Vec<StrictError>, Error> {
     decode_json(gvk, bytes).map(|decoded| decoded.strict)
 }
 
-/// The message of a strict refusal.
+/// The message of a strict rejection.
 pub fn strict_decoding_message(errors: &[StrictError]) -> String {
     let words: Vec<String> = errors.iter().map(ToString::to_string).collect();
     format!("strict decoding error: {}", words.join(", "))

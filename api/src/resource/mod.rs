@@ -58,7 +58,7 @@ pub enum Storage {
         /// The prefix.
         prefix: String,
     },
-    /// Nowhere: answered from what is known (reviews, bindings, component statuses).
+    /// Not stored: the response is computed (reviews, bindings, component statuses).
     Virtual,
 }
 
@@ -96,7 +96,7 @@ pub struct Resource {
     pub short_names: Box<[&'static str]>,
     /// `all`.
     pub categories: Box<[&'static str]>,
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
     /// What can be done, sorted.
     pub verbs: Box<[Verb]>,

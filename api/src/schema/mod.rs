@@ -270,7 +270,7 @@ impl Type {
         })
     }
 
-    /// Whether objects of this type say what they are: a `WatchEvent` and nested types do not.
+    /// Whether objects of this type have `apiVersion` and `kind`; a `WatchEvent` and nested types do not.
     pub fn has_type_meta(&self) -> bool {
         self.fields.iter().any(|field| field.number == 0 && field.name == "apiVersion")
     }

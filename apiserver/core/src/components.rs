@@ -1,7 +1,7 @@
 //! ComponentStatuses, what `kubectl get componentstatuses` shows (kubernetes `pkg/registry/core/componentstatus`).
 //!
-//! Upstream asks the loopback addresses of whatever API server answers. Here a component is healthy while its leader,
-//! wherever that is, renews its Lease, and the store while it answers.
+//! Upstream probes the loopback address of the API server. Here a component is healthy while its leader, on any master, renews
+//! its Lease, and the store while it responds.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};

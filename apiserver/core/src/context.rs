@@ -1,10 +1,10 @@
-//! What a decision may know about the request that asked for it, besides the objects.
+//! The request's context for a decision, besides the objects.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-/// Upstream's privileged group: authorization never refuses its members.
+/// Upstream's privileged group: authorization never rejects its members.
 pub const SYSTEM_MASTERS: &str = "system:masters";
 /// Alphabet of generated suffixes: no vowels and no look-alikes, so that no word appears (apimachinery `util/rand`).
 const SUFFIX_ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -14,7 +14,7 @@ const SUFFIX_LENGTH: usize = 5;
 /// The authenticated caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// User name, `system:anonymous` where nobody logged in.
+    /// User name; `system:anonymous` without credentials.
     pub name: String,
     /// Opaque identifier that does not survive re-creation of the user.
     pub uid: String,

@@ -1,6 +1,6 @@
 //! When a process that is watched from outside counts as dead.
 //!
-//! When a process dies, its kernel ends its connections and refuses new ones, both within the time that a packet takes. A machine
+//! When a process dies, its kernel ends its connections and rejects new ones, both within the time that a packet takes. A machine
 //! that vanished, a cut network or a process that only hangs show something else, and tell nothing here.
 
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct FailureDetector {
 impl FailureDetector {
     /// Judges a sign.
     ///
-    /// A refusal counts only of one that accepted before. An address that never answers here, behind a firewall or
+    /// A rejection counts only of one that accepted before. An address that never answers here, behind a firewall or
     /// mistaken, must not cost its owner one leadership after the other.
     pub fn step(&mut self, probe: ProbeResult) -> Step {
         match probe {

@@ -24,11 +24,11 @@ pub struct ApiResource {
     pub short_names: Vec<String>,
     /// `all`.
     pub categories: Vec<String>,
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
     /// What can be done.
     pub verbs: Vec<&'static str>,
-    /// Whether its definition is being deleted: then nothing is to be written any more.
+    /// Whether its CRD is being deleted: then nothing is to be written any more.
     pub is_terminating: bool,
     /// Parts of its objects with URLs of their own.
     pub subresources: Vec<Subresource>,

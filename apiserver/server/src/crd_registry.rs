@@ -1,4 +1,4 @@
-//! The defined resources that are served, as this server's cache of definitions has them.
+//! The served custom resources, from this server's cache of CRDs.
 
 use crate::cache::Snapshot;
 use crate::registry::ServedResource;
@@ -10,16 +10,17 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_api::meta;
 use xebec_apiserver_core::custom::{Definition, Kind, is_true};
 
-/// One definition, read.
+/// One parsed CRD.
 #[derive(Clone)]
 struct Known {
     /// Revision of its last change.
     revision: i64,
-    /// What it said that matters here.
+    /// The fields that affect serving.
     content: u64,
     versions: Vec<Arc<ServedResource>>,
     stored: Option<Arc<ServedResource>>,
-    /// Ends watches that show objects as this definition had them (apiextensions-apiserver `customresource_handler.go`, `removeStorage_locked`).
+    /// Closes the watches that began under this version of the CRD (apiextensions-apiserver `customresource_handler.go`,
+    /// `removeStorage_locked`).
     _watches: Arc<DropGuard>,
 }
 
@@ -38,7 +39,7 @@ impl Known {
     }
 }
 
-/// Changes with everything that says how objects are served; most changes of a definition's status do not.
+/// Changes with everything that says how objects are served; most changes of a CRD's status do not.
 fn content(definition: &Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     definition["spec"].to_string().hash(&mut hasher);
@@ -47,7 +48,7 @@ fn content(definition: &Value) -> u64 {
     hasher.finish()
 }
 
-/// All definitions at one time.
+/// All CRDs at one time.
 #[derive(Default)]
 pub struct CrdRegistry {
     /// The state of the cache that it is made of.
@@ -62,7 +63,7 @@ impl CrdRegistry {
         self.number
     }
 
-    /// The catalog of another state; definitions that are the same are not read again.
+    /// The catalog of another state; CRDs that are the same are not read again.
     pub fn next(&self, snapshot: &Snapshot, number: u64) -> Self {
         let mut next = Self { number: Some(number), ..Self::default() };
         for (name, entry) in snapshot {
@@ -91,12 +92,12 @@ impl CrdRegistry {
         self.by_url.get(&url(group, version, plural))
     }
 
-    /// The resource of a definition, in the version in which it is stored.
+    /// The resource of a CRD, in the version in which it is stored.
     pub fn stored(&self, definition: &str) -> Option<&Arc<ServedResource>> {
         self.definitions.get(definition)?.stored.as_ref()
     }
 
-    /// Every resource in every version, by definition.
+    /// Every resource in every version, by CRD.
     pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
         self.definitions.values().flat_map(|known| &known.versions)
     }

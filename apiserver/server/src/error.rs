@@ -29,7 +29,7 @@ pub enum Error {
     Listen {
         /// The address tried.
         address: std::net::SocketAddr,
-        /// The system's answer.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },

@@ -1,7 +1,7 @@
 //! The Kubernetes API server's shell: HTTP, authentication, the store client, the watch cache, discovery and proxying.
 //! What is decided without input or output is in `xebec-apiserver-core`.
 
-// A refusal is a whole `Status`, which is what the client gets; failures are rare, and boxing would buy nothing.
+// A rejection is a whole `Status`, which is what the client gets; failures are rare, and boxing would buy nothing.
 #![allow(clippy::result_large_err)]
 #![forbid(unsafe_code)]
 

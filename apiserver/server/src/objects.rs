@@ -132,7 +132,7 @@ impl Objects {
         let Some((snapshot, number)) = self.cache(self.definitions()).changed_since(known.number()) else {
             return known;
         };
-        // One at a time: what a definition is read to is there once, and ends once.
+        // One at a time, so that each CRD is parsed once and retired once.
         let _turn = self.crd_registry_lock.lock();
         let known = self.crd_registry.load_full();
         if known.number() >= Some(number) {
@@ -143,7 +143,7 @@ impl Objects {
         next
     }
 
-    /// The defined resources, as the store has them now, if it answers: discovery must not lag behind what a client was told.
+    /// The custom resources as the store has them now, if it responds: discovery must not lag behind an acknowledged write.
     pub async fn current_crd_registry(&self) -> Arc<CrdRegistry> {
         let cache = self.cache(self.definitions());
         let now = if cache.is_exact() { self.store.current_revision().await.unwrap_or(1) } else { 1 };
@@ -156,7 +156,7 @@ impl Objects {
     /// The resource of a URL. One that another server has only just established is waited for.
     ///
     /// # Errors
-    /// 404: there is none. 503: nobody can say yet.
+    /// 404 if there is none; 503 while the CRDs are not synced.
     pub async fn find(&self, group: &str, version: &str, plural: &str) -> Result<Arc<ServedResource>, Status> {
         if let Some(served) = self.registry.find(group, version, plural) {
             return Ok(Arc::clone(served));
@@ -171,7 +171,7 @@ impl Objects {
         self.crd_registry().find(group, version, plural).cloned().ok_or_else(Status::path_not_found)
     }
 
-    /// Waits until the cache has a definition as the store has it.
+    /// Waits until the cache has a CRD as the store has it.
     async fn learn(&self, name: &str) -> Result<(), Status> {
         let definitions = self.definitions();
         let (found, _) = self.store.get(&self.key(definitions, "", name)).await?;

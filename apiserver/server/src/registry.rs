@@ -15,7 +15,7 @@ use xebec_apiserver_core::custom::{ConversionWebhook, Kind};
 use xebec_apiserver_core::fields;
 use xebec_apiserver_core::registry::{ResourceDescriptor, StatusRule};
 
-/// Numbers what is served, so that a cached object can tell for whom it was encoded.
+/// Numbers the served resources, so that a cached encoding records which one it is for.
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
 /// One resource in one version.
@@ -30,11 +30,11 @@ pub struct ServedResource {
     pub list_kind: String,
     /// Whether it has a protobuf form.
     pub has_protobuf: bool,
-    /// What discovery says of it.
+    /// Its discovery entry.
     pub api: ApiResource,
-    /// Ends with what a definition said when watches began; of a built-in resource never.
+    /// Cancelled when its CRD changes, which closes its watches; never for a built-in resource.
     pub retired: CancellationToken,
-    /// Tells it from others, and from itself under an earlier definition.
+    /// Distinguishes it from other resources, and from itself under an earlier CRD.
     number: u64,
 }
 
@@ -59,7 +59,7 @@ impl ServedResource {
         }
     }
 
-    /// A resource that a definition defines, until it is `retired`.
+    /// A custom resource, served until it is `retired`.
     pub fn defined(kind: &Arc<Kind>, retired: CancellationToken) -> Self {
         let gvk = &kind.gvk;
         Self {

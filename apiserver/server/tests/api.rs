@@ -88,7 +88,7 @@ async fn bad_input_is_refused_as_upstream_does_and_nothing_is_stored() {
     }
     let (_, list) = api.get(MAPS).await;
     assert_eq!(list["items"], json!([]));
-    // A refusal speaks the client's language.
+    // A rejection speaks the client's language.
     let protobuf = api.with("accept", "application/vnd.kubernetes.protobuf,application/json");
     let answer = protobuf.send(Method::GET, &format!("{MAPS}/x"), "", Bytes::new()).await;
     assert_eq!(answer.headers()["content-type"], "application/vnd.kubernetes.protobuf");
@@ -129,7 +129,7 @@ async fn writes_are_bound_to_the_version_they_name() {
     assert_eq!(api.get(&one).await.0, StatusCode::NOT_FOUND);
 }
 
-/// Who has lost the answer to a write tells by this whether what is there is its own (`codec::sign`).
+/// Who has lost the response to a write tells by this whether what is there is its own (`codec::sign`).
 #[tokio::test]
 async fn the_same_change_made_twice_is_not_stored_as_the_same() {
     let world = World::new();
@@ -224,7 +224,7 @@ async fn services_created_at_two_servers_never_share_an_address() {
     }
     // Claims have upstream's form and place, so that a stock API server on the same store respects them.
     assert_eq!(world.claimed_node_ports().await, ports);
-    // A number that is held is refused, and free again with its Service.
+    // A number that is held is rejected, and free again with its Service.
     let port = created[1].1["spec"]["ports"][0]["nodePort"].clone();
     let wish = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "port"},
         "spec": {"type": "NodePort", "ports": [{"name": "a", "port": 81}, {"name": "b", "port": 80, "nodePort": port}]}});

@@ -23,7 +23,7 @@ const CONNECTIONS_MAX: usize = 64;
 /// How long a client may take to send a request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a component tells about itself.
+/// A component's health and metrics.
 pub trait Health: Send + Sync + 'static {
     /// Why it is not ready to work, if it is not.
     fn unready(&self) -> Option<String>;

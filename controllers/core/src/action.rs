@@ -83,7 +83,7 @@ pub struct DeleteOptions {
 /// ends it, and the key is tried again later.
 #[derive(Clone, PartialEq)]
 pub enum Action {
-    /// Go on only if the object still exists with this UID and is not being deleted, asked of the API server itself.
+    /// Continue only if a live read finds the object with this UID, and not being deleted.
     Verify {
         /// The object.
         target: Target,
@@ -147,7 +147,7 @@ pub enum Action {
         /// The merge patch for the Secret, to which the token is added.
         body: Value,
     },
-    /// Tell users what happened.
+    /// Record an Event.
     Event {
         /// The object it happened to.
         involved: Box<ObjectReference>,
@@ -158,7 +158,7 @@ pub enum Action {
         /// Text for people.
         message: String,
     },
-    /// Reconcile this key again after a time, unless something else wakes it earlier.
+    /// Requeue this key after a delay.
     Wake {
         /// Time from now.
         after: Duration,

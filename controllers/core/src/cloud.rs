@@ -10,10 +10,10 @@ use crate::{action::Action, meta};
 
 /// Taint of a node that waits for its provider.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
-/// Annotation with the addresses a kubelet was told.
+/// Annotation with the kubelet's `--node-ip`.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 
-/// What a provider says about a machine.
+/// A provider's metadata of an instance.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Instance {
     /// `<provider>://<id>`.
@@ -30,10 +30,10 @@ pub trait Provider: Send + Sync {
     fn load_balancer_addresses(&self) -> Option<IpNet>;
 }
 
-/// Machines of one's own: every node exists, under its own name, with the address it was told.
+/// Bare metal: every node exists, with its own name and its `--node-ip`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bare {
-    /// Addresses for Services of type LoadBalancer, routed to the nodes by whoever runs the network.
+    /// Addresses for LoadBalancer Services; the network's operator routes them to the nodes.
     pub pool: Option<IpNet>,
 }
 

@@ -19,7 +19,7 @@ use crate::{action::Action, job, meta};
 
 /// The time that a Job was started for.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// Times that may pass without a Job before somebody is told.
+/// Missed schedules after which a warning Event is recorded.
 const MISSED_MAX: usize = 100;
 
 /// What is seen of one CronJob.
@@ -188,7 +188,7 @@ fn start(
     status.last_schedule_time = Some(Time(due));
 }
 
-/// The Job for a time. Its name tells the minute, so that no time ever has two.
+/// The Job for a scheduled time. Its name holds the minute, so no time gets two Jobs.
 fn make(cron_job: &CronJob, spec: &CronJobSpec, due: Timestamp, zone: &TimeZone) -> Job {
     let template = spec.job_template.metadata.clone().unwrap_or_default();
     let mut annotations = template.annotations.unwrap_or_default();

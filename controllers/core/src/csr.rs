@@ -28,7 +28,7 @@ const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const NODE_PREFIX: &str = "system:node:";
 const NODES: &str = "system:nodes";
 const MASTERS: &str = "system:masters";
-/// Shortest certificate that can be asked for, seconds.
+/// Shortest validity that can be requested, in seconds.
 const SECONDS_MIN: u64 = 600;
 /// How long an approved or denied request is kept.
 const KEPT_DECIDED_SECONDS: i64 = 3600;
@@ -37,18 +37,18 @@ const REVIEW_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// How long an undecided request is kept.
 const KEPT_PENDING_SECONDS: i64 = 24 * 3600;
 
-/// What a request's PEM says.
+/// A parsed certificate request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
     /// Subject common names.
     pub common_name: String,
     /// Subject organizations.
     pub organizations: Vec<String>,
-    /// DNS names asked for.
+    /// Requested DNS SANs.
     pub dns_names: Vec<String>,
-    /// Addresses asked for.
+    /// Requested IP SANs.
     pub addresses: Vec<IpAddr>,
-    /// Mail addresses, URIs and other names asked for: none of our signers gives any.
+    /// Requested email, URI and other SANs, which none of our signers allows.
     pub other_names: usize,
     /// The signature proves the key, and nothing else is wrong.
     pub proven: bool,
@@ -76,7 +76,7 @@ pub struct Observed {
     pub parsed: Result<Parsed, String>,
     /// The node it is for, if that exists.
     pub node: Option<Arc<Node>>,
-    /// Whether this process has an authority to sign with.
+    /// Whether this process has a CA to sign with.
     pub signs: bool,
     /// Longest life of a certificate.
     pub validity_max: Duration,
@@ -157,7 +157,7 @@ fn delete_expired(observed: &Observed) -> Option<Vec<Action>> {
     (expiry(observed)? <= observed.now).then(|| vec![Action::delete(&*observed.request)])
 }
 
-/// Whether all usages asked for are among those a signer gives.
+/// Whether the signer allows all requested usages.
 fn usages_within(spec: &CertificateSigningRequestSpec, must: &str, may: &[&str]) -> bool {
     let mut asked = spec.usages.iter().flatten();
     asked.clone().any(|usage| usage == must) && asked.all(|usage| usage == must || may.contains(&usage.as_str()))

@@ -38,7 +38,7 @@ const TOLERATED: [(&str, &str); 6] = [
 pub struct Observed {
     /// The DaemonSet.
     pub set: Arc<DaemonSet>,
-    /// Pods of its namespace that it controls or that nobody does.
+    /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
     /// Every node.
     pub nodes: Vec<Arc<Node>>,
@@ -194,7 +194,7 @@ fn place(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str
             ));
             deletes.push(Action::delete(&***pod));
         }
-        // A deleted pod keeps its place until it is gone, or two would use the node's ports at once.
+        // A terminating pod is not replaced yet: both would use the node's host ports.
         if run && live.is_empty() && ended.is_empty() {
             creates.push(make(observed, spec, name, hash));
         }
@@ -208,7 +208,7 @@ fn place(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str
     }
     let names: BTreeSet<&str> = observed.nodes.iter().map(|node| meta::name(&**node)).collect();
     for (_, strays) in by_node.iter().filter(|(name, _)| !names.contains(name.as_str())) {
-        // Bound pods of nodes that are gone are the pod garbage collector's.
+        // Pods on deleted nodes are left to the pod garbage collector.
         let waiting = strays.iter().filter(|pod| pods::node_name(pod).is_empty());
         deletes.extend(waiting.filter(|p| !meta::is_deleting(&***p)).map(|p| Action::delete(&**p)));
     }
@@ -249,7 +249,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
         let old = here.iter().find(|pod| !is_new(pod) && !meta::is_deleting(&***pod));
         let new = here.iter().find(|pod| is_new(pod) && !meta::is_deleting(&***pod));
         match (old, new) {
-            // Made before its node's old pod was told to go: that one goes once this one serves.
+            // A surge pod: the node's old pod is deleted once this one is available.
             (Some(old), Some(new)) if is_available(new) => actions.push(Action::delete(&**old)),
             (Some(_), Some(_)) => surging += 1,
             (Some(old), None) if surges(spec) && is_available(old) => surge_candidates.push(meta::name(&**node)),

@@ -20,25 +20,24 @@ use serde_json::json;
 pub use crate::deprecated::spare;
 use crate::{action::Action, deployment::resolve_percent, meta, pods, replicaset::count, selector};
 
-/// How long an evicted pod may live on before it counts as spared, and how long a pod is marked as a target of a
-/// disruption that does not come.
+/// Time after which an eviction that deleted no pod no longer counts, and a stale DisruptionTarget condition is reset.
 const DELETION_SECONDS: i64 = 120;
 const ALLOWED: &str = "DisruptionAllowed";
 const TARGET: &str = "DisruptionTarget";
 
-/// Who keeps a pod's number, as far as a budget needs to know.
+/// A pod's controller, as far as a budget depends on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// Nobody.
+    /// The pod has no controller.
     None,
-    /// An object that asks for this many pods.
+    /// A controller with a replica count.
     Scaled {
         /// Its UID.
         uid: String,
-        /// Pods it asks for.
+        /// Its desired replicas.
         replicas: i32,
     },
-    /// An object that cannot say how many it asks for.
+    /// A controller without a `scale` subresource.
     Unscaled(String),
 }
 
@@ -47,10 +46,10 @@ pub enum Owner {
 pub struct Observed {
     /// The budget.
     pub budget: Arc<PodDisruptionBudget>,
-    /// The pods it selects, and who keeps their number; [`needs_owners`] says whether the latter matters.
+    /// The selected pods with their controllers; [`needs_owners`] says whether those matter.
     pub pods: Vec<(Arc<Pod>, Owner)>,
-    /// Since when each pod that the budget calls evicted has been seen there. What the budget says is by the clock of the API
-    /// server that evicted it, and that may be wrong by more than an evicted pod has to go.
+    /// When each entry of `status.disruptedPods` was first observed. The entry's own time is by the API server's clock, whose
+    /// skew may exceed the timeout.
     pub evicted: BTreeMap<String, Timestamp>,
     /// The time.
     pub now: Timestamp,
@@ -64,7 +63,7 @@ pub fn selects(budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         && wanted.is_some_and(|wanted| selector::matches(wanted, pod.metadata.labels.as_ref()))
 }
 
-/// Whether the budget is about a share of what the pods' owners ask for.
+/// Whether the budget depends on the controllers' replica counts.
 #[must_use]
 pub fn needs_owners(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().is_some_and(|spec| {

@@ -1,7 +1,7 @@
 //! Garbage collection: objects whose owners are gone.
 //!
-//! The graph holds the metadata of every object the API can list. It only says where to look: before anything is
-//! deleted, owners it does not know are asked for at the API server.
+//! The graph holds the metadata of every object that can be listed. It only finds candidates: before a deletion, owners that it
+//! lacks are read from the API server.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -26,7 +26,7 @@ pub struct Item {
     pub uid: String,
     /// Its version.
     pub resource_version: Option<String>,
-    /// Who owns it.
+    /// Its owner references.
     pub owners: Vec<OwnerReference>,
     /// What holds its deletion.
     pub finalizers: Vec<String>,
@@ -61,7 +61,7 @@ impl Item {
     }
 }
 
-/// Every known object, and who depends on whom.
+/// The dependency graph of all known objects.
 #[derive(Debug, Default)]
 pub struct Graph {
     items: HashMap<String, Item>,
@@ -75,7 +75,7 @@ impl Graph {
         self.items.get(uid)
     }
 
-    /// Notes an object's present state. Returns the UIDs to look at.
+    /// Records an object's state. Returns the UIDs to reconcile.
     pub fn upsert(&mut self, item: Item) -> Vec<String> {
         let uid = item.uid.clone();
         let before = self.items.get(&uid);
@@ -104,7 +104,7 @@ impl Graph {
         wake
     }
 
-    /// Notes that an object is gone. Returns the UIDs to look at: what it owned, and what waited for it.
+    /// Records an object's deletion. Returns the UIDs to reconcile: its dependents, and the owners that it blocked.
     pub fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else { return Vec::new() };
         let mut wake: Vec<String> = self.dependents_of(uid).map(|item| item.uid.clone()).collect();
@@ -171,7 +171,7 @@ impl Graph {
         self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.items.get(uid))
     }
 
-    /// Owners of the object that the graph does not know and that must be asked for.
+    /// The object's owners that are not in the graph, and need a live read.
     #[must_use]
     pub fn unknown_owners(&self, uid: &str) -> Vec<OwnerReference> {
         let Some(item) = self.items.get(uid) else { return Vec::new() };
@@ -196,7 +196,7 @@ pub struct Observed<'g> {
     pub graph: &'g Graph,
     /// The suspect.
     pub uid: &'g str,
-    /// UIDs of unknown owners that the API server says do not exist.
+    /// UIDs of owners that a live read did not find.
     pub absent: BTreeSet<String>,
 }
 
@@ -285,7 +285,7 @@ fn delete(item: &Item, propagation: Propagation) -> Action {
         target: item.target.clone(),
         options: DeleteOptions {
             uid: Some(item.uid.clone()),
-            // Somebody who adopts the object in this moment wins.
+            // A concurrent adoption fails the deletion's precondition.
             resource_version: item.resource_version.clone(),
             propagation: Some(propagation),
             grace_period_seconds: None,

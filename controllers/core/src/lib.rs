@@ -51,7 +51,7 @@ pub use action::{Action, DeleteOptions, Propagation, Target};
 pub use resource::Resource;
 pub use xebec_api::typed::selector;
 
-/// Why the last attempt at a key failed, for the status to tell.
+/// Why a key's last reconcile failed, for the object's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Machine-readable, for example `FailedCreate`.

@@ -7,10 +7,9 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus}
 
 use crate::{Failure, action::Action, meta, resource::Resource};
 
-/// The finalizer in `spec.finalizers` this controller answers for.
+/// This controller's finalizer in `spec.finalizers`.
 const FINALIZER: &str = "kubernetes";
-/// How long to wait for the event of the last removal before looking again. Removals wake the key; this covers kinds
-/// whose objects vanish without a watch.
+/// Requeue delay while content remains. Deletions enqueue the namespace too; this covers kinds that are not watched.
 const RECHECK: Duration = Duration::from_secs(15);
 
 /// Objects of one kind left in the namespace.
@@ -31,9 +30,9 @@ pub struct Remaining {
 pub struct Observed {
     /// The namespace.
     pub namespace: Arc<Namespace>,
-    /// What is left in it, asked of the API server itself, kinds without objects left out.
+    /// The remaining objects by kind, from live reads; kinds without any are left out.
     pub remaining: Vec<Remaining>,
-    /// Groups and kinds that could not be asked, and why.
+    /// Groups and kinds that could not be listed, with the errors.
     pub failures: Vec<String>,
     /// The time.
     pub now: Timestamp,

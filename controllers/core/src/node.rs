@@ -19,7 +19,7 @@ pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 const NO_SCHEDULE: &str = "NoSchedule";
 const NO_EXECUTE: &str = "NoExecute";
-/// Conditions a kubelet answers for; they become Unknown when it falls silent.
+/// The kubelet's conditions, which become Unknown when its heartbeats stop.
 const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 /// Conditions that keep new pods away while they hold, and the taint that does it.
 const PRESSURE_TAINTS: [(&str, &str); 4] = [
@@ -160,7 +160,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
     changed.then(|| Action::update_status(&copy))
 }
 
-/// The taints this controller answers for, as they should be; all others stay.
+/// The desired taints of this controller; all others are kept.
 fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let node = &*observed.node;
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
@@ -203,7 +203,7 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
         }
     }
     (taints != present).then(|| {
-        // A conflict with a kubelet that registers itself anew is tried again from the cache.
+        // A conflict with a kubelet that registers again is retried from the cache.
         Action::patch(
             node,
             json!({
@@ -230,8 +230,8 @@ fn mark_not_ready(pod: &Pod, now: Timestamp) -> Action {
 pub struct EvictionObserved {
     /// The pod.
     pub pod: Arc<Pod>,
-    /// The taints of its node, and since when this process has seen each, by its own clock. `timeAdded` is what another's
-    /// clock showed, or this one's before it jumped; upstream's taint manager does not ask for it either.
+    /// The node's taints, each with the time at which this process first observed it. `timeAdded` may be from a skewed clock,
+    /// and upstream's taint manager ignores it too.
     pub taints: Vec<(Taint, Timestamp)>,
     /// The time.
     pub now: Timestamp,

@@ -1,4 +1,4 @@
-//! Pods that nobody will ever finish.
+//! Garbage collection of pods that no kubelet will finish.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,14 +14,14 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// again within that time keeps them.
 pub const MISSING_NODE_GRACE: Duration = Duration::from_secs(40);
 
-/// Where a pod's node stands.
+/// The state of a pod's node.
 #[derive(Clone, Debug)]
 pub enum NodeState {
     /// The pod is bound to no node.
     None,
     /// The node exists.
     Present(Arc<Node>),
-    /// The node does not exist, as the API server itself says.
+    /// A live read did not find the node.
     Absent,
 }
 

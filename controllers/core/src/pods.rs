@@ -1,4 +1,4 @@
-//! What controllers ask of a pod.
+//! Pod predicates and accessors that controllers share.
 
 use std::{cmp::Reverse, time::Duration};
 

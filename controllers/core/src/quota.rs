@@ -1,7 +1,7 @@
-//! ResourceQuotas: what is used is counted anew. Admission adds to it with every write; only this takes away.
+//! Recalculates a ResourceQuota's usage. Admission increases it with every write; only this controller decreases it.
 //!
-//! The sum must not miss what admission charges meanwhile. Whoever writes an object charges it in the same transaction, so
-//! the quota is read first, the objects after it, and the sum is stored only if the quota still is what it was.
+//! The sum must not miss a concurrent charge. A write charges the quota in its own transaction, so the quota is read first, then
+//! the objects, and the sum is stored only if the quota is unchanged.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
     resource::Resource,
 };
 
-/// Pause before a quota on objects of a resource that nobody serves yet is looked at again.
+/// Requeue delay for a quota on a resource that is not served yet.
 const UNKNOWN_RESOURCE: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// How objects of a resource have to be seen to be counted.

@@ -1,4 +1,4 @@
-//! ReplicaSets and ReplicationControllers: as many pods as asked for.
+//! ReplicaSets and ReplicationControllers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,7 +31,7 @@ pub const BURST_PODS_MAX: usize = 500;
 pub struct Observed<O> {
     /// The owner.
     pub owner: Arc<O>,
-    /// Pods it may own: those it controls and those nobody does in its namespace.
+    /// The pods that it controls, and the orphans in its namespace.
     pub pods: Vec<Arc<Pod>>,
     /// Pods of its siblings under the same controller, which make a node crowded.
     pub related: Vec<Arc<Pod>>,
@@ -43,7 +43,7 @@ pub struct Observed<O> {
 
 /// A kind that keeps a number of pods of one template.
 pub trait Replicating: Object + Serialize + Clone + PartialEq {
-    /// Pods asked for.
+    /// Desired replicas.
     fn replicas(&self) -> i32;
     /// Seconds a pod must be ready to count as available.
     fn min_ready_seconds(&self) -> i32;

@@ -13,7 +13,7 @@ pub struct Resource {
     pub plural: Cow<'static, str>,
     /// Kind as written in objects.
     pub kind: Cow<'static, str>,
-    /// Whether objects live in a namespace.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
 }
 

@@ -30,7 +30,7 @@ const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 pub struct Observed {
     /// The StatefulSet.
     pub set: Arc<StatefulSet>,
-    /// Pods of its namespace that it controls or that nobody does.
+    /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
     /// The PersistentVolumeClaims of its namespace.
     pub volume_claims: Vec<Arc<PersistentVolumeClaim>>,

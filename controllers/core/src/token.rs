@@ -78,7 +78,7 @@ fn fill(observed: &Observed) -> Vec<Action> {
     let Some(name) = meta::annotation(secret, ACCOUNT_NAME) else { return Vec::new() };
     let wanted_uid = meta::annotation(secret, ACCOUNT_UID);
     let Some(account) = &observed.account else {
-        // One that never had an account may be created before it; one that had is of no use any more.
+        // A token Secret may be created before its ServiceAccount; one that was filled already is obsolete.
         return if wanted_uid.is_some() { vec![Action::delete(secret)] } else { Vec::new() };
     };
     if wanted_uid.is_some_and(|uid| uid != meta::uid(&**account)) {

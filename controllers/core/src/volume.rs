@@ -108,7 +108,7 @@ fn find(observed: &ClaimObserved) -> Vec<Action> {
     wait(claim, reason, message)
 }
 
-/// Asks a provisioner of somebody else's for a volume: it watches for its name.
+/// Hands the claim to its provisioner, which watches for the annotation with its name.
 fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     if meta::annotation(claim, PROVISIONER) == Some(provisioner) {
         return set_phase(claim, "Pending");
@@ -123,7 +123,7 @@ fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     event.into_iter().chain([Action::patch(claim, json!({ "metadata": { "annotations": annotations } }))]).collect()
 }
 
-/// Completes what the volume says: the claim's own reference, then its status.
+/// Completes a binding that the volume records: the claim's `volumeName`, then its status.
 fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action> {
     let mut actions = Vec::new();
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
@@ -185,7 +185,7 @@ pub struct VolumeObserved {
     pub claim: Option<Arc<PersistentVolumeClaim>>,
 }
 
-/// Says where a volume stands. What a released volume holds is never touched here: who made it takes it away, or people do.
+/// Sets the volume's phase. A released volume's data is left to its provisioner, or to an administrator.
 #[must_use]
 pub fn reconcile_volume(observed: &VolumeObserved) -> Vec<Action> {
     let volume = &*observed.volume;
@@ -218,7 +218,7 @@ pub fn reconcile_volume(observed: &VolumeObserved) -> Vec<Action> {
     vec![Action::patch_status(volume, json!({ "phase": phase, "message": null, "reason": null }))]
 }
 
-/// Why nobody will do what the volume's reclaim policy says.
+/// Why the reclaim policy cannot be carried out.
 fn cannot_reclaim(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Option<String> {
     let made = meta::annotation(volume, "pv.kubernetes.io/provisioned-by").is_some() || spec.csi.is_some();
     match spec.persistent_volume_reclaim_policy.as_deref() {

@@ -15,13 +15,13 @@ use serde::Deserialize;
 use xebec_client::failure;
 use xebec_controllers_core::{Resource, namespace::Remaining};
 
-/// Age at which what the server serves is asked anew.
+/// Age at which discovery is refreshed.
 const FRESH: Duration = Duration::from_secs(30);
 /// The same for a result in which some groups failed.
 const FRESH_AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Time for one group version's discovery, so that a hanging aggregated server delays the others only this long.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kinds asked for at once.
+/// Kinds that are listed concurrently.
 const LISTS_AT_ONCE_MAX: usize = 8;
 /// Objects per page of a listing.
 const PAGE_OBJECTS: u32 = 500;
@@ -40,7 +40,7 @@ impl DiscoveredResource {
     }
 }
 
-/// What the API server serves, and what it would not say.
+/// The served resources, and the groups whose discovery failed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiscoveredResources {
     pub(crate) kinds: Vec<DiscoveredResource>,
@@ -79,7 +79,7 @@ struct PageMeta {
 }
 
 impl Discovery {
-    /// Asks anew at the next use.
+    /// Invalidates the cached discovery.
     pub(crate) fn forget(&self) {
         *self.last.lock() = None;
     }
@@ -96,7 +96,7 @@ impl Discovery {
         Ok(catalog)
     }
 
-    /// What is left in a namespace, kind by kind, and which kinds could not be asked.
+    /// A namespace's remaining objects by kind, and the kinds that could not be listed.
     pub(crate) async fn contents(
         &self,
         client: &Client,

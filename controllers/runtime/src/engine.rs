@@ -25,14 +25,14 @@ pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
-/// A decision that needs the API server's answers.
+/// A reconcile that needs live reads.
 pub(crate) type Observing<'a> = BoxFuture<'a, Result<Vec<Action>, kube::Error>>;
 
 /// What a controller decides on.
 pub(crate) enum Decide {
     /// The caches alone.
     Cached(fn(&Context, &ObjectKey, Option<Failure>) -> Vec<Action>),
-    /// The caches, and what the API server says when asked.
+    /// The caches, and live reads.
     Live(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey) -> Observing<'a>),
     /// As `Live`, and why the previous attempt failed.
     LiveWithFailure(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey, Option<Failure>) -> Observing<'a>),
@@ -44,7 +44,7 @@ pub(crate) struct Controller {
     pub(crate) name: &'static str,
     /// Caches that must be complete before it decides anything.
     pub(crate) synced: for<'a> fn(&'a Context) -> BoxFuture<'a, ()>,
-    /// Which changes wake which keys.
+    /// The event handlers, which enqueue keys.
     pub(crate) wake: fn(&Arc<Context>, &WorkQueue),
     /// Every key there is, for the start of a leadership.
     pub(crate) keys: fn(&Context) -> Vec<ObjectKey>,

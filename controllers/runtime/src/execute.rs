@@ -11,12 +11,12 @@ use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::accounts::{self, Delegation};
 
-/// Writes of one key under way at once.
+/// Writes of one key in flight at once.
 const WRITES_AT_ONCE_MAX: usize = 16;
 /// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.
 const SECRET_TOKEN_SECONDS: i64 = 10 * 365 * 24 * 3600;
 
-/// A write of this process that the caches must show before its key is looked at again.
+/// An expectation: a write that the caches must show before its key is reconciled again.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingWrite {
     pub(crate) resource: Resource,
@@ -31,22 +31,22 @@ pub(crate) struct PendingWrite {
 /// Why actions were not carried out to the end.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// Somebody else was faster: look again.
+    /// A conflict with another writer.
     #[error("{action}: {source}")]
     Outdated { action: String, source: Box<kube::Error> },
-    /// The owner no longer is what the cache says.
+    /// The cached owner is stale.
     #[error("owner {0} is deleted or being deleted")]
     OwnerGone(Box<Target>),
-    /// The API server refused or could not be reached.
+    /// The API server rejected or could not be reached.
     #[error("{action}: {source}")]
     Request { action: String, failure: Option<Box<Failure>>, source: Box<kube::Error> },
-    /// The authority could not sign.
+    /// The CA failed to sign.
     #[error("{action}: {source}")]
     Sign { action: String, source: xebec_pki::Error },
     /// The caches do not show our own writes yet.
     #[error("the informer caches do not show this controller's last writes yet")]
     Behind,
-    /// A request could not be built: a name that cannot stand in a URL.
+    /// A request could not be built, because a name is not valid in a URL.
     #[error("{action}: {source}")]
     Malformed { action: String, source: http::Error },
 }
@@ -258,7 +258,7 @@ impl Executor {
                 resource: target.resource.clone(),
                 key: ObjectKey::new(target.namespace.clone().unwrap_or_default(), &target.name),
                 uid: options.uid.clone(),
-                // The answer may be the object as it was, whose version proves nothing.
+                // The response may be the object before its deletion, whose version proves nothing.
                 version: None,
                 removed: true,
             })),
@@ -354,7 +354,7 @@ impl Executor {
     }
 }
 
-/// Whether two neighbouring actions may be under way at once.
+/// Whether two neighbouring actions may be in flight at once.
 fn together(first: &Action, next: &Action) -> bool {
     match (first, next) {
         (Action::Create { target: a, .. }, Action::Create { target: b, .. }) => a.resource == b.resource,

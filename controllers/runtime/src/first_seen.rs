@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
 
-/// What objects show, and since when each of it has been seen, by our own clock, and one that nobody sets. What an object says
-/// itself is by another machine's clock, which may be wrong by any amount; and when ours jumps, nothing has passed.
+/// When each value of an object was first observed, by the monotonic clock. An object's own timestamps come from another
+/// machine's clock, which may be skewed, and our wall clock may jump.
 #[derive(Debug)]
 pub(crate) struct FirstSeen<T>(Mutex<HashMap<ObjectKey, Vec<(T, Instant)>>>);
 
@@ -19,7 +19,7 @@ impl<T> Default for FirstSeen<T> {
 }
 
 impl<T: Clone + PartialEq> FirstSeen<T> {
-    /// All that an object shows now: nothing if it is gone. What it showed before keeps its time.
+    /// Sets an object's current values; none if it was deleted. Values that it had before keep their times.
     pub(crate) fn note(&self, object: &ObjectKey, shown: impl IntoIterator<Item = T>) {
         let mut all = self.0.lock();
         let before = all.remove(object).unwrap_or_default();

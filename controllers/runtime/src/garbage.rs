@@ -31,11 +31,11 @@ use crate::{context::Context, discovery::Discovery, execute::Executor, work_queu
 
 /// Absent owners remembered; a UID that is gone never comes back.
 const ABSENT_OWNERS_MAX: usize = 1_000;
-/// Pause before kinds are discovered again after a definition changed: several change at once, and serving follows.
+/// Delay of discovery after a CRD has changed: several change together, and are served a moment later.
 const REDISCOVER: Duration = Duration::from_secs(2);
 /// Pause after a discovery in which some groups failed.
 const REDISCOVER_FAILED: Duration = Duration::from_secs(15);
-/// How long to wait before an owner of an unknown kind is asked for again.
+/// Requeue delay for an object whose owner's kind is unknown.
 const UNKNOWN_KIND: Duration = Duration::from_secs(30);
 /// How long the collector waits at startup for a resource that fails to list, such as one of an unavailable
 /// aggregated API (upstream's `initialSyncTimeout`).
@@ -73,9 +73,9 @@ pub(crate) struct GraphBuilder {
     queue: Mutex<Option<WorkQueue>>,
     /// Kinds whose first list is not complete; `None` before the first discovery.
     unsynced: watch::Sender<Option<usize>>,
-    /// Told the namespace of every object that is gone.
+    /// Called with the namespace of every deleted object.
     listeners: Mutex<Vec<Listener>>,
-    /// Told whenever all objects of a kind were listed, the first time included.
+    /// Called after every complete list of a kind.
     list_listeners: Mutex<Vec<ListListener>>,
     absent: Mutex<HashSet<OwnerKey>>,
     rediscover: Notify,
@@ -251,7 +251,7 @@ impl GraphBuilder {
         *self.queue.lock() = Some(queue.clone());
     }
 
-    /// Sends to `queue` the name of a namespace that ends whenever an object in it is gone.
+    /// Enqueues a terminating namespace whenever one of its objects is deleted.
     pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &WorkQueue) {
         let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
         self.on_gone(move |namespace| {
@@ -263,12 +263,12 @@ impl GraphBuilder {
         });
     }
 
-    /// Tells `listener` the namespace of every object that is gone from now on.
+    /// Calls `listener` with the namespace of every object that is deleted from now on.
     pub(crate) fn on_gone(&self, listener: impl Fn(&str) + Send + Sync + 'static) {
         self.listeners.lock().push(Box::new(listener));
     }
 
-    /// Calls `listener` whenever all objects of a kind were listed: what came and went before is told of by nobody.
+    /// Calls `listener` after every complete list of a kind, since changes between two lists have no events.
     pub(crate) fn on_listed(&self, listener: impl Fn() + Send + Sync + 'static) {
         self.list_listeners.lock().push(Box::new(listener));
     }
@@ -286,7 +286,7 @@ impl GraphBuilder {
         self.graph.lock().suspects().into_iter().map(ObjectKey::cluster).collect()
     }
 
-    /// Whether an owner is known to be gone for ever.
+    /// Whether an owner is known to be deleted.
     fn is_known_absent(&self, owner: &OwnerKey) -> bool {
         self.absent.lock().contains(owner)
     }
@@ -309,7 +309,7 @@ fn key_of(object: &PartialObjectMeta<DynamicObject>) -> ObjectKey {
     ObjectKey::new(meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
 }
 
-/// Asks for owners the graph does not know, then decides.
+/// Reads the owners that the graph lacks, then decides.
 pub(crate) fn decide<'a>(
     context: &'a Context,
     executor: &'a Executor,
@@ -342,7 +342,7 @@ pub(crate) fn decide<'a>(
 enum OwnerState {
     Present,
     Absent,
-    /// The owner's kind is not served: nothing can be said, so nothing is deleted.
+    /// The owner's kind is not served, so its existence is unknown and nothing is deleted.
     Unknown,
 }
 

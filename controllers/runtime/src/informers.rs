@@ -189,7 +189,7 @@ pub(crate) struct Informers {
     pub(crate) network_policies: Arc<Informer<NetworkPolicy>>,
     pub(crate) resolved_policies: Arc<Informer<ConfigMap>>,
     kinds: Vec<Watched>,
-    /// The time in each node's Lease: a new one is a sign of life.
+    /// The `renewTime` of each node's Lease; a change is a heartbeat.
     renewed: Arc<FirstSeen<Option<Timestamp>>>,
     /// The latest heartbeat in each node's conditions: so is this.
     posted: Arc<FirstSeen<Option<Timestamp>>>,
@@ -471,7 +471,7 @@ impl Informers {
         slices
     }
 
-    /// When the node was last heard of, as the wall clock has it `now`.
+    /// The node's last heartbeat, relative to the wall clock's `now`.
     pub(crate) fn last_heartbeat(&self, name: &str, now: Timestamp) -> Timestamp {
         let node = ObjectKey::cluster(name);
         let signs = [&self.renewed, &self.posted].into_iter().flat_map(|signs| signs.of(&node, now));

@@ -1,8 +1,7 @@
 //! The controllers: caches and a table of control loops, run on one engine under a fenced leadership.
 //!
-//! What a controller decides is in `xebec-controllers-core`; here are the watches that wake it, the API calls that carry
-//! out its actions, and the two things it must ask the API server itself: what kinds there are, and whether an owner is
-//! really gone.
+//! The decisions are in `xebec-controllers-core`. This crate has the informers, the API calls that carry out the actions,
+//! discovery, and the live reads of owners.
 
 #![forbid(unsafe_code)]
 

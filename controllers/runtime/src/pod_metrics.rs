@@ -10,21 +10,20 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 use xebec_controllers_core::autoscaler::Usage;
 
-/// Age at which a kubelet is asked anew: below the time between two looks of an autoscaler, above that between two
-/// autoscalers.
+/// Age at which a node's metrics are fetched again: below an autoscaler's period, and long enough for several to share them.
 const FRESH: Duration = Duration::from_secs(10);
-/// How long a kubelet may take. One that does not answer leaves its pods unknown.
+/// Timeout of a request to a kubelet; after it, the node's pods have no metrics.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Age at which a node that nobody asks for is forgotten.
+/// Age at which an unused node's entry is dropped.
 const REMEMBERED_MAX: Duration = Duration::from_secs(300);
 
-/// What containers use, as their kubelets tell.
+/// Container usage, from the kubelets.
 #[derive(Default)]
 pub(crate) struct PodMetricsClient {
     nodes: parking_lot::Mutex<BTreeMap<String, Known>>,
 }
 
-/// When a node was last asked for, and what its kubelet said.
+/// When a node's metrics were last needed, and its kubelet's response.
 type Known = (Instant, Arc<Mutex<NodeSample>>);
 
 /// By the pods' UIDs and the containers' names.
@@ -79,7 +78,7 @@ struct Memory {
 }
 
 impl PodMetricsClient {
-    /// What the containers on a node use; nothing while its kubelet does not say.
+    /// The usage of a node's containers; none while its kubelet is unreachable.
     pub(crate) async fn read(&self, client: &kube::Client, node: &str) -> Of<Usage> {
         let reading = {
             let mut nodes = self.nodes.lock();
@@ -119,7 +118,7 @@ impl NodeSample {
                 let earlier = before.get(&pod.pod.uid).and_then(|containers| containers.get(&container.name));
                 let cpu_milli = total.zip(earlier.copied()).and_then(|((now, total), (then, earlier))| {
                     let nanoseconds = now.duration_since(then).as_nanos();
-                    // A container that started anew counts from zero.
+                    // A container that started again counts from zero.
                     (nanoseconds > 0).then(|| total.saturating_sub(earlier) as f64 * 1000.0 / nanoseconds as f64)
                 });
                 let memory = container.memory.and_then(|memory| memory.working_set).unwrap_or(0);

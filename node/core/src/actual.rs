@@ -1,4 +1,4 @@
-//! What the runtime says about one pod.
+//! A pod's actual state, as the runtime reports it.
 
 use jiff::Timestamp;
 
@@ -9,7 +9,7 @@ pub struct Sandbox {
     pub id: String,
     /// How many sandboxes this pod had before.
     pub attempt: u32,
-    /// Whether its namespaces stand.
+    /// Whether it is ready: its namespaces exist.
     pub ready: bool,
     /// When it was made.
     pub created_at: Timestamp,
@@ -43,7 +43,7 @@ pub struct Container {
     pub restart_count: u32,
     /// See [`crate::labels::container_hash`]; empty if the runtime lost it.
     pub hash: String,
-    /// See [`crate::resize::text`]; empty if nobody noted it.
+    /// See [`crate::resize::text`]; empty if the annotation is missing.
     pub resources: String,
     /// Where it is in its life.
     pub state: State,
@@ -55,7 +55,7 @@ pub struct Container {
     pub finished_at: Option<Timestamp>,
     /// The process's exit status, 128 + n for signal n.
     pub exit_code: i32,
-    /// The runtime's word for the end: `Completed`, `Error`, `OOMKilled`, `StartError`.
+    /// The runtime's reason for the exit: `Completed`, `Error`, `OOMKilled`, `StartError`.
     pub reason: String,
     /// The termination message, or the runtime's error.
     pub message: String,
@@ -82,7 +82,7 @@ impl Actual {
         Self { sandboxes, containers }
     }
 
-    /// The newest sandbox if it is the only one that stands.
+    /// The newest sandbox, if it is the only ready one.
     pub fn sandbox(&self) -> Option<&Sandbox> {
         let ready = self.sandboxes.iter().filter(|sandbox| sandbox.ready).count();
         self.sandboxes.first().filter(|sandbox| sandbox.ready && ready == 1)

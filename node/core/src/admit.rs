@@ -1,12 +1,12 @@
-//! Whether a pod that was bound to this node can run here at all. The scheduler sees to it; who names a node himself is
-//! checked here (upstream `pkg/kubelet/lifecycle/predicate.go`).
+//! Kubelet admission: whether a pod that is bound to this node can run here. A pod with `nodeName` bypasses the scheduler's
+//! checks (upstream `pkg/kubelet/lifecycle/predicate.go`).
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_api::typed::{selector, taint};
 
 use crate::{pod, resources, security::Rejection};
 
-/// Why a pod is refused.
+/// Why a pod is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Machine-readable, the scheduler plugin's name.
@@ -25,7 +25,7 @@ fn host_ports(pod: &Pod) -> Vec<(&str, &str, i32)> {
     taken.collect()
 }
 
-/// Refuses a pod whose host ports another pod of this node has.
+/// Rejects a pod whose host ports another pod of this node has.
 pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Option<Refusal> {
     let wanted = host_ports(pod);
     if wanted.is_empty() {

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 pub const DELAY_FIRST: SignedDuration = SignedDuration::from_secs(10);
 /// Longest delay.
 pub const DELAY_MAX: SignedDuration = SignedDuration::from_secs(300);
-/// A key without a failure for this long starts anew.
+/// A key without a failure for this long starts again.
 pub const RESET_AFTER: SignedDuration = SignedDuration::from_secs(600);
 
 #[derive(Debug, Clone, Copy)]

@@ -7,14 +7,14 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// How long answers may be kept, in seconds (CoreDNS's default for `kubernetes`).
+/// The TTL of records, in seconds (CoreDNS's default for `kubernetes`).
 pub const TTL_SECONDS: u32 = 5;
 /// The version of the specification, answered as TXT `dns-version`.
 const SPECIFICATION: &str = "1.1.0";
 /// Aliases followed inside the cluster for one question.
 const ALIASES_MAX: usize = 8;
 
-/// What is asked for.
+/// The query type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     /// An IPv4 address.
@@ -44,11 +44,11 @@ pub enum Type {
 pub struct Record {
     /// Its name.
     pub name: String,
-    /// What it says.
+    /// Its data.
     pub data: Data,
 }
 
-/// What a record says.
+/// A record's data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Data {
     /// An address.

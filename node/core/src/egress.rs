@@ -1,5 +1,4 @@
-//! What pods send to addresses outside of the pod network leaves under the node's address: nobody out there, masters
-//! included, has a route to pods.
+//! Masquerading of pod traffic that leaves the pod network: other hosts, the masters included, have no route to pods.
 
 use ipnet::IpNet;
 

@@ -49,7 +49,7 @@ pub struct Objects {
     pub volumes: BTreeMap<String, PersistentVolumeSpec>,
 }
 
-/// What the downward API tells besides the pod's own fields.
+/// The downward API's values that are not in the pod's object.
 #[derive(Debug, Clone, Default)]
 pub struct DownwardValues {
     /// The node's name.

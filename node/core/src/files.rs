@@ -11,7 +11,7 @@ use crate::{
     pod,
 };
 
-/// Mode bits a file has when nobody says otherwise.
+/// The default mode of a file.
 pub const MODE_DEFAULT: i32 = 0o644;
 
 /// A file of a volume.

@@ -1,4 +1,4 @@
-//! Labels and annotations by which sandboxes and containers in the runtime tell whose they are.
+//! The labels and annotations that tie the runtime's sandboxes and containers to their pods.
 //!
 //! The names are upstream's (`pkg/kubelet/kuberuntime/labels.go`), so that `crictl` and other tools read them, and so
 //! that an agent that restarts, ours or upstream's, finds every container again. They are the agent's only memory.

@@ -23,11 +23,11 @@ use crate::{
 /// Why a pod ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// Its object is being deleted, or gone.
+    /// Its object is terminating, or deleted.
     Deleted,
     /// It ran longer than `activeDeadlineSeconds`.
     Deadline,
-    /// Its containers have done what they had to, or failed for good.
+    /// Its containers have succeeded, or failed and will not restart.
     Finished,
 }
 
@@ -45,7 +45,7 @@ pub enum Intent {
     },
 }
 
-/// What is wanted of the pod, and when it is asked.
+/// The pod's desired state, and the current time.
 #[derive(Debug, Clone, Copy)]
 pub struct Desired<'a> {
     /// The pod, static or from the API server.
@@ -56,7 +56,7 @@ pub struct Desired<'a> {
     pub now: Timestamp,
 }
 
-/// What the agent knows of a pod beyond the runtime's answer. It may be lost: a restarted agent begins with an empty one.
+/// The agent's in-memory state of a pod, which is empty after a restart.
 #[derive(Debug, Clone, Default)]
 pub struct WorkerState {
     /// Restart back-off, by container name.
@@ -67,7 +67,7 @@ pub struct WorkerState {
     pub verdicts: BTreeMap<(String, Kind), bool>,
     /// Resources of containers that were changed while they ran, by their id; see [`resize::text`].
     pub resized: BTreeMap<String, String>,
-    /// Why the pod does not get the resources that it asks for now.
+    /// Why the pod's resize is pending.
     pub resize_refused: Option<resize::Refusal>,
 }
 
@@ -98,7 +98,7 @@ pub enum KillReason {
     PodEnds,
     /// Its sandbox is gone or stale.
     SandboxGone,
-    /// A probe asks for it.
+    /// A probe failed.
     Probe(Kind),
     /// Its specification changed.
     SpecChanged,
@@ -119,7 +119,7 @@ pub enum Action {
         /// Which.
         id: String,
     },
-    /// Forget a stopped sandbox.
+    /// Remove a stopped sandbox.
     RemoveSandbox {
         /// Which.
         id: String,
@@ -144,14 +144,14 @@ pub enum Action {
         /// Why.
         reason: KillReason,
     },
-    /// Give a running container the resources that its pod asks for.
+    /// Resize a running container in place.
     ResizeContainer {
         /// Which.
         id: String,
         /// Name in the pod.
         name: String,
     },
-    /// Forget a dead container.
+    /// Remove an exited container.
     RemoveContainer {
         /// Which.
         id: String,
@@ -308,7 +308,7 @@ impl Run<'_> {
         let spec = pod::spec(pod);
         // A main container in this sandbox means that initialization was over, whatever was collected since.
         let initialized = spec.containers.iter().any(|main| self.current(&main.name).is_some());
-        // Those who look at a pod need not wait until it has started.
+        // Ephemeral containers do not wait for the pod's initialization.
         for ephemeral in pod::ephemeral_containers(pod) {
             if self.actual.newest(&ephemeral.name).is_none() {
                 self.start(&ephemeral, 0, None);
@@ -432,7 +432,7 @@ impl Run<'_> {
         self.actions.push(Action::StartContainer { name, restart_count, after_failure: ended_at.is_some() });
     }
 
-    /// Forgets dead containers but the newest and the one before it, and sandboxes that nothing refers to.
+    /// Removes all but the last two exited instances of a container, and unreferenced sandboxes.
     fn collect_garbage(&mut self) {
         let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
         let mut kept_in = vec![self.sandbox.id.as_str()];

@@ -72,10 +72,10 @@ pub fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).init_containers.as_deref().unwrap_or_default()
 }
 
-/// The containers that were put into the running pod to look at it (`kubectl debug`). They run once.
+/// The pod's ephemeral containers (`kubectl debug`), which never restart.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let convert = |ephemeral| {
-        // The same fields but for the container that it looks at.
+        // The same fields, except `targetContainerName`.
         let value = serde_json::to_value(ephemeral).ok()?;
         let container: Container = serde_json::from_value(value).ok()?;
         Some(Container { restart_policy: Some("Never".to_owned()), ..container })
@@ -115,7 +115,7 @@ pub fn is_evicted(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.reason.as_deref() == Some("Evicted"))
 }
 
-/// Whether the pod lives on the host's network.
+/// Whether the pod uses the host's network.
 pub fn host_network(pod: &Pod) -> bool {
     spec(pod).host_network.unwrap_or(false)
 }

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Probe};
 
-/// Which question a probe asks.
+/// The kind of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// Has the container come up? The other two wait for it.
@@ -120,7 +120,7 @@ impl Machine {
         changed.then_some(success)
     }
 
-    /// Whether the probe has nothing more to say.
+    /// Whether the probe has finished.
     pub fn is_over(&self) -> bool {
         self.kind == Kind::Startup && self.verdict
     }

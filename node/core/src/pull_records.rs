@@ -58,7 +58,7 @@ impl PullRecords {
         record.credentials.extend(hash);
     }
 
-    /// Forgets an image that was removed.
+    /// Removes an image that was removed.
     pub fn forget(&mut self, id: &str) {
         self.images.remove(id);
     }

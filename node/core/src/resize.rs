@@ -15,7 +15,7 @@ pub fn text(spec: &Spec) -> String {
     serde_json::to_string(&ResourceRequirements { claims: None, ..resources }).unwrap_or_default()
 }
 
-/// The resources that a container runs with. `None`: whoever made it left no note.
+/// The resources that a container runs with; `None` if its annotation is missing.
 pub fn current(found: &Container, knowledge: &WorkerState) -> Option<ResourceRequirements> {
     let text = knowledge.resized.get(&found.id).unwrap_or(&found.resources);
     serde_json::from_str(text).ok()
@@ -28,7 +28,7 @@ pub enum Step {
     Keep,
     /// Other limits.
     Update,
-    /// To start anew.
+    /// To start again.
     Restart,
 }
 
@@ -87,7 +87,7 @@ fn requested(pod: &Pod) -> [i64; 2] {
     ["cpu", "memory"].map(|name| requests.get(name).copied().unwrap_or(0))
 }
 
-/// Refuses what does not fit beside the other pods of a node with this much processor and memory.
+/// Rejects a resize that does not fit beside the other pods, given the node's allocatable CPU and memory.
 pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [i64; 2]) -> Option<Refusal> {
     let wanted = requested(pod);
     let used = others.into_iter().map(requested).fold([0, 0], |sum, pod| [sum[0] + pod[0], sum[1] + pod[1]]);

@@ -1,5 +1,5 @@
-//! The status a pod gets, from its specification, the runtime's answer and what the agent knows
-//! (`pkg/kubelet/kubelet_pods.go`, `pkg/kubelet/status/generate.go`).
+//! A pod's status, from its spec, its actual state and the agent's (`pkg/kubelet/kubelet_pods.go`,
+//! `pkg/kubelet/status/generate.go`).
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -16,7 +16,7 @@ use crate::{
     pod, resize, termination,
 };
 
-/// The pod asks for resources that the node cannot give it now.
+/// A resize that the node cannot grant now.
 pub const RESIZE_PENDING: &str = "PodResizePending";
 
 /// Facts about the host that a pod's status repeats.
@@ -24,7 +24,7 @@ pub const RESIZE_PENDING: &str = "PodResizePending";
 pub struct Host {
     /// The node's address.
     pub ip: String,
-    /// What stands before `://` in container ids.
+    /// The scheme of container IDs.
     pub runtime_name: String,
 }
 
@@ -35,7 +35,7 @@ pub struct Inputs<'a> {
     pub pod: &'a Pod,
     /// Where it is headed.
     pub intent: Intent,
-    /// The runtime's answer.
+    /// The actual state.
     pub actual: &'a Actual,
     /// What the agent knows.
     pub knowledge: &'a WorkerState,
@@ -85,7 +85,7 @@ pub fn pod_status(inputs: &Inputs<'_>) -> PodStatus {
     status
 }
 
-/// Those who only look at a pod are never part of its readiness.
+/// Ephemeral containers do not count for readiness.
 fn ephemeral_status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
     ContainerStatus { ready: false, ..container_status(inputs, spec, false) }
 }

@@ -46,13 +46,13 @@ use crate::{
     volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes},
 };
 
-/// How often the directory of image archives is looked at.
+/// Time between two scans of the directory of image archives.
 const IMAGE_SCAN_PERIOD: Duration = Duration::from_secs(10);
 
 /// Pause before a runtime that does not respond is asked again.
 const RUNTIME_RETRY: Duration = Duration::from_secs(5);
 
-/// Who the node is to the API server.
+/// The node's credentials.
 pub(crate) struct Identity {
     pub(crate) connection: Connection,
     pub(crate) identities: Identities,
@@ -86,7 +86,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let hollow = flags.hollow.is_some();
     let client = identity.connection.client()?;
-    // Heartbeats wait for nobody else's traffic.
+    // Heartbeats have their own connection, so that other traffic cannot delay them.
     let heartbeat_client = identity.connection.separate().client()?;
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
     let settings = settings(&flags, &name, &machine)?;

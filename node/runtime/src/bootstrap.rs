@@ -20,7 +20,7 @@ use xebec_pki::{CertificateSummary, Identity, Issued, KeyAndRequest, read_certif
 const RETRY: Duration = Duration::from_millis(500);
 /// Attempts between two lines of progress in the log.
 const ATTEMPTS_PER_LINE: u32 = 20;
-/// A fresh token may be unknown to a master whose cache lags; after this many refusals it counts as wrong.
+/// A fresh token may be unknown to a master whose cache lags; after this many rejections it counts as wrong.
 const REFUSALS_MAX: u32 = 10;
 /// Bound on one handshake with a master.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 const SIGNING_MAX: Duration = Duration::from_secs(15 * 60);
 /// Longest pause between two reads of a pending request.
 const PENDING_POLL_MAX: Duration = Duration::from_secs(10);
-/// How often a certificate's age is looked at.
+/// Time between two checks of a certificate's age.
 const RENEWAL_CHECK: Duration = Duration::from_secs(60);
 /// A certificate is renewed when less than this part of its life is left.
 const RENEW_AT_REMAINING_PERCENT: i64 = 25;
@@ -51,7 +51,7 @@ pub enum BootstrapError {
     /// Keys or certificates.
     #[error(transparent)]
     Pki(#[from] xebec_pki::Error),
-    /// A master was reached, but it is not of the cluster we were told of.
+    /// A master's CA does not match `--ca-cert-hash`.
     #[error("{server} presented no CA that matches --ca-cert-hash")]
     WrongAuthority {
         /// Its URL.
@@ -65,7 +65,7 @@ pub enum BootstrapError {
         /// What happened.
         reason: String,
     },
-    /// The API server refused.
+    /// The API server rejected.
     #[error("certificate signing request: {0}")]
     Api(#[from] kube::Error),
     /// The API server does not know our token, or no longer.
@@ -136,12 +136,12 @@ impl Identities {
     }
 }
 
-/// What a certificate is asked for.
+/// The content of a certificate request.
 #[derive(Debug, Clone)]
 pub struct CsrSpec {
     /// Where it is kept.
     pub stem: &'static str,
-    /// Who signs it.
+    /// The signer's name.
     pub signer: &'static str,
     /// What it is for, beside digital signatures.
     pub usage: &'static str,
@@ -234,7 +234,7 @@ async fn authority_of(server: &str, hash: &str) -> Result<String, BootstrapError
 /// Gets a certificate and stores it; tries until `stop`, through masters that come and go.
 ///
 /// # Errors
-/// [`BootstrapError::Unauthorized`] when the API server goes on refusing our credentials: no waiting mends that.
+/// [`BootstrapError::Unauthorized`] if the API server keeps rejecting the credentials.
 pub async fn obtain(
     identities: &Identities,
     client: &kube::Client,
@@ -319,7 +319,7 @@ impl CsrSpec {
     }
 }
 
-/// Keeps a certificate fresh until `stop`; whoever uses it reads its files again.
+/// Renews a certificate until `stop`; its users reload the files.
 pub async fn rotate(identities: Identities, client: kube::Client, csr: CsrSpec, stop: CancellationToken) {
     while !stop.is_cancelled() {
         if identities.is_due(&csr, Timestamp::now())

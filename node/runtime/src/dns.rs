@@ -24,7 +24,7 @@ pub(crate) const PORT: u16 = 53;
 /// The label that ties a slice to its Service.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
-/// How to answer.
+/// The server's settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The address to answer on, `10.96.0.10` by custom.
@@ -35,11 +35,11 @@ pub struct Options {
     pub interface: Option<String>,
     /// The cluster's domain.
     pub domain: String,
-    /// Who answers names outside the cluster; without any they are refused.
+    /// Upstream servers for names outside the cluster; without any, those get REFUSED.
     pub upstreams: Vec<SocketAddr>,
 }
 
-/// Why DNS cannot be answered.
+/// Why DNS cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The interface cannot be made.

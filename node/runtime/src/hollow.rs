@@ -1,5 +1,5 @@
-//! A runtime whose pods only pretend: sandboxes get an address out of the node's podCIDR, containers run until they are
-//! stopped. Everything above it is the real kubelet, so it serves scale tests and machines without containers.
+//! A fake runtime: sandboxes get an address from the node's podCIDR, and containers run until they are stopped. Everything above
+//! it is the real kubelet, so it serves scale tests and machines without containers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,7 +42,7 @@ pub struct HollowRuntime {
 }
 
 impl HollowRuntime {
-    /// Tells where pods get their addresses from.
+    /// Sets the range of pod addresses.
     pub fn set_pod_cidr(&self, cidr: IpNet) {
         self.pod_cidr.store(Some(Arc::new(cidr)));
     }

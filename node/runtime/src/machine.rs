@@ -66,7 +66,7 @@ pub fn pids_max() -> u64 {
 }
 
 impl Machine {
-    /// Takes the machine's resources, what flags say instead, and what they keep from pods.
+    /// The machine's capacity, with the flags' overrides and reservations.
     ///
     /// # Errors
     /// A flag is no list of `name=quantity`.
@@ -117,7 +117,7 @@ impl Machine {
     }
 }
 
-/// What a Node tells of its machine. `node` keeps nodes that share a machine apart.
+/// The Node's `nodeInfo`. `node` distinguishes nodes that share a machine.
 pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let os_release = read("/etc/os-release");

@@ -32,7 +32,7 @@ use crate::{
 
 /// An unchanged status is written this often all the same (upstream's `nodeStatusReportFrequency`).
 const STATUS_REPORT_PERIOD: Duration = Duration::from_secs(300);
-/// How often the node looks at itself, once ready and before.
+/// Time between two status checks, when ready and before.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 const CHECK_PERIOD_UNREADY: Duration = Duration::from_millis(500);
 /// Pause before a failed registration or heartbeat is tried again.
@@ -165,8 +165,9 @@ impl NodeUpdater {
         let mut reported = None;
         let (marked_unknown, mut state) = (self.marked_unknown(), self.config.state.clone());
         loop {
-            // Controllers call a silent node's conditions unknown, and only the node takes that back. It asks the API server, as
-            // upstream's kubelet does, and again soon if that does not answer: then it may be called silent right now.
+            // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. As upstream's kubelet
+            // does, it reads the Node from the API server, and retries soon after a failure, since it may be marked unreachable
+            // meanwhile.
             let answer = self.api.get(&self.config.name).await;
             let is_answered = answer.is_ok();
             if let Some(told) = answer.ok().and_then(|node| node.status).filter(|told| contradicts(told, &written)) {
@@ -193,7 +194,7 @@ impl NodeUpdater {
                         written = status;
                         reported = Some(tokio::time::Instant::now());
                     }
-                    // Somebody deleted the Node: this agent still lives, so it comes back.
+                    // The Node was deleted while this agent runs, so it registers again.
                     Err(error) if failure::is_not_found(&error) => self.register().await,
                     Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
                 }
@@ -220,7 +221,7 @@ impl NodeUpdater {
         called
     }
 
-    /// What the Node says that it has, and pods may use.
+    /// The Node's allocatable resources.
     fn told(&self) -> (Resources, Resources) {
         let node = self.nodes.get(&ObjectKey::cluster(self.config.name.clone()));
         let status = node.and_then(|node| node.status.clone()).unwrap_or_default();
@@ -379,14 +380,14 @@ fn condition(old: &NodeStatus, type_: &str, holds: bool, reason: &str, message: 
     }
 }
 
-/// Whether the Node says something else of a condition than what this agent wrote.
+/// Whether the Node's conditions differ from those that this agent wrote.
 fn contradicts(told: &NodeStatus, written: &NodeStatus) -> bool {
     let told = |type_: &str| told.conditions.iter().flatten().find(|condition| condition.type_ == type_);
     let is_other = |ours: &NodeCondition| told(&ours.type_).is_some_and(|theirs| theirs.status != ours.status);
     written.conditions.iter().flatten().any(is_other)
 }
 
-/// What counts as a change: not the heartbeat times, nor who else wrote to the status.
+/// The status for comparison: without heartbeat times and other writers' fields.
 fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
     let mut status = NodeStatus {
         volumes_attached: None,

@@ -23,20 +23,20 @@ use xebec_node_core::{
 
 use crate::volumes::Tokens;
 
-/// How long an answer is good: pods that start together share it, and an update shows at the next refresh.
+/// TTL of a fetched object: pods that start together share it, and an update shows at the next refresh.
 const CACHE_TTL: Duration = Duration::from_secs(20);
 /// Most objects remembered; beyond that, the oldest half goes.
 const CACHE_ENTRIES_MAX: usize = 1_000;
 /// A token is renewed after this part of its life (upstream's 80 %).
 const RENEW_AFTER_PERCENT: i64 = 80;
 
-/// Why an object cannot be had.
+/// Why an object is unavailable.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ObjectError {
-    /// The API server refused, or did not answer.
+    /// The API server rejected the request, or did not respond.
     #[error("failed to get {what}: {reason}")]
     Api {
-        /// What was asked for.
+        /// The requested object.
         what: String,
         /// What came.
         reason: String,
@@ -98,7 +98,7 @@ pub struct ApiObjects {
 }
 
 impl ApiObjects {
-    /// Asks through `client`.
+    /// Reads through `client`.
     pub fn new(client: kube::Client) -> Self {
         Self { client, objects: Mutex::default(), tokens: Mutex::default(), volumes: Mutex::default() }
     }
@@ -126,13 +126,13 @@ impl ApiObjects {
                 if cache.len() >= CACHE_ENTRIES_MAX {
                     cache.retain(|_, found| found.at.elapsed() < CACHE_TTL);
                 }
-                // What is missing is asked for again at once: the pod waits for it.
+                // A missing object is not cached, since the pod waits for it.
                 if data.is_some() {
                     cache.insert(key, CachedObject { data: data.clone(), at: Instant::now() });
                 }
                 Ok(data)
             }
-            // A pod that has its objects keeps them while no master answers.
+            // A pod keeps its objects while no master is reachable.
             Err(error) => cache.get(&key).map(|found| Ok(found.data.clone())).unwrap_or(Err(error)),
         }
     }

@@ -33,7 +33,7 @@ pub enum Error {
     /// Netlink is not available.
     #[error("netlink: {0}")]
     Socket(#[from] std::io::Error),
-    /// The kernel refused.
+    /// The kernel rejected.
     #[error("netlink: {0}")]
     Refused(#[from] rtnetlink::Error),
 }

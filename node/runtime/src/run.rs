@@ -15,7 +15,7 @@ use crate::{
     masters::{self, Discovered},
 };
 
-/// Hollow nodes that ask for their certificates at the same time.
+/// Hollow nodes that request their certificates concurrently.
 const BOOTSTRAPS_AT_ONCE: usize = 16;
 
 /// Why the node agent ended.
@@ -131,7 +131,7 @@ fn host_name() -> Result<String, Error> {
     Ok(name.to_string_lossy().to_lowercase())
 }
 
-/// The servers to speak to: the balancer on this host, which it starts; hollow nodes go to the masters themselves.
+/// The API servers: the node's own load balancer, which this starts; hollow nodes connect to the masters directly.
 fn servers(
     flags: &Flags,
     discovered: Option<Discovered>,
@@ -149,7 +149,7 @@ fn servers(
     Ok(vec![format!("https://{}", flags.balancer_listen)])
 }
 
-/// Who the node is to the API server; on its first start it finds out here. `None` if it is stopped before.
+/// The node's credentials, bootstrapped at its first start. `None` if it is stopped before.
 async fn identity(
     flags: &Flags,
     name: &str,

@@ -1,5 +1,5 @@
-//! What the kubelet needs of a container runtime. [`crate::cri::CriRuntime`] speaks to a real one over CRI v1,
-//! [`crate::hollow::HollowRuntime`] pretends.
+//! The container runtime's interface. [`crate::cri::CriRuntime`] is a CRI v1 client, and [`crate::hollow::HollowRuntime`] a
+//! fake.
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
@@ -10,13 +10,13 @@ use xebec_proto::runtime::v1 as cri;
 /// Why a runtime call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// What was asked for is not there.
+    /// The sandbox, container or image does not exist.
     #[error("not found: {0}")]
     NotFound(String),
-    /// The runtime refused or failed.
+    /// The runtime rejected or failed.
     #[error("{0}")]
     Failed(String),
-    /// The runtime does not answer.
+    /// The runtime is unreachable.
     #[error("container runtime unavailable: {0}")]
     Unavailable(String),
     /// The call took longer than it may.
@@ -61,7 +61,7 @@ pub struct ImageInfo {
     pub pinned: bool,
 }
 
-/// What a command in a container answered.
+/// The output of a command in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecOutput {
     /// Standard output, then standard error.
@@ -179,7 +179,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn update_container(&self, id: &str, resources: cri::LinuxContainerResources) -> Result<(), RuntimeError>;
     /// Removes a container.
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError>;
-    /// Has a container's log opened anew, after its file was moved away.
+    /// Reopens a container's log after a rotation.
     async fn reopen_log(&self, id: &str) -> Result<(), RuntimeError>;
     /// Runs a command in a container.
     async fn exec(&self, id: &str, command: Vec<String>, timeout: Duration) -> Result<ExecOutput, RuntimeError>;

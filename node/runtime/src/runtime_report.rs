@@ -1,4 +1,4 @@
-//! What the container runtime says of itself, for the Node object.
+//! The container runtime's status, for the Node object.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use crate::runtime::{ImageInfo, Runtime, RuntimeError};
 
-/// A runtime may be silent for so long before its node counts as not ready. It is being restarted, say: its containers run on, and a
-/// node that is not ready takes them out of all Services (upstream `pkg/kubelet/kubelet.go`, `maxWaitForContainerRuntime`).
+/// Time for which the runtime may be unreachable before its node is not ready. During a restart its containers keep running, and
+/// a node that is not ready takes them out of all Services (upstream `pkg/kubelet/kubelet.go`, `maxWaitForContainerRuntime`).
 const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 
-/// What the runtime says.
+/// The runtime's status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuntimeReport {
     /// Its name and version.
@@ -22,7 +22,7 @@ pub(crate) struct RuntimeReport {
     pub images: Vec<ImageInfo>,
 }
 
-/// Asks the runtime, and remembers its last word.
+/// Queries the runtime, and caches its last response.
 pub(crate) struct Reporter {
     runtime: Arc<dyn Runtime>,
     last_report: Mutex<LastReport>,
@@ -33,7 +33,7 @@ impl Reporter {
         Self { runtime, last_report: Mutex::default() }
     }
 
-    /// What it says, or said lately if it is silent.
+    /// The current status, or a recent one if the runtime is unreachable.
     pub async fn report(&self) -> RuntimeReport {
         let answer = self.ask().await.map_err(|error| error.to_string());
         self.last_report.lock().hear(answer, Instant::now())
@@ -68,7 +68,7 @@ impl LastReport {
 mod tests {
     use super::*;
 
-    /// Found by a chaos run: Services did not answer for seconds after a runtime was killed, though all containers ran on.
+    /// Services must keep their endpoints while a killed runtime restarts, since its containers keep running.
     #[test]
     fn a_runtime_that_is_restarted_does_not_make_its_node_unready() {
         let (mut last_report, now) = (LastReport::default(), Instant::now());

@@ -36,7 +36,7 @@ impl Snapshot {
         self.budgets.insert(key, Arc::new(budget));
     }
 
-    /// Forgets a budget.
+    /// Removes a budget.
     pub fn remove_budget(&mut self, namespace: &str, name: &str) {
         self.budgets.remove(&(namespace.to_owned(), name.to_owned()));
     }

@@ -57,7 +57,7 @@ impl Unfit {
         format!("preemption: 0/{} nodes are available: {}.", self.nodes, texts.join(", "))
     }
 
-    /// The plugins that refused nodes.
+    /// The plugins that rejected nodes.
     pub fn plugins(&self) -> BTreeSet<&'static str> {
         self.refused.values().flatten().map(Reason::plugin).collect()
     }

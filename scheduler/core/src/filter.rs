@@ -116,7 +116,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The reasons of the first filter that refuses the node, in upstream's order; empty if none does.
+/// The reasons of the first filter that rejects the node, in upstream's order; empty if none does.
 pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
     if pod.spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
         return vec![Reason::Claim(RESOURCE_CLAIMS.to_owned())];

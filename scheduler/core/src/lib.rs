@@ -1,5 +1,5 @@
-//! Which node a pod goes to, decided without IO, clock or chance: [`schedule`] looks at a [`Snapshot`] and a pod and
-//! answers with a [`Decision`] that says why.
+//! Scheduling without IO, clock or randomness: [`schedule`] takes a [`Snapshot`] and a pod, and returns a [`Decision`] with its
+//! reasons.
 //!
 //! The rules are those of upstream's default plugins (`pkg/scheduler/framework/plugins`), their reasons in upstream's
 //! words. The snapshot is changed incrementally and aggregates pods by their labels and affinity terms, so that no

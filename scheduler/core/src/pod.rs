@@ -10,7 +10,7 @@ use crate::selector::{Labels, Selector};
 /// The scheduler's name in `spec.schedulerName` if none is given.
 pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
-/// The name of the scheduler a pod asks for.
+/// The pod's `schedulerName`.
 pub fn scheduler_name(pod: &Pod) -> &str {
     let name = pod.spec.as_ref().and_then(|spec| spec.scheduler_name.as_deref());
     name.filter(|name| !name.is_empty()).unwrap_or(DEFAULT_SCHEDULER)
@@ -70,7 +70,7 @@ impl Term {
         Self { topology_key: term.topology_key.clone(), namespaces, namespace_selector, selector, weight, identity }
     }
 
-    /// Whether the term speaks of a pod of this namespace (with these labels) and these labels.
+    /// Whether the term matches a pod with these labels, in a namespace with these labels.
     pub(crate) fn matches(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
         let namespace_fits = self.namespaces.contains(namespace)
             || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace_labels));

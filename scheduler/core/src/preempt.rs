@@ -1,4 +1,4 @@
-//! Making room for a more important pod (upstream `defaultpreemption`).
+//! Preemption of pods with a lower priority (upstream `defaultpreemption`).
 
 use k8s_openapi::api::core::v1::Pod;
 use std::cmp::Reverse;

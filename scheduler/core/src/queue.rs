@@ -106,14 +106,13 @@ impl SchedulingQueue {
         self.entries.contains_key(key)
     }
 
-    /// Forgets a pod: bound, deleted, or no longer ours.
+    /// Removes a pod: bound, deleted, or no longer ours.
     pub fn remove(&mut self, key: &str) {
         self.leave(key);
         self.entries.remove(key);
     }
 
-    /// Something changed that may make room: pods that fitted nowhere are tried again, at the earliest when the pause
-    /// after their last attempt is over.
+    /// A cluster event that may make pods schedulable: unschedulable pods are retried once their back-off has expired.
     pub fn changed(&mut self, now: Duration) {
         self.changes += 1;
         let stuck: Vec<String> = self
@@ -150,7 +149,7 @@ impl SchedulingQueue {
         self.timed.keys().next().map(|(at, _)| *at)
     }
 
-    /// The attempt failed. `transient` failures (a refused write) are retried after a pause; others wait for a change,
+    /// The attempt failed. `transient` failures (a rejected write) are retried after a pause; others wait for a change,
     /// unless one came during the attempt.
     pub fn failed(&mut self, key: &str, transient: bool, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };

@@ -152,7 +152,7 @@ impl Snapshot {
         }
     }
 
-    /// Forgets a node. Pods on it stay counted against it until they are gone too.
+    /// Removes a node. Pods on it stay counted against it until they are gone too.
     pub fn remove_node(&mut self, name: &str) {
         let Some(mut info) = self.nodes.get(name).map(|info| (**info).clone()) else { return };
         self.set_images(&mut info, BTreeMap::new());
@@ -200,7 +200,7 @@ impl Snapshot {
         self.namespaces.insert(name.to_owned(), Arc::new(labels));
     }
 
-    /// Forgets a namespace.
+    /// Removes a namespace.
     pub fn remove_namespace(&mut self, name: &str) {
         self.namespaces.remove(name);
     }
@@ -215,7 +215,7 @@ impl Snapshot {
         };
     }
 
-    /// Forgets a Service.
+    /// Removes a Service.
     pub fn remove_service(&mut self, namespace: &str, name: &str) {
         self.services.remove(&(namespace.to_owned(), name.to_owned()));
     }

@@ -15,7 +15,7 @@ use crate::snapshot::{NodeInfo, PodGroup, Snapshot};
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Label of a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
-/// Labels that tell apart pods of one workload; they are no part of what makes pods belong together.
+/// Labels that differ between the pods of one workload, and so are not part of its selector.
 const INDIVIDUAL_LABELS: [&str; 4] = [
     "statefulset.kubernetes.io/pod-name",
     "apps.kubernetes.io/pod-index",

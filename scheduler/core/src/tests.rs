@@ -354,8 +354,8 @@ fn a_snapshot_forgets_as_exactly_as_it_remembers() {
 }
 
 proptest! {
-    /// Whatever arrives and leaves: no node is ever overcommitted, every refusal names each node once or more, the same
-    /// question gets the same answer, and the incremental sums equal those counted anew.
+    /// Whatever arrives and leaves: no node is ever overcommitted, every rejection names each node once or more, the same
+    /// question gets the same answer, and the incremental sums equal those counted again.
     #[test]
     fn never_overcommits_and_reasons_add_up(
         sizes in proptest::collection::vec((0_i64..1500, 0_i64..3000, any::<bool>()), 1..40),

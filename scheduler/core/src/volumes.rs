@@ -152,17 +152,17 @@ pub enum VolumeStep {
 }
 
 impl Snapshot {
-    /// Adds, changes or forgets a PersistentVolumeClaim.
+    /// Adds, changes or removes a PersistentVolumeClaim.
     pub fn set_claim(&mut self, namespace: &str, name: &str, claim: Option<Claim>) {
         put(&mut self.storage.claims, (namespace.to_owned(), name.to_owned()), claim);
     }
 
-    /// Adds, changes or forgets a PersistentVolume.
+    /// Adds, changes or removes a PersistentVolume.
     pub fn set_volume(&mut self, name: &str, volume: Option<Volume>) {
         put(&mut self.storage.volumes, name.to_owned(), volume);
     }
 
-    /// Adds, changes or forgets a StorageClass.
+    /// Adds, changes or removes a StorageClass.
     pub fn set_class(&mut self, name: &str, class: Option<Arc<StorageClass>>) {
         put(&mut self.storage.classes, name.to_owned(), class);
     }

@@ -34,8 +34,8 @@ pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str
     client.request::<serde_json::Value>(request).await.map(drop)
 }
 
-/// Gives a pod's claims their volumes, before the pod gets its node. A volume that somebody else has taken meanwhile is a
-/// conflict, and the pod is decided about anew. The controllers complete what is begun here.
+/// Binds a pod's claims before the pod itself. A volume that was taken meanwhile is a conflict, and the pod is scheduled again.
+/// The volume controller completes the binding.
 pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -> Result<(), kube::Error> {
     let params = PatchParams::default();
     for step in steps {
@@ -129,7 +129,7 @@ pub(crate) async fn report(
     pods.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
 }
 
-/// Deletes a pod that gives way to a more important one, and says so in its status first (KEP-3329).
+/// Deletes a preemption's victim, after setting its DisruptionTarget condition (KEP-3329).
 pub(crate) async fn evict(client: &Client, key: &ObjectKey, uid: &str, scheduler: &str) -> Result<(), kube::Error> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let condition = json!({

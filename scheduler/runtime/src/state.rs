@@ -14,7 +14,7 @@ use xebec_client::ObjectKey;
 use xebec_client::cache::{Cache, Cached, Change};
 use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, scheduler_name};
 
-/// What decisions look at besides pods.
+/// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
     nodes: Cache<Node>,
     services: Cache<Service>,
@@ -278,7 +278,7 @@ impl State {
         self.wake.notify_one();
     }
 
-    /// Begins a term: forgets what an earlier term assumed, and lines up all pending pods.
+    /// Begins a term: drops the assumed pods of an earlier one, and enqueues all pending pods.
     pub(crate) fn restart(&self, pods: &Cache<Pod>) {
         // Listed under the lock: a change that the list does not show yet is applied afterwards.
         let mut inner = self.inner.lock();
@@ -330,7 +330,7 @@ impl State {
         }
     }
 
-    /// The binding was refused: the pod is tried again, if it is still there.
+    /// The binding was rejected: the pod is tried again, if it is still there.
     pub(crate) fn forget(&self, key: &ObjectKey, pod: &Pod, present: bool) {
         let now = self.now();
         let mut inner = self.inner.lock();
@@ -364,7 +364,7 @@ impl State {
         self.wake.notify_one();
     }
 
-    /// Drops a key that no longer stands for a pod to schedule.
+    /// Drops a key whose pod no longer needs scheduling.
     pub(crate) fn drop_key(&self, key: &str) {
         let mut inner = self.inner.lock();
         inner.queue.remove(key);

@@ -15,7 +15,7 @@ use crate::bind;
 use crate::metrics::Metrics;
 use crate::state::State;
 
-/// Bindings and status writes under way at a time.
+/// Bindings and status writes in flight at a time.
 const WRITES_MAX: usize = 64;
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ struct Attempt {
 }
 
 impl Term {
-    /// Schedules until `cancel`. Writes under way are dropped with it.
+    /// Schedules until `cancel`. Writes in flight are dropped with it.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         self.state.restart(&self.pods);
         // A pod that waits for its volumes must not hold up others. Their number is bounded by the room on the nodes.

@@ -144,7 +144,7 @@ mod tests {
     use serde_json::json;
     use xebec_api::GroupResource;
 
-    /// The refusal of an object by a LimitRange with this item, and the object with its defaults.
+    /// The rejection of an object by a LimitRange with this item, and the object with its defaults.
     fn run(resource: &str, item: Value, mut object: Value) -> (String, Value) {
         let world = World::default().with("/limitranges/ns/l", json!({"spec": {"limits": [item]}}));
         let (ctx, resource) = (test_context(User::default()), GroupResource::new("", resource));

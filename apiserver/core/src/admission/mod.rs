@@ -77,7 +77,7 @@ pub struct Request<'a> {
     pub name: &'a str,
     /// The stored object, for updates and deletes.
     pub old: Option<&'a Value>,
-    /// Who, when.
+    /// The user and the time.
     pub ctx: &'a RequestContext,
 }
 
@@ -115,7 +115,7 @@ pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, obje
 /// Runs the plugins that may change the object (`Null` for deletes).
 ///
 /// # Errors
-/// The Status that refuses the request.
+/// The Status that rejects the request.
 pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
     namespace::lifecycle(snapshot, request)?;
     node::taint_new(request, object);
@@ -132,10 +132,10 @@ pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value
     Ok(())
 }
 
-/// Runs the plugins that only refuse.
+/// Runs the plugins that only reject.
 ///
 /// # Errors
-/// The Status that refuses the request.
+/// The Status that rejects the request.
 pub fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
     limits::check_limits(snapshot, request, object)?;
     service_account::validate(snapshot, request, object)?;

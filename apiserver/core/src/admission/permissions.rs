@@ -19,7 +19,7 @@ pub struct Permission {
     pub resource: &'static str,
     /// Names of which one must be allowed.
     pub names: Vec<String>,
-    /// What to answer (after `... is forbidden: `) where it is not held.
+    /// The message after `... is forbidden: ` if the user lacks it.
     pub refusal: String,
 }
 

@@ -151,7 +151,7 @@ mod tests {
         json!({"metadata": {"name": "q"}, "status": {"hard": hard, "used": used}})
     }
 
-    /// The used amounts of the charged quotas, or the refusal.
+    /// The used amounts of the charged quotas, or the rejection.
     fn run(resource: &str, object: &Value, old: Option<&Value>, quotas: &[Value]) -> Result<Vec<Value>, String> {
         let (ctx, resource) = (test_context(User::default()), GroupResource::new("", resource));
         let request = Request {

@@ -28,7 +28,7 @@ impl Availability {
         Self { is_available: true, reason: "Passed", message: "all checks passed".into() }
     }
 
-    /// The aggregated server did not answer the discovery request for `url`.
+    /// The aggregated server did not respond the discovery request for `url`.
     pub fn failed_discovery(url: &str, why: &str) -> Self {
         Self::failed("FailedDiscoveryCheck", format!("failing or missing response from {url}: {why}"))
     }

@@ -52,7 +52,7 @@ impl Column {
         }
     }
 
-    /// The column's definition in a Table.
+    /// The column's CRD in a Table.
     pub fn definition(&self) -> Value {
         json!({"name": self.name, "type": self.kind, "format": self.format, "description": self.description,
             "priority": self.priority})

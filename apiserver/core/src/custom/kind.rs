@@ -44,7 +44,7 @@ pub struct Kind {
     pub short_names: Vec<String>,
     /// `all`.
     pub categories: Vec<String>,
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
     /// The storage version.
     pub storage_version: String,

@@ -14,18 +14,18 @@ const ANY_KIND: &str = "io.k8s.api.core.v1.ConfigMap";
 const ANY_LIST: &str = "io.k8s.api.core.v1.ConfigMapList";
 const SCALE: &str = "io.k8s.api.autoscaling.v1.Scale";
 
-/// One version of a definition.
+/// One version of a CRD.
 pub(super) struct Defined {
     pub(super) entry: Entry,
     pub(super) schemas: Map<String, Value>,
 }
 
-/// The group versions in which a definition is served.
+/// The group versions in which a CRD is served.
 pub(super) fn group_versions(definition: &Value) -> Vec<GroupVersion> {
     Definition::parse(definition).kinds.iter().map(|kind| kind.gvk.group_version()).collect()
 }
 
-/// What a definition adds to the documents.
+/// What a CRD adds to the documents.
 pub(super) fn published(definition: &Value, dialect: Dialect, descriptions: &Descriptions) -> Vec<Defined> {
     let versions = meta::list_at(definition, &["spec", "versions"]);
     let one = |kind: &Kind| {
@@ -86,7 +86,7 @@ impl Publisher<'_> {
     fn object(&self, schema: Option<&Value>, kind: &Kind) -> Value {
         let preserves = |schema: &Value| meta::bool_at(schema, &["x-kubernetes-preserve-unknown-fields"]);
         let mut object = match schema {
-            // kubectl would refuse every field that is not named.
+            // kubectl would reject every field that is not named.
             Some(schema) if self.dialect == Dialect::V2 && preserves(schema) => json!({"type": "object"}),
             None => json!({"type": "object"}),
             Some(schema) => {

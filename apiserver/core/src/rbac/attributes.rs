@@ -10,7 +10,7 @@ pub struct Attributes<'a> {
     pub user: &'a User,
     /// `get`, `list`, ..., or the lower-cased method for paths.
     pub verb: &'a str,
-    /// Whether a resource is asked for; otherwise only `path` counts.
+    /// Whether this is a resource request; otherwise only `path` counts.
     pub resource_request: bool,
     /// The namespace, empty at cluster scope.
     pub namespace: &'a str,
@@ -69,7 +69,7 @@ impl<'a> Attributes<'a> {
 pub enum Decision {
     /// Allowed, with the reason.
     Allow(String),
-    /// This authorizer knows no reason to allow it; the next one is asked.
+    /// No opinion: the next authorizer decides.
     NoOpinion(String),
 }
 

@@ -53,7 +53,7 @@ impl NodeGraph {
         self.pods.insert(key, (node.to_owned(), needs));
     }
 
-    /// Forgets a pod.
+    /// Removes a pod.
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
         let Some((node, needs)) = self.pods.remove(&(namespace.to_owned(), name.to_owned())) else { return };
         for need in needs {
@@ -88,7 +88,7 @@ impl NodeGraph {
         }
     }
 
-    /// Forgets a PersistentVolume.
+    /// Removes a PersistentVolume.
     pub fn remove_volume(&mut self, name: &str) {
         if self.volumes.remove(name).is_some() {
             self.volume_secrets.retain(|(.., volume)| volume != name);
@@ -100,7 +100,7 @@ impl NodeGraph {
         self.slices.insert(meta::name(slice).to_owned(), meta::str_at(slice, &["spec", "nodeName"]).to_owned());
     }
 
-    /// Forgets a ResourceSlice.
+    /// Removes a ResourceSlice.
     pub fn remove_resource_slice(&mut self, name: &str) {
         self.slices.remove(name);
     }
@@ -111,7 +111,7 @@ impl NodeGraph {
             .insert(meta::name(attachment).to_owned(), meta::str_at(attachment, &["spec", "nodeName"]).to_owned());
     }
 
-    /// Forgets a VolumeAttachment.
+    /// Removes a VolumeAttachment.
     pub fn remove_attachment(&mut self, name: &str) {
         self.attachments.remove(name);
     }

@@ -22,11 +22,11 @@ const POD_GRACE_SECONDS: i64 = 30;
 /// What becomes of the object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Deletion {
-    /// Remove it now; the answer is the object as it was.
+    /// Delete it now, and respond with its last state.
     DeleteNow,
-    /// Store this marked version and answer with it (202 where the object stays).
+    /// Store this marked version, and respond with it (202 if the object stays).
     MarkAndUpdate(Value),
-    /// It is already on its way; answer with it as it is.
+    /// It is terminating already; respond with it as it is.
     Pending,
 }
 
@@ -182,7 +182,7 @@ fn namespace(object: &Value, mut marked: Value, ctx: &RequestContext) -> Deletio
     if marked == *object { Deletion::Pending } else { Deletion::MarkAndUpdate(marked) }
 }
 
-/// A definition goes after its objects (apiextensions-apiserver `pkg/registry/customresourcedefinition/etcd.go`).
+/// A CRD goes after its objects (apiextensions-apiserver `pkg/registry/customresourcedefinition/etcd.go`).
 fn definition(mut marked: Value, ctx: &RequestContext) -> Value {
     let mut finalizers: Vec<String> = meta::finalizers(&marked).into_iter().map(str::to_owned).collect();
     if !finalizers.iter().any(|finalizer| finalizer == custom::CLEANUP) {

@@ -24,13 +24,13 @@ pub struct ResourceDescriptor {
     pub gvk: GroupVersionKind,
     /// Group and lower-case plural, for messages.
     pub resource: GroupResource,
-    /// Whether its objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
     /// What becomes of `status`.
     pub status: StatusRule,
     /// The kind's own rules.
     pub strategy: &'static Strategy,
-    /// What a definition says of a custom kind, in place of rules of ours.
+    /// A custom resource's rules, from its CRD.
     pub custom: Option<Arc<custom::Kind>>,
 }
 
@@ -42,7 +42,7 @@ impl ResourceDescriptor {
         Self { resource, gvk, namespaced, status, strategy, custom: None }
     }
 
-    /// A custom kind: its schema stands in place of a strategy.
+    /// A custom resource: its schema replaces a strategy.
     pub fn custom(kind: Arc<custom::Kind>) -> Self {
         const CUSTOM: Strategy = Strategy {
             generation: GenerationRule::Content,
@@ -63,7 +63,7 @@ impl ResourceDescriptor {
         }
     }
 
-    /// Brings what a client sent, or a patch made, into the form of the kind, with what strict validation refuses.
+    /// Brings what a client sent, or a patch made, into the form of the kind, with what strict validation rejects.
     ///
     /// # Errors
     /// Go's words for a value of the wrong type.
@@ -74,7 +74,7 @@ impl ResourceDescriptor {
         }
     }
 
-    /// Who knows how its objects print.
+    /// The table printer of its objects.
     pub fn printer(&self) -> Printer<'_> {
         match &self.custom {
             Some(kind) => Printer::Custom(&kind.columns),

@@ -39,7 +39,7 @@ impl fmt::Display for MediaType {
     }
 }
 
-/// A form of meta.k8s.io that objects are asked to be turned into.
+/// A requested conversion to a kind of meta.k8s.io.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Transform {
     /// The object itself.
@@ -56,12 +56,12 @@ pub enum Transform {
     },
 }
 
-/// The answer's form.
+/// The response's media type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Wanted {
     /// The encoding.
     pub media: MediaType,
-    /// The kind of answer.
+    /// The kind of response.
     pub transform: Transform,
     /// A watch is framed (`;stream=watch`).
     pub stream_watch: bool,
@@ -108,7 +108,7 @@ fn clauses(header: &str) -> Vec<Clause<'_>> {
     out
 }
 
-/// Chooses the answer's form by the Accept header (empty or absent means JSON). `tables` tells whether this endpoint
+/// Chooses the response's form by the Accept header (empty or absent means JSON). `tables` tells whether this endpoint
 /// can render Tables and partial metadata.
 pub fn negotiate_output(
     accept: &str,

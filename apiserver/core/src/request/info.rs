@@ -10,7 +10,7 @@ use super::options::Query;
 /// Names under `namespaces/{name}/` that are subresources of the Namespace itself, not resources in it.
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
-/// What is asked of a resource.
+/// The verb of a resource request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Verb {
     /// One object.

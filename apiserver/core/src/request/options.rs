@@ -13,7 +13,7 @@ pub enum OptionsError {
     /// Not a number, and the like: 400 BadRequest.
     #[error("{0}")]
     Unreadable(String),
-    /// Readable but refused: 422 Invalid of the options' kind.
+    /// Readable but rejected: 422 Invalid of the options' kind.
     #[error("{kind}.meta.k8s.io \"\" is invalid: {error}")]
     Invalid {
         /// `ListOptions`, `CreateOptions`, `PatchOptions`, ...
@@ -39,7 +39,7 @@ impl OptionsError {
         Self::Invalid { kind, error: field::Error::required(&Path::new(parameter), why) }
     }
 
-    /// As the API answers it.
+    /// The error as a Status.
     pub fn to_status(&self) -> Status {
         match self {
             Self::Unreadable(message) => Status::bad_request(message.clone()),
@@ -122,7 +122,7 @@ pub enum FieldValidation {
     /// Drop them and say so in `Warning` headers: the default.
     #[default]
     Warn,
-    /// Refuse the request.
+    /// Reject the request.
     Strict,
 }
 
@@ -204,9 +204,9 @@ pub struct ListOptions {
     pub resource_version_match: Option<ResourceVersionMatch>,
     /// When the server ends the watch.
     pub timeout_seconds: Option<u64>,
-    /// Most items of one answer; 0 means all.
+    /// Most items of one response; 0 means all.
     pub limit: u64,
-    /// The continue token of the previous answer.
+    /// The continue token of the previous response.
     pub continue_token: String,
     /// KEP-3157: a watch begins with synthetic ADDED events.
     pub send_initial_events: Option<bool>,
@@ -306,7 +306,7 @@ pub enum Propagation {
 pub struct DeleteOptions {
     /// Decide everything, delete nothing.
     pub dry_run: bool,
-    /// Seconds between the wish and the removal; absent means the kind's default.
+    /// The grace period in seconds; absent means the kind's default.
     pub grace_period_seconds: Option<i64>,
     /// Treatment of dependents; absent means the kind's default.
     pub propagation: Option<Propagation>,

@@ -87,7 +87,7 @@ pub fn assign(service: &mut Value, ip: Option<IpAddr>, range: &IpNet) {
     meta::set(service, &["spec", "clusterIP"], text.as_str().into());
     meta::set(service, &["spec", "clusterIPs"], json!([text]));
     let (family, other) = if matches!(range, IpNet::V4(_)) { ("IPv4", "IPv6") } else { ("IPv6", "IPv4") };
-    // Headless without selector: whoever writes the endpoints decides the families, so both are allowed.
+    // Headless without a selector: the endpoints' writer decides the families, so both are allowed.
     let is_open = ip.is_none() && is_selectorless;
     if meta::list_at(service, &["spec", "ipFamilies"]).is_empty() {
         let is_single = meta::str_at(service, &["spec", "ipFamilyPolicy"]) == "SingleStack";

@@ -44,7 +44,7 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
     for port in ports {
         let number = meta::i64_at(port, &["nodePort"]).unwrap_or(0);
         if !wants {
-            // A number that the old type gave; one that the client wishes now is for validation to judge.
+            // A node port that was allocated for the old type; one that the client now requests is left to validation.
             if had && given.contains(&number) {
                 meta::remove(port, &["nodePort"]);
             }

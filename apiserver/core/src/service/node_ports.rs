@@ -10,7 +10,7 @@ use xebec_api::meta;
 
 use crate::context::next_random;
 
-/// The node ports that a Service has or wishes, its health check's among them.
+/// The node ports that a Service has or requests, its health check's included.
 pub fn held_ports(service: &Value) -> Vec<i64> {
     if meta::str_at(service, &["spec", "type"]) == "ExternalName" {
         return Vec::new();
@@ -39,7 +39,7 @@ pub fn wants_health_check(service: &Value) -> bool {
         && meta::str_at(service, &["spec", "externalTrafficPolicy"]) == "Local"
 }
 
-/// Whether a Service that held `before` needs no look at the claimed ports: it has all it wants, and nothing else.
+/// Whether a Service that held `before` needs no change of the allocations.
 pub fn is_settled(service: &Value, before: &[i64]) -> bool {
     let number = |value: &Value, path: &[&str]| meta::i64_at(value, path).unwrap_or(0);
     let lacks = wants_node_ports(service)
@@ -56,7 +56,7 @@ pub struct PortBitmap {
     claimed: Vec<bool>,
 }
 
-/// Why a node port cannot be had.
+/// Why a node port cannot be allocated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
     /// Another Service has it.
@@ -150,8 +150,8 @@ impl PortBitmap {
         usize::try_from(port - i64::from(self.first)).ok().and_then(|index| self.claimed.get_mut(index))
     }
 
-    /// Makes the claims what `service` needs, which held `before`: gives back what it no longer names, claims what it
-    /// wishes, and gives it what it lacks. Ports with one number and several protocols share a node port (kubernetes
+    /// Updates the allocations for `service`, which held `before`: releases what it no longer names, allocates what it requests,
+    /// and assigns what it lacks. Ports with one number and several protocols share a node port (kubernetes
     /// `pkg/registry/core/service/storage/alloc.go`).
     ///
     /// # Errors
@@ -165,7 +165,7 @@ impl PortBitmap {
         let list = |service: &Value| meta::list_at(service, &["spec", "ports"]).to_vec();
         for (index, port) in list(service).iter().enumerate() {
             let path = || Path::new("spec").child("ports").index(index).child("nodePort");
-            // Any number of the same port, given before or wished for behind, will do.
+            // Any node port of the same port will do, whether allocated earlier or requested later in the list.
             let shared = list(service).iter().filter(|other| other["port"] == port["port"]).find_map(wish);
             let number = match wish(port).or(shared) {
                 Some(number) => {
@@ -213,7 +213,7 @@ impl PortBitmap {
     /// What `services` hold: how upstream's repair loop makes the claims when there are none yet, or of another range.
     pub fn of_services<'a>(range: &RangeInclusive<u16>, services: impl IntoIterator<Item = &'a Value>) -> Self {
         let mut bitmap = Self::new(*range.start(), *range.end());
-        // What lies outside the range, or is held twice, no claim could mend.
+        // A port outside the range, or held twice, cannot be repaired here.
         for number in services.into_iter().flat_map(held_ports) {
             if let Some(slot) = bitmap.slot(number) {
                 *slot = true;
@@ -249,9 +249,9 @@ fn wish(port: &Value) -> Option<i64> {
 /// A port that a Service does not get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Where it asked for it.
+    /// The field that requested it.
     pub path: Path,
-    /// What it asked for; 0: any.
+    /// The requested port; 0 for any.
     pub number: i64,
     /// Why not.
     pub error: PortError,

@@ -1,4 +1,4 @@
-//! Cells that take more than a look: addresses, ports, ages of events, states of jobs and claims.
+//! Computed cells: addresses, ports, ages of events, states of jobs and claims.
 
 use std::collections::BTreeSet;
 

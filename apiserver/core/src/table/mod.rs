@@ -55,12 +55,12 @@ impl IncludeObject {
     }
 }
 
-/// Who knows how a kind prints.
+/// The table printer of a kind.
 #[derive(Clone, Copy, Debug)]
 pub enum Printer<'a> {
     /// A built-in kind, by group and kind.
     BuiltIn(&'a str, &'a str),
-    /// What a definition wants shown beside the name.
+    /// A CRD's additional printer columns.
     Custom(&'a [custom::Column]),
 }
 

@@ -13,7 +13,7 @@ pub(super) struct Summary {
     pub restarts: String,
 }
 
-/// What the containers of one kind tell.
+/// A summary of the statuses of one kind of container.
 #[derive(Default)]
 struct Restarts {
     count: i64,
@@ -76,7 +76,7 @@ pub(super) fn summary(pod: &Value, now: Timestamp) -> Summary {
     Summary { ready: format!("{ready}/{total}"), status, restarts }
 }
 
-/// Looks at the init containers; tells whether they are still at it.
+/// Summarizes the init containers, and returns whether the pod is still initializing.
 fn initialization(
     pod: &Value,
     status: &mut String,

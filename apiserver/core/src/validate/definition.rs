@@ -17,7 +17,7 @@ const SELECTABLE_MAX: usize = 8;
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
 
-/// A definition: its names, its scope, its versions and their schemas.
+/// A CRD: its names, its scope, its versions and their schemas.
 pub fn custom_resource_definition(object: &Value) -> Vec<Error> {
     let (spec, path) = (&object["spec"], Path::new("spec"));
     let mut errors = Vec::new();
@@ -56,7 +56,7 @@ fn crd_create(crd: &Cursor<'_>) {
     }
 }
 
-/// What a definition may no longer change.
+/// The immutable fields of a CRD.
 pub fn custom_resource_definition_update(new: &Value, old: &Value) -> Vec<Error> {
     let mut errors = Vec::new();
     if custom::is_true(old, "Established") {
@@ -298,7 +298,7 @@ fn names_errors(names: &Value, path: &Path) -> Vec<Error> {
     errors
 }
 
-/// A definition of the community's groups says who approved it.
+/// A CRD in a protected Kubernetes group needs the approval annotation.
 fn approval(object: &Value) -> Option<Error> {
     if !naming::is_protected(meta::str_at(object, &["spec", "group"])) {
         return None;

@@ -9,7 +9,7 @@ use super::structural;
 use crate::custom::{self, Cardinality, RuleChecker, Schema, Unknown};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
-/// What OpenAPI has and definitions may not use.
+/// What OpenAPI has and CRDs may not use.
 const UNSUPPORTED: [&str; 6] = ["$ref", "additionalItems", "definitions", "dependencies", "id", "patternProperties"];
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 /// What the root of a schema may not say beside `status`, which is validated by itself.

@@ -7,7 +7,7 @@ use xebec_api::meta;
 
 use crate::cel::Pattern;
 
-/// Where a schema stands.
+/// A schema's level in the tree.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
     Root,

@@ -17,7 +17,7 @@ pub(super) const HISTORY_REVISIONS: i64 = 1000;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause before reading again a collection in which an object cannot be decrypted.
 const DECRYPT_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// A watch that does not answer a progress request within this time counts as broken.
+/// A watch that does not respond a progress request within this time counts as broken.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Time without a response after which a watch is sent a progress request.
 const QUIET_MAX: Duration = Duration::from_secs(10);

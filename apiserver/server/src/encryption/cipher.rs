@@ -19,7 +19,7 @@ pub(super) const SEED_BYTES: usize = 32;
 /// A key with its algorithm. `None` from any method: the key or the data is not valid.
 pub(super) enum Cipher {
     Local(Algorithm, Vec<u8>),
-    /// AES-256-GCM under a key that is derived anew for each value, so that random nonces cannot collide.
+    /// AES-256-GCM under a key that is derived again for each value, so that random nonces cannot collide.
     Seed(Vec<u8>),
 }
 

@@ -140,7 +140,7 @@ fn check_strict(gvk: &GroupVersionKind, strict: &[String], validation: FieldVali
     })
 }
 
-/// The warnings about such fields, or the words of their refusal.
+/// The warnings about such fields, or the words of their rejection.
 pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
     match validation {
         _ if strict.is_empty() => Ok(Vec::new()),
@@ -150,7 +150,7 @@ pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result
     }
 }
 
-/// A body without type is taken for what the URL says; another type is refused.
+/// A body without type is taken for what the URL says; another type is rejected.
 fn expect_kind(gvk: &GroupVersionKind, api_version: &str, kind: &str) -> Result<(), Status> {
     let wanted = gvk.api_version();
     let generic = gvk.kind == "DeleteOptions" && kind == "DeleteOptions";

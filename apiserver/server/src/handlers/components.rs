@@ -28,7 +28,7 @@ pub async fn read(request: &ResourceRequest) -> Result<Reply, Status> {
     list_body::list(request, Listed { entries, revision, rest: String::new(), remaining: None })
 }
 
-/// Every component, by name, and the revision at which the store was asked (0: it did not answer).
+/// Every component, by name, and the revision at which the store was asked (0: it did not respond).
 async fn look(request: &ResourceRequest) -> (Vec<Value>, i64) {
     let objects = &request.app.objects;
     let revision = objects.store.current_revision().await.ok();

@@ -54,7 +54,7 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
         let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
         match delete_object(&one, meta::name(&object), &options).await {
             Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(list_body::item(&request.served, object)),
-            // Somebody else was faster.
+            // A conflict with another writer.
             Err(status) if status.code == 404 => {}
             Err(status) => return Err(status),
         }

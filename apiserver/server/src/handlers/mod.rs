@@ -232,7 +232,7 @@ impl ResourceRequest {
         let gvk = &self.served.descriptor.gvk;
         let defined = self.served.descriptor.custom.as_ref().map(|kind| kind.selectable.as_slice());
         core_fields::check(&fields, &gvk.group, &gvk.version, &gvk.kind, defined).map_err(Status::bad_request)?;
-        // The cache knows no schema: what a definition makes selectable is read from the object.
+        // The cache knows no schema: what a CRD makes selectable is read from the object.
         let selects_content =
             fields.requirements().iter().any(|r| defined.is_some_and(|defined| defined.contains(&r.field)));
         let served = selects_content.then(|| Arc::clone(&self.served));

@@ -18,7 +18,7 @@ pub struct PatchBody {
     pub kind: PatchType,
     /// The document.
     pub value: Value,
-    /// What strict decoding refuses in a document that is not applied, in upstream's words.
+    /// What strict decoding rejects in a document that is not applied, in upstream's words.
     pub strict: Vec<String>,
     /// Warnings about an applied document.
     pub warnings: Vec<String>,

@@ -144,7 +144,7 @@ impl ObjectUpdater for Spend<'_> {
     }
 }
 
-/// Writes on the pod why it goes, for those who tell a failure from a disruption.
+/// Sets the pod's DisruptionTarget condition, by which controllers tell a disruption from a failure.
 struct Mark<'a> {
     request: &'a ResourceRequest,
     uid: &'a str,

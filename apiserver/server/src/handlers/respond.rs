@@ -168,7 +168,7 @@ pub fn typed_json(gvk: &GroupVersionKind) -> impl Fn(Bytes) -> [Bytes; 2] + Send
 pub fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
     let gvk = &served.descriptor.gvk;
     if *gvk != served.storage {
-        // Shared bytes are of the stored version; others are rare enough to be made anew.
+        // Shared bytes are of the stored version; others are rare enough to be made again.
         return codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from);
     }
     entry.protobuf(|entry| {

@@ -103,7 +103,7 @@ impl ObjectUpdater for Scale<'_> {
         let place = descriptor.replicas_path();
         let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
-            // Who applies a scale owns the replicas of the workload (apimachinery `managedfields/scalehandler.go`).
+            // The manager that applies a scale owns the workload's replicas (apimachinery `managedfields/scalehandler.go`).
             let stated = scale_statement(&descriptor.gvk, &wanted, &place);
             return apply(descriptor, Some(stored), &stated, writer, self.options.force, ctx);
         }

@@ -30,7 +30,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let options = ListOptions::parse(&request.query, true).map_err(super::options_status)?;
     let filter = request.filter(&options)?;
     let since = revision_of(&options.resource_version)?;
-    // A server out of touch has no news.
+    // A server that cannot reach the store has no events to send.
     let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
     let cache = request.app.objects.cache(&request.served);
     let initial_wanted = options.send_initial_events;
@@ -109,7 +109,7 @@ fn initial(snapshot: &Snapshot, prefix: &str, filter: &super::Filter) -> Vec<Arc
         .collect()
 }
 
-/// As long as the client wishes, or between once and twice the server's minimum, so that watches do not end together.
+/// The client's timeout, or between once and twice the server's minimum, so that watches do not end together.
 fn lifetime(request: &ResourceRequest, options: &ListOptions) -> Duration {
     let least = request.app.settings.min_watch_seconds.max(1);
     let seconds = options.timeout_seconds.unwrap_or_else(|| rand::rng().random_range(least..=least * 2));

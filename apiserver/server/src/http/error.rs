@@ -34,13 +34,12 @@ fn expired() -> Status {
     Status::expired("The resourceVersion for the provided list is too old.")
 }
 
-/// The answer that says `status`, in JSON.
+/// The response for `status`, in JSON.
 pub fn status_reply(status: &Status) -> Reply {
     with_retry(status, json_reply(code_of(status), &status.to_value()))
 }
 
-/// The answer that says `status` to a client that accepts `accept`: in protobuf where that is what it prefers, otherwise
-/// in JSON, which everybody reads.
+/// The response for `status`: in protobuf if `accept` prefers that, otherwise in JSON.
 pub fn status_reply_to(status: &Status, accept: &str) -> Reply {
     let wanted = negotiate_output(accept, None, "", false).map(|wanted| wanted.media);
     if wanted == Ok(MediaType::Protobuf)

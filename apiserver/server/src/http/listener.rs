@@ -42,8 +42,8 @@ pub struct Peer {
     pub certificate: Option<ClientCertificate>,
 }
 
-/// Serves connections until `stop`, then lets requests finish for `grace`. Out of `touch`, connections end behind the requests
-/// that are under way (HTTP/2: GOAWAY), so that their clients connect anew.
+/// Serves connections until `stop`, then lets requests finish for `grace`. While the store is unreachable, connections close
+/// after their requests in flight (HTTP/2: GOAWAY), so that their clients reconnect.
 pub async fn serve<H, F>(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,

@@ -6,7 +6,7 @@ use http::StatusCode;
 use std::time::Duration;
 use xebec_apiserver_core::request::Query;
 
-/// Time the store may take to answer a probe.
+/// Time the store may take to respond a probe.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name of a check and its result.

@@ -72,8 +72,8 @@ impl Allocations {
         self.ports.iter().try_for_each(|map| map.join(txn))
     }
 
-    /// What it means that check number `index` of the transaction failed: an error if the client asked for that very
-    /// number, otherwise another attempt draws another one, or finds other ports claimed.
+    /// The meaning of a failed compare number `index`: an error if the client requested that very address or port, otherwise a
+    /// retry.
     pub fn refused(&self, request: &ResourceRequest, name: &str, index: usize) -> Result<(), Status> {
         let taken = index.checked_sub(1).and_then(|index| self.taken.get(index)).filter(|taken| taken.explicit);
         taken.map_or(Ok(()), |taken| Err(address_refused(request, name, taken.ip, "provided IP is already allocated")))

@@ -24,7 +24,7 @@ pub(super) struct PortMap {
 }
 
 impl PortMap {
-    /// Reads the claims; where there are none yet, or of another range, Services say what they hold.
+    /// Reads the allocations; if there are none yet, or they are of another range, they are rebuilt from the Services.
     pub(super) async fn read(app: &App) -> Result<Self, Status> {
         let turn = app.lock_node_ports().await;
         let (key, range) = (app.objects.path(KEY), &app.settings.node_ports);
@@ -39,7 +39,7 @@ impl PortMap {
         Ok(Self { claimed, key, revision, stored, _turn: turn })
     }
 
-    /// Adds the claims to a transaction, if nobody else changed them meanwhile.
+    /// Adds the allocations to a transaction, on condition that they are unchanged.
     pub(super) fn join(&self, txn: &mut Txn) -> Result<(), Status> {
         let gvk = GroupVersionKind::new("", "v1", "RangeAllocation");
         let object = self.claimed.to_range_allocation(self.stored.as_ref());

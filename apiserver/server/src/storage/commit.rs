@@ -6,7 +6,7 @@ use crate::store::{Outcome, Txn};
 use xebec_api::Status;
 use xebec_failpoints::{Failpoint, is_enabled};
 
-/// What the store said.
+/// The transaction's result.
 pub enum Commit {
     /// Committed at this revision.
     Done(i64),
@@ -14,7 +14,7 @@ pub enum Commit {
     Refused(usize),
 }
 
-/// Commits `txn`, if the leadership behind `fence` still stands.
+/// Commits `txn`, if the fencing token `fence` is current.
 ///
 /// # Errors
 /// 409 `LeadershipLost`; otherwise what the store's failure means.

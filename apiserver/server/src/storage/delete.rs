@@ -17,7 +17,7 @@ const CONFLICT_ATTEMPTS_MAX: usize = 16;
 
 /// The outcome of a delete.
 pub enum Deleted {
-    /// It is gone; as it was.
+    /// It was deleted; its last state.
     Gone(Value),
     /// It is marked and goes later; as it is.
     Marked(Value),
@@ -42,7 +42,7 @@ pub async fn delete_object(request: &ResourceRequest, name: &str, options: &Dele
     Err(Status::modified(&descriptor.resource, name))
 }
 
-/// One attempt; `None`: somebody else wrote first.
+/// One attempt; `None` after a conflict.
 async fn try_delete(
     request: &ResourceRequest,
     stored: Stored,

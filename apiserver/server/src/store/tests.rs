@@ -70,7 +70,7 @@ async fn a_creation_that_arrives_after_its_repetition_was_deleted_does_not_resur
     assert!(matches!(store.commit(&put(&key, "2", 0)).await, Ok(Outcome::Committed(_))));
 }
 
-/// A creation under way of [`Held::marker`] through a proxy that keeps the answer, applied already.
+/// A creation in flight of [`Held::marker`] through a proxy that keeps the response, applied already.
 async fn applied_without_an_answer(
     running: &RunningStore,
 ) -> (Held, JoinHandle<Result<Outcome, StoreError>>, Arc<Store>) {
@@ -105,7 +105,7 @@ async fn a_creation_whose_answer_was_lost_is_acknowledged_once() {
     assert_eq!((kv.create_revision, kv.mod_revision), (revision, revision));
 }
 
-/// A creation was applied, and its answer lost. Before it is repeated, somebody who watches deletes the object. The
+/// A creation was applied, and its response lost. Before it is repeated, somebody who watches deletes the object. The
 /// creation must be acknowledged as what it was, and the object stay away.
 #[tokio::test]
 async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_come_back() {
@@ -124,7 +124,7 @@ async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_
     let answer = creation.await.expect("no panic");
     assert_eq!(direct.get(&held.marker()).await.expect("answer").0, None, "{answer:?}");
     assert!(matches!(answer, Ok(Outcome::Committed(revision)) if revision == created), "{answer:?}");
-    // Whoever creates it anew is somebody else, and may.
+    // Whoever creates it again is somebody else, and may.
     assert!(matches!(store.commit(&put(&held.marker(), "2", 0)).await, Ok(Outcome::Committed(_))));
 }
 
@@ -141,7 +141,7 @@ async fn a_creation_whose_history_was_compacted_is_not_repeated() {
 }
 
 /// The store was restored from a snapshot older than the epoch of a running API server: its creations go on, and those
-/// that it had under way in the lost history stay away.
+/// that it had in flight in the lost history stay away.
 #[tokio::test]
 async fn a_restored_store_that_has_forgotten_the_epoch_refuses_no_creation() {
     let (mut running, store) = RunningStore::start().await;

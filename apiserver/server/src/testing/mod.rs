@@ -87,8 +87,7 @@ impl Held {
         self.has_answered().await;
     }
 
-    /// The request arrives at once; it is its answer that nobody gets. The client waits until this one
-    /// [hangs up](Self::hang_up).
+    /// The request arrives at once, and its response is lost. The client waits until [`Self::hang_up`].
     pub(crate) fn keep_answers(&mut self) {
         self.keeps_answers.store(true, Ordering::Release);
     }
@@ -118,7 +117,7 @@ async fn hold_up(
     let (mut sent, mut answered) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
     let stuck = loop {
         let Some(server) = there.as_mut() else {
-            // Nobody behind: everything is stuck.
+            // Without an upstream, every request is held.
             return;
         };
         tokio::select! {
@@ -151,10 +150,10 @@ async fn hold_up(
     tell(answers);
 }
 
-/// Sends what was stuck, and waits for the end of the answer.
+/// Sends what was stuck, and waits for the end of the response.
 async fn arrive(server: &mut tokio::net::TcpStream, stuck: &[u8]) {
     server.write_all(stuck).await.expect("the store reads");
-    // Frames come until the answer's trailers: END_STREAM on a HEADERS frame (RFC 9113, section 6.2).
+    // Frames come until the response's trailers: END_STREAM on a HEADERS frame (RFC 9113, section 6.2).
     let (mut frames, mut answered) = (Vec::new(), vec![0; 64 * 1024]);
     while !ends_a_stream(&frames) {
         let read = server.read(&mut answered).await.expect("the store answers");

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 
-/// The definition of Widgets, with this schema for `spec`.
+/// The CRD of Widgets, with this schema for `spec`.
 pub fn definition(spec: &Value) -> Value {
     let schema = json!({"type": "object", "properties": {"spec": spec, "status": {"type": "object",
         "properties": {"replicas": {"type": "integer"}, "selector": {"type": "string"}}}}});
@@ -32,7 +32,7 @@ fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
     conditions.and_then(|all| all.iter().find(|one| one["type"] == kind)).unwrap_or(&Value::Null)
 }
 
-/// Creates a definition and waits until it is established.
+/// Creates a CRD and waits until it is established.
 async fn establish(api: &Api, definition: &Value) {
     let (code, created) = api.post(DEFINITIONS, definition).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");

@@ -1,4 +1,4 @@
-//! From a definition to its resource, and back.
+//! From a CRD to its resource, and back.
 
 use super::super::world::{World, eventually};
 use super::{DEFINITIONS, WIDGETS, apply, condition, definition, establish, widget};
@@ -51,7 +51,7 @@ async fn a_definition_is_served_by_every_master_and_takes_its_instances_along() 
         assert_eq!(group["versions"][0]["resources"][0]["responseKind"]["kind"], "Widget");
     }
 
-    // Instances go first, each with its own finalizers; new ones are refused meanwhile.
+    // Instances go first, each with its own finalizers; new ones are rejected meanwhile.
     api.merge(&format!("{WIDGETS}/a"), &json!({"metadata": {"finalizers": ["example.com/hold"]}})).await;
     assert_eq!(api.post(WIDGETS, &widget("b", &json!({}))).await.0, StatusCode::CREATED);
     let (code, marked) = api.delete(&path).await;

@@ -1,4 +1,4 @@
-//! What becomes of clients while the store does not answer.
+//! What becomes of clients while the store does not respond.
 
 use crate::world::{World, eventually};
 use crate::{MAPS, map};

@@ -1,4 +1,4 @@
-//! What is refused, warned of and owned when objects are sent, patched and applied.
+//! What is rejected, warned of and owned when objects are sent, patched and applied.
 
 use super::world::World;
 use super::{MAPS, map};

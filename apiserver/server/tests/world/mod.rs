@@ -251,7 +251,7 @@ impl Api {
         created
     }
 
-    /// Sends a request; the answer's head and body as they come.
+    /// Sends a request; the response's head and body as they come.
     pub async fn send(&self, method: Method, path: &str, content_type: &str, body: Bytes) -> http::Response<Incoming> {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
@@ -264,7 +264,7 @@ impl Api {
         answer.expect("an answer")
     }
 
-    /// Sends a request; the answer's code and body as JSON (a string where it is none).
+    /// Sends a request; the response's code and body as JSON (a string where it is none).
     pub async fn call(
         &self,
         method: Method,

@@ -48,7 +48,7 @@ impl ScaleHistory {
 /// Part of the status: whether something holds, why, and the same for people.
 pub(super) type Told = (bool, &'static str, &'static str);
 
-/// A number of pods, and what the status says about it.
+/// A replica count, with its status condition.
 pub(super) struct Limited {
     pub(super) replicas: i32,
     pub(super) able_to_scale: Told,

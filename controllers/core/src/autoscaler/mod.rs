@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscalers: as many pods as their use of a resource asks for (upstream `pkg/controller/podautoscaler`).
+//! HorizontalPodAutoscalers: replica counts from resource usage (upstream `pkg/controller/podautoscaler`).
 //!
 //! What pods use comes from the kubelets. Metrics of other kinds need an API that somebody else serves; an autoscaler that
 //! asks for one says in its status that there is none.
@@ -33,7 +33,7 @@ pub use ratio::Usage;
 /// Time between two looks (upstream's `--horizontal-pod-autoscaler-sync-period`): what pods use cannot be watched.
 const PERIOD: Duration = Duration::from_secs(15);
 
-/// What a workload's scale says.
+/// A workload's `scale` subresource.
 #[derive(Clone, Debug)]
 pub struct Scale {
     /// The workload.
@@ -47,7 +47,7 @@ pub struct Scale {
 pub struct Observed {
     /// The autoscaler.
     pub autoscaler: Arc<HorizontalPodAutoscaler>,
-    /// The scale of its workload, or why it cannot be had.
+    /// The target's scale, or why it is unavailable.
     pub scale: Result<Scale, String>,
     /// The workload's pods.
     pub pods: Vec<Arc<Pod>>,
@@ -59,7 +59,7 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// What the metrics ask for.
+/// The replica count that the metrics recommend.
 struct Proposal {
     replicas: i32,
     reason: String,
@@ -182,7 +182,7 @@ fn decide(
     }
 }
 
-/// The most that any metric asks for. A metric that is not to be had keeps the workload from shrinking, and no more.
+/// The highest recommendation of any metric. An unavailable metric only prevents scaling down.
 fn propose(
     observed: &Observed,
     spec: &HorizontalPodAutoscalerSpec,

@@ -18,7 +18,7 @@ use crate::{meta, pods};
 
 /// Fraction by which usage may differ from the target without scaling, unless `behavior` sets a `tolerance`.
 const TOLERANCE: f64 = 0.1;
-/// While a pod starts, its processor time tells nothing (`--horizontal-pod-autoscaler-cpu-initialization-period`).
+/// CPU usage is ignored while a pod starts (`--horizontal-pod-autoscaler-cpu-initialization-period`).
 const CPU_SETTLES_SECONDS: i64 = 300;
 
 /// What a container uses.
@@ -89,7 +89,7 @@ fn request(pod: &Arc<Pod>, resource: &str, container: Option<&str>) -> Option<f6
     requests.get(resource).map(|amount| amount.as_f64() * 1000.0)
 }
 
-/// What one metric asks for.
+/// One metric's recommendation.
 pub(super) struct Found {
     pub(super) replicas: i32,
     pub(super) utilization: Option<i32>,
@@ -143,7 +143,7 @@ pub(super) fn replicas(
     if !starts_count && sample.missing.is_empty() {
         return Ok(found(if is_near(first) { current } else { rounded(first, sample.ready.len()) }));
     }
-    // What is not known speaks against every change.
+    // Missing metrics dampen the change, in either direction.
     let mut all = sample.ready.clone();
     for name in &sample.missing {
         let full = match goal {

@@ -27,7 +27,7 @@ use crate::{Failure, action::Action, claim::claim, meta, pods, selector};
 pub struct Observed {
     /// The Deployment.
     pub deployment: Arc<Deployment>,
-    /// ReplicaSets of its namespace that it controls or that nobody does.
+    /// ReplicaSets in its namespace that it controls, and orphans.
     pub replica_sets: Vec<Arc<ReplicaSet>>,
     /// Pods of those ReplicaSets, which `Recreate` waits for.
     pub pods: Vec<Arc<Pod>>,

@@ -19,7 +19,7 @@ const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
 /// Annotation of the Deployment's replicas and surge when the ReplicaSet was last scaled.
 pub const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
-/// Label that tells the pods of one template from those of another.
+/// The label with the hash of the pod template.
 pub(super) const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 /// Longest revision history kept, bytes (upstream's `maxRevHistoryLengthInChars`).
 const REVISION_HISTORY_BYTES_MAX: usize = 2000;

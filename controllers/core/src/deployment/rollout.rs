@@ -82,8 +82,7 @@ impl<'a> Rollout<'a> {
         self.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate")
     }
 
-    /// Pods allowed above and missing below the wanted number. A rollout that may do neither would stand still, so one
-    /// may then be missing.
+    /// `maxSurge` and `maxUnavailable`. If both round to 0, one pod may be unavailable, so that the rollout can progress.
     fn bounds(&self) -> (i32, i32) {
         if !self.is_rolling() {
             return (0, 0);
@@ -223,7 +222,7 @@ impl<'a> Rollout<'a> {
         scaled
     }
 
-    /// Scales every old ReplicaSet to nothing. Returns whether any had pods.
+    /// Scales every old ReplicaSet to 0. Returns whether any had pods.
     pub(super) fn stop_old(&mut self) -> bool {
         let mut scaled = false;
         for index in self.old() {
@@ -288,7 +287,7 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    /// Ends a step of a rollout: judges progress too.
+    /// Ends a rollout step, and updates the Progressing condition.
     pub(super) fn finish(mut self) -> Vec<Action> {
         let status = status::counts(&self);
         let wake = self.conditions.update_progress(

@@ -14,7 +14,7 @@ use k8s_openapi::{
 use super::{MANAGED_BY, SERVICE_NAME, slice::ENDPOINTS_PER_SLICE_MAX};
 use crate::{action::Action, meta};
 
-/// Our value of the label that names who writes a slice.
+/// Our value of the `managed-by` label.
 pub const MIRROR: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
@@ -33,7 +33,7 @@ pub struct Observed {
     pub slices: Vec<Arc<EndpointSlice>>,
 }
 
-/// Slices that say what the Endpoints say; none where they are derived from pods, or not to be mirrored.
+/// EndpointSlices that mirror the Endpoints; none if the Service has a selector, or mirroring is turned off.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let selects = |service: &Arc<Service>| {

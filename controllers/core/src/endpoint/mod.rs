@@ -1,4 +1,4 @@
-//! Which pods stand behind a Service: EndpointSlices, and the older Endpoints.
+//! A Service's backends: EndpointSlices, and the legacy Endpoints.
 
 mod hints;
 mod legacy;

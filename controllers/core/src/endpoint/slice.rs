@@ -11,7 +11,7 @@ use k8s_openapi::{
 use super::{Port, ZONE, addresses, hints, hostname, is_endpoint, labels, ports, reference, selects_pods};
 use crate::{action::Action, meta, pods, selector};
 
-/// Label that names who writes a slice.
+/// The label that names a slice's controller.
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Our value of that label.
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
@@ -27,7 +27,7 @@ pub struct Observed {
     pub service: Arc<Service>,
     /// Pods of its namespace that its selector may select.
     pub pods: Vec<Arc<Pod>>,
-    /// Its slices that are ours.
+    /// The Service's slices that this controller manages.
     pub slices: Vec<Arc<EndpointSlice>>,
     /// The pods' nodes by name, for their zones; all nodes if the Service is topology aware.
     pub nodes: BTreeMap<String, Arc<Node>>,

@@ -135,7 +135,7 @@ impl<'a> PodCounts<'a> {
         }
     }
 
-    /// Whether a failed pod still has to tell its successor how often their index has failed.
+    /// Whether a failed pod's index failure count has yet to be copied to its replacement.
     fn is_remembered(&self, pod: &Pod) -> bool {
         let Some(index) = index_of(pod).filter(|_| self.spec.backoff_limit_per_index.is_some() && !self.ending) else {
             return false;

@@ -1,4 +1,4 @@
-//! Whether a Job has ended, and what its status says.
+//! Whether a Job has finished, and its final status.
 
 use std::sync::Arc;
 
@@ -174,7 +174,7 @@ fn is_suspended(status: Option<&JobStatus>) -> bool {
     conditions.into_iter().any(|condition| condition.type_ == SUSPENDED && condition.status == "True")
 }
 
-/// What people are told of the way from the present status to the next one.
+/// The Events for the change from the current status to the next.
 pub(super) fn events(job: &Job, next: &JobStatus) -> Option<Action> {
     match (is_suspended(job.status.as_ref()), is_suspended(Some(next))) {
         (false, true) => return Some(Action::event(job, false, SUSPENDED, "Job suspended".to_owned())),

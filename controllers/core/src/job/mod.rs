@@ -34,7 +34,7 @@ const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 pub struct Observed {
     /// The Job.
     pub job: Arc<Job>,
-    /// Pods of its namespace that it controls or that nobody does.
+    /// Pods in its namespace that it controls, and orphans.
     pub pods: Vec<Arc<Pod>>,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,

@@ -74,7 +74,7 @@ impl PodCounts<'_> {
         meta::until(observed.now, end).map(|after| Action::Wake { after })
     }
 
-    /// Pods that are going and have to be gone before they are replaced.
+    /// Terminating pods that are replaced only once they have terminated.
     fn held_by_ending(&self) -> usize {
         let going = |pod: &&Arc<Pod>| meta::is_deleting(&***pod) && !pods::is_terminated(pod);
         if self.waits_for_ends() { self.owned.iter().filter(going).count() } else { 0 }

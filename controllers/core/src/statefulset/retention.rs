@@ -1,5 +1,5 @@
-//! With whom the claims of a StatefulSet's pods go (`persistentVolumeClaimRetentionPolicy`, KEP-1847): nobody, a pod that
-//! is scaled away, or the set. The garbage collector does the rest.
+//! The owner of a StatefulSet's claims (`persistentVolumeClaimRetentionPolicy`, KEP-1847): none, a pod that is scaled down, or
+//! the set. The garbage collector deletes them.
 
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},

@@ -23,7 +23,7 @@ use crate::{
     execute::Executor,
 };
 
-/// Kubelets asked at once.
+/// Concurrent requests to kubelets.
 const KUBELETS_AT_ONCE_MAX: usize = 16;
 
 /// HorizontalPodAutoscalers.
@@ -32,7 +32,7 @@ pub(crate) static AUTOSCALER: Controller = Controller {
     synced: synced!(autoscalers, pods),
     wake: |context, queue| {
         let queue = queue.clone();
-        // What its own status says is no reason to look again.
+        // A change of its own status does not enqueue it.
         context.informers.autoscalers.on_change(move |change| {
             let spec =
                 |object: &Option<Arc<HorizontalPodAutoscaler>>| object.as_ref().and_then(|found| found.spec.clone());

@@ -115,7 +115,7 @@ pub(crate) fn certificate_names(pem: &str) -> Result<(Vec<String>, Vec<IpAddr>),
     Ok((names.dns_names, names.addresses))
 }
 
-/// Reads the request's PEM, and checks that whoever made it has the key.
+/// Parses the request's PEM, and verifies its signature.
 fn parse(request: &CertificateSigningRequest) -> Result<csr::Parsed, String> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(&request.spec.request.0)
         .map_err(|error| format!("spec.request is not PEM: {error}"))?;

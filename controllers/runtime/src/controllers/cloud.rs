@@ -7,7 +7,7 @@ use crate::{
     engine::{Controller, Decide},
 };
 
-/// The key of a controller that looks at everything at once.
+/// The one key of a controller that reconciles all objects together.
 const ALL: &str = "all";
 
 fn provider(context: &Context) -> Option<Bare> {

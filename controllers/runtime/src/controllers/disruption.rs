@@ -84,7 +84,7 @@ fn count<'a>(
     .boxed()
 }
 
-/// Who keeps a pod's number: the workloads from the caches, others by their `scale` subresource.
+/// A pod's controller: built-in workloads from the caches, others by their `scale` subresource.
 async fn owner(context: &Context, executor: &Executor, pod: &Pod) -> Result<Owner, kube::Error> {
     let Some(reference) = meta::controller_of(&pod.metadata) else { return Ok(Owner::None) };
     if let Some(owner) = workload(&context.informers, pod) {

@@ -53,7 +53,7 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     concurrent: true,
 };
 
-/// EndpointSlices of Endpoints that nobody derives from pods.
+/// EndpointSlices for the Endpoints of Services without a selector.
 pub(crate) static ENDPOINT_SLICE_MIRROR: Controller = Controller {
     name: "endpointslice-mirroring-controller",
     synced: synced!(services, endpoints, slices),

@@ -25,7 +25,7 @@ use crate::{
 
 /// How long computed zone states are reused, so that many unhealthy nodes do not each count all nodes.
 const ZONE_STATES_AGE_MAX: Duration = Duration::from_millis(250);
-/// The key of a controller that looks at everything at once.
+/// The one key of a controller that reconciles all objects together.
 const ALL: &str = "all";
 
 /// Nodes that are not ready, or whose heartbeats stop.

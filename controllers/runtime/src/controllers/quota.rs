@@ -31,7 +31,7 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
             .informers
             .quotas
             .feed_with(queue, |quota| if quota::is_outdated(quota) { vec![ObjectKey::of(quota)] } else { Vec::new() });
-        // Admission counts up; what makes room again has to be noticed here.
+        // Admission only increases usage, so whatever decreases it must enqueue the quota.
         let (informers, quotas) = (Arc::downgrade(&context.informers), queue.clone());
         context.garbage.on_gone(move |namespace| {
             informers.upgrade().iter().for_each(|informers| wake_namespace(informers, &quotas, namespace));
@@ -67,7 +67,7 @@ fn wake_namespace(informers: &Informers, queue: &WorkQueue, namespace: &str) {
     informers.quotas.namespace(namespace).iter().for_each(|quota| queue.add(ObjectKey::of(&**quota)));
 }
 
-/// Wakes the quotas of a namespace when an object there may use less than before.
+/// Enqueues a namespace's quotas when an object's usage may have decreased.
 fn wake_by<K: Cached + Object>(
     context: &Arc<Context>,
     queue: &WorkQueue,

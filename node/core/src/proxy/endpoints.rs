@@ -40,7 +40,7 @@ pub struct ServicePort<A: Family = Ipv4Addr> {
     pub external_ips: BTreeSet<A>,
     /// Addresses of load balancers, with `loadBalancerSourceRanges` to be respected.
     pub load_balancer_ips: BTreeSet<A>,
-    /// Who may use the load balancer's addresses; everyone if empty.
+    /// `loadBalancerSourceRanges`; empty allows all.
     pub source_ranges: Vec<A::Net>,
     /// The port on every node, if any.
     pub node_port: Option<u16>,
@@ -263,20 +263,18 @@ fn safe(name: &str) -> String {
     name.chars().filter(|c| c.is_ascii_alphanumeric() || "-._/".contains(*c)).collect()
 }
 
-/// Connection tracking that has to be forgotten: UDP flows towards this address and port (of any endpoint, or of the
-/// given one).
+/// Conntrack entries to delete: UDP flows to this address and port, of any endpoint or of the given one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UdpTarget<A = Ipv4Addr> {
     /// The service's address; `None` for a node port.
     pub address: Option<A>,
     /// The service's port.
     pub port: u16,
-    /// The endpoint that is gone; `None` if the service had none and now has some.
+    /// The removed endpoint; `None` if the Service got its first.
     pub endpoint: Option<A>,
 }
 
-/// What UDP clients would otherwise keep sending to: endpoints that are gone, and the void before there were any
-/// (`pkg/proxy/conntrack/cleanup.go`).
+/// Stale UDP flows: to removed endpoints, and from before a Service had any (`pkg/proxy/conntrack/cleanup.go`).
 pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>]) -> BTreeSet<UdpTarget<A>> {
     let now: BTreeMap<&str, &ServicePort<A>> = after.iter().map(|port| (port.name.as_str(), port)).collect();
     let known: BTreeMap<&str, &ServicePort<A>> = before.iter().map(|port| (port.name.as_str(), port)).collect();

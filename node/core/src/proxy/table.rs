@@ -15,8 +15,8 @@ const MAPS: [(&str, bool); 4] =
 
 /// The chains every version of the table has, with their hooks.
 ///
-/// What has no endpoints is refused before address translation, in prerouting for what arrives and in output for what
-/// starts here, so that no route to the service range is needed for a prompt answer.
+/// A Service without endpoints is rejected before DNAT, in prerouting and in output, so that the client gets an error at once
+/// even without a route to the Service range.
 const BASE_CHAINS: [(&str, &str); 5] = [
     ("nat-prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
     ("nat-output", "type nat hook output priority -100; policy accept;"),

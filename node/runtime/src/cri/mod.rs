@@ -29,7 +29,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_hours(6);
 /// What a stop may take beyond the container's grace.
 const STOP_EXTRA: Duration = Duration::from_secs(15);
-/// Largest answer taken, as upstream's kubelet.
+/// Largest response, as in upstream's kubelet.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// A runtime behind a CRI socket.

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 /// How long each upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Questions under way at a time; more are refused at once.
+/// Queries in flight; further ones fail at once.
 const IN_FLIGHT_MAX: usize = 256;
 /// Largest message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 65_535;
@@ -37,7 +37,7 @@ impl std::str::FromStr for StubDomain {
     }
 }
 
-/// Asks the upstream servers in turn.
+/// Queries the upstream servers in turn.
 pub(super) struct Forwarder {
     upstreams: Vec<SocketAddr>,
     pub(super) stub_domains: Vec<StubDomain>,
@@ -50,7 +50,7 @@ impl Forwarder {
         Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), slots: Semaphore::new(IN_FLIGHT_MAX) }
     }
 
-    /// Whether there is anyone to ask.
+    /// Whether there is an upstream server.
     pub(super) fn is_configured(&self) -> bool {
         !self.upstreams.is_empty() || !self.stub_domains.is_empty()
     }
@@ -70,7 +70,7 @@ impl Forwarder {
             return Some([id, cached.get(2..)?].concat());
         }
         let _slot = self.slots.try_acquire().ok()?;
-        // A fresh identifier and port for each question, so that nobody can guess an answer.
+        // A random ID and port for each query, against spoofed responses.
         let fresh: [u8; 2] = rand::random();
         let question = [&fresh[..], rest].concat();
         for upstream in self.servers(query) {
@@ -90,7 +90,7 @@ impl Forwarder {
     }
 }
 
-/// Whether `answer` answers `question`: same identifier, same query.
+/// Whether `answer` has the ID and the question of `question`.
 fn answers(question: &[u8], answer: &[u8]) -> bool {
     question.get(..2) == answer.get(..2)
         && match (Message::from_vec(question), Message::from_vec(answer)) {

@@ -1,4 +1,4 @@
-//! Questions off the wire, answers onto it.
+//! Parsing of DNS queries, and encoding of responses.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
@@ -21,9 +21,9 @@ const HEADER_BYTES: usize = 12;
 pub(super) enum Reply {
     /// Nothing: it is no question.
     None,
-    /// Answer this.
+    /// Respond with this.
     Now(Box<Message>),
-    /// Ask others; failing that, answer this.
+    /// Forward the query; if that fails, respond with this.
     Forward(Box<Message>),
     /// The response ends in a CNAME that leaves the cluster. Stub resolvers do not follow it, so the records for this
     /// query are fetched upstream and appended.
@@ -85,7 +85,7 @@ fn external_target(records: &Records, response: &Message, question: &Query) -> O
     (wants_target && is_external).then(|| Query::query(target.0.clone(), question.query_type()))
 }
 
-/// How large an answer over UDP may be for this asker.
+/// The largest UDP response that this client accepts.
 pub(super) fn udp_limit(packet: &[u8]) -> usize {
     let edns = Message::from_vec(packet).ok().and_then(|query| query.edns);
     usize::from(edns.map_or(UDP_BYTES, |edns| edns.max_payload().clamp(UDP_BYTES, EDNS_BYTES)))
@@ -93,7 +93,7 @@ pub(super) fn udp_limit(packet: &[u8]) -> usize {
 
 fn malformed(packet: &[u8]) -> Reply {
     match packet {
-        // The top bit of the third byte marks answers; answering those could start a loop.
+        // The QR bit marks a response; responding to one could start a loop.
         [high, low, flags, ..] if packet.len() >= HEADER_BYTES && flags & 0x80 == 0 => {
             let id = u16::from_be_bytes([*high, *low]);
             Reply::Now(Box::new(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr)))
@@ -142,7 +142,7 @@ fn fill(records: &Records, answer: &mut Message, question: &Query, found: Answer
             if missing == Answer::NoName {
                 answer.metadata.response_code = ResponseCode::NXDomain;
             }
-            // The SOA tells how long the absence may be remembered (RFC 2308).
+            // The SOA gives the TTL of negative caching (RFC 2308).
             answer.add_authority(record(records, name(records.domain())?, &Data::Soa)?);
         }
     }

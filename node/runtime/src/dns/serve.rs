@@ -34,7 +34,7 @@ impl Responder {
         reply(&self.records.read(), (self.ready)(), packet)
     }
 
-    /// The answer to a question that is not ours.
+    /// The response to a query outside the cluster's zone.
     async fn forward(&self, mut refusal: Box<Message>, packet: &[u8], tcp: bool) -> Option<Vec<u8>> {
         if self.forwarder.is_configured() {
             if let Some(answer) = self.forwarder.ask(packet, tcp).await {

@@ -27,7 +27,7 @@ impl Kubelet {
             && actual.containers.is_empty()
             && pod.metadata.deletion_timestamp.is_none()
             && !matches!(pod::phase(pod), "Succeeded" | "Failed");
-        // One at a time: two pods that want the same port must not both refuse, nor both take it.
+        // One at a time: two pods that want the same port must not both reject, nor both take it.
         let mut admitted = self.admitted.lock();
         if is_new {
             if let Err(Rejection { reason, message }) = self.options.security.admit(pod) {
@@ -84,7 +84,7 @@ impl Kubelet {
     }
 }
 
-/// The status of a refused pod.
+/// The status of a rejected pod.
 pub(super) fn refused(pod: &Pod, refusal: &Rejection) -> PodStatus {
     PodStatus {
         phase: Some("Failed".to_owned()),

@@ -19,7 +19,7 @@ const IMPORT_MAX: Duration = Duration::from_secs(300);
 /// Brings images into the runtime that no registry has.
 #[async_trait]
 pub trait ImageImporter: Send + Sync + 'static {
-    /// Imports every archive that is new or has changed; answers how many it imported.
+    /// Imports every new or changed archive, and returns their number.
     async fn import_new(&self) -> Result<usize, RuntimeError>;
     /// The names of the images in the archives. They cannot be pulled, so they are never garbage-collected.
     async fn names(&self) -> Result<Vec<String>, RuntimeError> {

@@ -220,7 +220,7 @@ pub(super) struct ContainerInputs<'a> {
     pub(super) target_container: Option<String>,
 }
 
-/// A container's configuration; the error is what `CreateContainerConfigError` tells.
+/// A container's configuration; an error is the message of `CreateContainerConfigError`.
 pub(super) fn container(inputs: &ContainerInputs<'_>) -> Result<cri::ContainerConfig, String> {
     let ContainerInputs { settings, pod, spec, .. } = inputs;
     let known: BTreeMap<String, String> = inputs.environment.iter().cloned().collect();

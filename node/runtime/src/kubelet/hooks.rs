@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 
 use super::{Kubelet, http_get};
 
-/// Runs a hook, at most for `limit`. The error is what its event tells.
+/// Runs a lifecycle hook for at most `limit`. An error is its Event's message.
 pub(super) async fn run(
     kubelet: &Kubelet,
     hook: &LifecycleHandler,

@@ -12,7 +12,7 @@ use xebec_node_core::{actual::State, pod, validate::path_component};
 
 use super::{Kubelet, Settings};
 
-/// How often sizes are looked at.
+/// Time between two checks of the logs' sizes.
 const ROTATE_PERIOD: Duration = Duration::from_secs(10);
 /// Most of a log's end that is read for a termination message.
 const TAIL_BYTES_MAX: u64 = 64 << 10;

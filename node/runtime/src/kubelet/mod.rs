@@ -79,7 +79,7 @@ pub struct Settings {
     pub node_name: String,
     /// Address of its Node.
     pub node_ip: IpAddr,
-    /// Where volumes and logs live.
+    /// The directory of volumes and logs.
     pub data_dir: PathBuf,
     /// Cgroup under which this node's pods run.
     pub cgroup_root: String,
@@ -96,7 +96,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Where everything of one pod lives, but its logs.
+    /// A pod's directory, which holds everything but its logs.
     pub fn pod_dir(&self, uid: &str) -> PathBuf {
         self.data_dir.join("pods").join(&*path_component(uid))
     }
@@ -116,7 +116,7 @@ impl Settings {
         self.data_dir.join("volume-subpaths").join(&*path_component(uid))
     }
 
-    /// What the downward API tells.
+    /// The downward API's values.
     pub fn facts(&self, pod_ips: Vec<String>) -> DownwardValues {
         DownwardValues {
             node_name: self.node_name.clone(),
@@ -128,10 +128,10 @@ impl Settings {
     }
 }
 
-/// What the kubelet is told of a pod.
+/// An update of a pod.
 #[derive(Debug, Clone)]
 pub struct PodUpdate {
-    /// Its newest object; for an orphan, what the runtime's labels tell.
+    /// Its latest object; for an orphan, one rebuilt from the runtime's labels.
     pub pod: Arc<Pod>,
     /// Whether the API server no longer has it.
     pub gone: bool,
@@ -147,7 +147,7 @@ pub struct Parts {
     pub volumes: Arc<dyn Volumes>,
     /// ConfigMaps, Secrets and tokens.
     pub objects: Arc<dyn ObjectSource>,
-    /// Where images come from before registries are asked.
+    /// Image archives, which are tried before registries.
     pub importer: Option<Arc<dyn ImageImporter>>,
     /// Services, for service links.
     pub services: Option<Cache<Service>>,
@@ -229,7 +229,7 @@ impl Kubelet {
         self.parts.settings.pod_dir(uid).exists() || !self.parts.runtime.is_real()
     }
 
-    /// Takes a pod out of `cache` changes: an object that is gone is a pod to be ended.
+    /// Follows the changes of `cache`; a pod whose object was deleted is stopped.
     pub fn follow(self: &Arc<Self>, cache: &Cache<Pod>) {
         let kubelet = self.clone();
         cache.on_change(move |change| match (&change.old, &change.new) {

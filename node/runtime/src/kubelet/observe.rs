@@ -1,4 +1,4 @@
-//! Observing a pod: the runtime's answer, with the termination messages containers left behind.
+//! A pod's actual state: the runtime's response, with the containers' termination messages.
 
 use std::path::PathBuf;
 

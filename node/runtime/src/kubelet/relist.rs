@@ -1,5 +1,5 @@
-//! The change source: containerd 1.6 has no CRI events, so all sandboxes and containers are listed about once a second
-//! (two cheap calls), and workers whose pods look different are woken.
+//! The pod lifecycle event generator (PLEG): containerd 1.6 has no CRI events, so all sandboxes and containers are listed about
+//! once a second, and the workers of changed pods are notified.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! A pod's status on its way to the API server. It waits here while no master answers, so that a pod's worker never does.
+//! The status manager: it holds a pod's status until a master accepts it, so that a pod's worker never blocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use xebec_node_core::{pod, status::RESIZE_PENDING, termination::DISRUPTION_REASO
 /// First and longest pause between attempts to write.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// Before what others wrote is taken back. The Node's status comes first: as long as that says that the node is silent, its pods would
-/// be called not ready again.
+/// Delay before another writer's change is overwritten. The Node's status must come first: while that is Unknown, its pods would
+/// be marked not ready again.
 const OVERRULED_PAUSE: Duration = Duration::from_millis(500);
 /// Conditions that are the kubelet's to write.
 const OWN_CONDITIONS: [&str; 6] =
@@ -31,7 +31,7 @@ pub(super) fn is_own(condition: &PodCondition) -> bool {
 #[derive(Clone, Default)]
 struct Wanted {
     status: Option<PodStatus>,
-    /// The pod as the API server told it last.
+    /// The pod as last seen in the API server.
     told: Arc<Pod>,
     delete: bool,
 }
@@ -65,7 +65,7 @@ impl Reporter {
         Self { wanted, is_idle }
     }
 
-    /// Has this status written, instead of any that still waits, unless it is what the API server told.
+    /// Queues this status in place of any pending one, unless the API server has it already.
     pub(super) fn send(&self, status: PodStatus, told: &Arc<Pod>) {
         self.wanted.send_if_modified(|wanted| {
             let changed = wanted.status.as_ref() != Some(&status) || version(&wanted.told) != version(told);
@@ -105,7 +105,7 @@ fn version(pod: &Pod) -> u64 {
     pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or_default()
 }
 
-/// Whether a pod says something else of a condition than the status that its node wrote.
+/// Whether a pod's conditions differ from those that its node wrote.
 fn contradicts(told: &Pod, written: &PodStatus) -> bool {
     let told = told.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let mut own = told.filter(|condition| is_own(condition));

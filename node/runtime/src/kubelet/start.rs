@@ -36,8 +36,8 @@ impl NotStarted {
         Self { reason: "CreateContainerConfigError", message, event: "Failed", retry_at: None }
     }
 
-    /// What is told of it, as upstream words it (`pkg/kubelet/images/image_manager.go`, `startContainer`): an image's
-    /// own story first and then the reason alone, anything else in one event.
+    /// Its Events, in upstream's words (`pkg/kubelet/images/image_manager.go`, `startContainer`): for an image the pull's error
+    /// and then the reason, otherwise one Event.
     fn events(&self) -> Vec<(bool, &'static str, String)> {
         match self.reason {
             "ErrImagePull" | "ErrImageNeverPull" | "ImageInspectError" | "ImagePullBackOff" => vec![

@@ -37,7 +37,7 @@ use crate::{
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How often volumes made of API objects are brought up to date, and a quiet pod is looked at again.
+/// Resync period: volumes of API objects are refreshed, and an unchanged pod is synced again.
 const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 
 /// Pause before a pod's cgroup limits are written again after a failure.
@@ -131,7 +131,7 @@ pub(super) struct Worker {
     finished: watch::Sender<bool>,
     /// The last step stopped a container in order to replace it.
     replacing: bool,
-    /// Back-offs already told in an event: container and restart count.
+    /// Back-offs that have an Event already, by container and restart count.
     told: BTreeSet<(String, i32)>,
 }
 
@@ -249,7 +249,7 @@ impl Worker {
         tokio::select! {
             changed = self.updates.changed() => {
                 if changed.is_err() {
-                    // The kubelet forgot this worker: nothing will ever come again.
+                    // The kubelet has dropped this worker, so no update can follow.
                     std::future::pending::<()>().await;
                 }
             }
@@ -262,7 +262,7 @@ impl Worker {
     fn pod_with_status(&self, update: &PodUpdate) -> Pod {
         let mut pod = (*update.pod).clone();
         if update.gone && pod.metadata.deletion_timestamp.is_none() {
-            // Gone without a farewell: ended with the grace its specification gives.
+            // Deleted without a grace period in its object: that of its spec applies.
             pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(self.now()));
         }
         if let Some(own) = self.published.load_full() {
@@ -408,7 +408,7 @@ impl Worker {
         cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await
     }
 
-    /// Tells once per back-off that a container waits.
+    /// Records one Event for each back-off.
     fn record_back_offs(&mut self, pod: &Pod, status: &PodStatus) {
         let lists = [&status.container_statuses, &status.init_container_statuses];
         for container in lists.into_iter().flatten().flatten() {
@@ -522,7 +522,7 @@ impl Worker {
     }
 }
 
-/// Whether the API server has the last word on the pod already: what the runtime forgot since must not change it.
+/// Whether the pod is terminal in the API server; containers that were removed since must not change that.
 fn is_settled(pod: &Pod, actual: &Actual) -> bool {
     matches!(pod::phase(pod), "Succeeded" | "Failed") && actual.is_stopped()
 }

@@ -28,7 +28,7 @@ use crate::kubelet::{Kubelet, LogPaths};
 
 /// Pieces of a log waiting for a slow reader.
 const PIECES_MAX: usize = 32;
-/// How often a followed log is looked at when it is quiet.
+/// Poll interval of a followed log that has no new lines.
 const FOLLOW_POLL: Duration = Duration::from_millis(100);
 /// Quiet looks between two questions whether the container still runs.
 const QUIET_LOOKS: u32 = 10;
@@ -195,7 +195,7 @@ impl Reader {
     async fn follow(&mut self, path: PathBuf, mut position: u64) -> io::Result<()> {
         let mut quiet = 0;
         loop {
-            // A rotated log starts anew under the same name.
+            // A rotated log starts again under the same name.
             let length = tokio::fs::metadata(&path).await.map_or(0, |metadata| metadata.len());
             if length < position {
                 position = 0;

@@ -56,7 +56,7 @@ impl Channel {
 pub(super) enum Received {
     /// Data of a stream.
     Data(Channel, Bytes),
-    /// Anything that asks for nothing.
+    /// A frame that needs no action.
     Nothing,
 }
 
@@ -122,14 +122,14 @@ impl<S: AsyncRead + AsyncWrite + Send + 'static> Writer<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + 'static> Reader<S> {
-    /// The next thing the runtime says; `None` when it has said everything.
+    /// The runtime's next frame; `None` at the end of the stream.
     pub(super) async fn next(&mut self, writer: &Writer<S>) -> io::Result<Option<Received>> {
         if self.open == 0 {
             return Ok(None);
         }
         let frame = match self.framer.read_frame().await {
             Ok(frame) => frame,
-            // The runtime closes the connection when the process is gone; what it had to say came before.
+            // The runtime closes the connection when the process exits, after all its output.
             Err(spdystream_rs::Error::ConnectionClosed) => return Ok(None),
             Err(error) => return Err(failed(error)),
         };

@@ -33,7 +33,7 @@ struct Opened {
     channels: Vec<Channel>,
 }
 
-/// Why a stream is refused.
+/// Why a stream is rejected.
 struct Refusal(StatusCode, String);
 
 pub(super) async fn serve(
@@ -152,7 +152,7 @@ async fn pass_through(url: Uri, mut request: Request<Incoming>) -> Result<Respon
 
 type Backend = TokioIo<Upgraded>;
 
-/// Upgrades a connection to the runtime's streaming server; no backend if it refuses.
+/// Upgrades a connection to the runtime's streaming server; no backend if it rejects.
 async fn upgrade(url: &Uri, method: Method, headers: HeaderMap) -> Result<(Response<()>, Option<Backend>), Failure> {
     let authority = url.authority().ok_or("the runtime's streaming URL has no host")?;
     let stream = TcpStream::connect((authority.host(), authority.port_u16().unwrap_or(80))).await?;

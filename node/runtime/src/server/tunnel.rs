@@ -140,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_dial_is_a_bad_gateway_with_the_reason() {
-        // Bound but not listening: the port is ours, and refuses connections.
+        // Bound but not listening: the port is ours, and rejects connections.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let (head, mut client) = connect(socket.local_addr().unwrap(), &Arc::new(Semaphore::new(1))).await;

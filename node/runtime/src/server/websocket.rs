@@ -63,7 +63,7 @@ pub(super) fn normal_closure() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
-/// Carries a v5 WebSocket over the runtime's SPDY streams until the runtime has said everything, or the client leaves.
+/// Relays a v5 WebSocket over the runtime's SPDY streams until either side closes.
 pub(super) async fn translate<C, B>(client: C, backend: B, channels: &[Channel]) -> io::Result<()>
 where
     C: AsyncRead + AsyncWrite + Unpin + Send,

@@ -42,13 +42,13 @@ pub struct Mounted {
 /// A pod's volumes by name.
 pub type Mounts = BTreeMap<String, Mounted>;
 
-/// Tokens by what was wished for.
+/// Tokens by their projections.
 pub type Tokens = BTreeMap<ProjectedToken, String>;
 
 /// Why a volume is not in place.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    /// The API objects it is made of cannot be had.
+    /// Its ConfigMaps, Secrets or claims are unavailable.
     #[error(transparent)]
     Objects(#[from] ObjectError),
     /// They lack what it needs.
@@ -60,7 +60,7 @@ pub enum VolumeError {
         #[source]
         source: files::Error,
     },
-    /// The host's file system refused.
+    /// A file system operation failed.
     #[error("MountVolume.SetUp failed for volume {volume:?}: {source}")]
     File {
         /// Its name.
@@ -97,7 +97,7 @@ pub trait Volumes: Send + Sync + 'static {
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError>;
 }
 
-/// Volumes of pods that only pretend.
+/// The volumes of hollow nodes, which mount nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HollowVolumes;
 
@@ -240,7 +240,7 @@ fn claimed(source: &PersistentVolumeSpec, volume: &Volume, group: Option<i64>) -
     let Some(local) = &source.local else { return Err(VolumeError::Unsupported(volume.name.clone())) };
     let path = PathBuf::from(&local.path);
     let failed = |source: io::Error| VolumeError::File { volume: volume.name.clone(), source };
-    // What is not there was perhaps not mounted: made anew, it would be the wrong disk.
+    // A missing path may be a disk that is not mounted; creating it would write to the wrong disk.
     fs::metadata(&path).map_err(failed)?;
     if let Some(group) = group.and_then(|group| u32::try_from(group).ok()).filter(|_| !read_only) {
         chown(&path, None, Some(group)).map_err(failed)?;

@@ -132,7 +132,7 @@ impl NodeVolumes {
             return Ok(Some(path));
         }
         let Some(local) = &spec.local else { return Ok(None) };
-        // What is not there was perhaps not mounted: made anew, it would be the wrong disk.
+        // A missing path may be a disk that is not mounted; creating it would write to the wrong disk.
         let is_directory = fs::metadata(&local.path)?.is_dir();
         match (spec.volume_mode.as_deref() == Some("Block"), is_directory) {
             (true, true) => Err(io::Error::other(format!("{} is no block device", local.path))),
