@@ -192,3 +192,44 @@ impl Security {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+    use xebec_pki::Authority;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_front_proxy_may_name_a_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let [users, proxies, foreign] = ["users", "proxies", "foreign"].map(|name| Authority::create(name).unwrap());
+        let trust = |ca: &Authority| {
+            std::fs::write(dir.path().join("ca"), ca.certificate_pem()).unwrap();
+            ClientCa::load(&dir.path().join("ca")).ok()
+        };
+        let unreachable = tower::service_fn(|_: http::Request<kube::client::Body>| async {
+            Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no API server"))
+        });
+        let reviewer = || Reviewer::new(kube::Client::new(unreachable, "default"));
+        let security = Security {
+            acceptor: xebec_pki::self_signed_server_config(&localhost(), Vec::new(), &TlsPolicy::default())
+                .unwrap()
+                .into(),
+            client_ca: trust(&users),
+            front_proxy_ca: trust(&proxies),
+            authentication: reviewer(),
+            authorization: reviewer(),
+        };
+        let named = [("x-remote-user", "admin"), ("x-remote-group", "system:masters")];
+        let headers: HeaderMap =
+            named.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+        // A user needs a review, whose failure must not admit the request.
+        for (ca, expected) in [(proxies, None), (users, Some(500)), (foreign, Some(401))] {
+            let issued = ca.issue(&CertificateRequest { usages: vec![Usage::Client], ..localhost() }).unwrap();
+            let chain = [CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap()];
+            let result = security.check(&chain, &headers, "/metrics").await;
+            assert_eq!(result.err().map(|(code, _)| code.as_u16()), expected);
+        }
+    }
+}

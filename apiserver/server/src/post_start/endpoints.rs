@@ -112,6 +112,11 @@ async fn live_masters(app: &App) -> Result<BTreeSet<IpAddr>, StoreError> {
 
 async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Status> {
     ensure(app, "", "services", &service(app)?).await?;
+    // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
+    let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();
+    if masters.is_empty() {
+        return Ok(());
+    }
     let port = app.settings.port;
     let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
     let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);

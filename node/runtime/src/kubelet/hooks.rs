@@ -27,5 +27,5 @@ pub(super) async fn run(
     }
     let (Some(get), Some(spec)) = (&hook.http_get, spec) else { return Ok(()) };
     let ip = pod_ip.map_or_else(|| kubelet.host_ip(), str::to_owned);
-    http_get::http_get(get, spec, &ip, limit).await
+    http_get::http_get(get, spec, &ip, limit).await.map(drop)
 }

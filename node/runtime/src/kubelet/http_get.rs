@@ -39,13 +39,14 @@ pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, String> 
     number.and_then(|number| u16::try_from(number).ok()).ok_or_else(|| format!("no port {port:?}"))
 }
 
-/// Sends the request, and follows redirects on the same host. A status from 200 to 399 is a success.
+/// Sends the request, and follows redirects on the same host. A status from 200 to 399 is a success; a redirect that is
+/// not followed gives a warning.
 pub(super) async fn http_get(
     get: &HTTPGetAction,
     spec: &Container,
     pod_ip: &str,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     let mut target = Target {
         is_tls: get.scheme.as_deref() == Some("HTTPS"),
         host: get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(pod_ip).to_owned(),
@@ -54,7 +55,7 @@ pub(super) async fn http_get(
     };
     let attempt = async {
         for _ in 0..REDIRECTS_MAX {
-            let response = target
+            let (response, body) = target
                 .get(get)
                 .await
                 .map_err(|error| format!("Get \"{}{}\": {error}", target.authority(), target.path))?;
@@ -62,7 +63,13 @@ pub(super) async fn http_get(
             let location = location.and_then(|location| location.to_str().ok()).filter(|_| status.is_redirection());
             match location.and_then(|location| target.redirected(location)) {
                 Some(next) => target = next,
-                None if status.is_success() || status.is_redirection() => return Ok(()),
+                None if status.is_success() => return Ok(None),
+                None if status.is_redirection() => {
+                    return Ok(Some(format!(
+                        "Probe terminated redirects, Response body: {}",
+                        String::from_utf8_lossy(&body)
+                    )));
+                }
                 None => return Err(format!("HTTP probe failed with statuscode: {}", status.as_u16())),
             }
         }
@@ -113,7 +120,7 @@ impl Target {
         })
     }
 
-    async fn get(&self, get: &HTTPGetAction) -> Result<Parts, BoxError> {
+    async fn get(&self, get: &HTTPGetAction) -> Result<(Parts, Bytes), BoxError> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
         if !self.is_tls {
             return self.exchange(get, stream).await;
@@ -122,7 +129,7 @@ impl Target {
         self.exchange(get, connector.connect(ServerName::try_from(self.host.clone())?, stream).await?).await
     }
 
-    async fn exchange<S>(&self, get: &HTTPGetAction, stream: S) -> Result<Parts, BoxError>
+    async fn exchange<S>(&self, get: &HTTPGetAction, stream: S) -> Result<(Parts, Bytes), BoxError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -136,9 +143,9 @@ impl Target {
         let headers = defaults.chain(own.iter().map(|own| (own.name.as_str(), own.value.clone())));
         let request = headers.fold(Request::get(&self.path), |request, (name, value)| request.header(name, value));
         let (parts, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
-        // Read, so that the server sees no reset connection; only the status counts.
-        Limited::new(body, BODY_BYTES_MAX).collect().await.ok();
-        Ok(parts)
+        // Only the status decides, so a body that is too long or cut short is no failure.
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map(|body| body.to_bytes());
+        Ok((parts, body.unwrap_or_default()))
     }
 }
 
@@ -162,7 +169,7 @@ mod tests {
         tokio::spawn(axum::serve(listener, routes).into_future());
         for (path, expected) in [
             ("absolute", Err("HTTP probe failed with statuscode: 500".to_owned())),
-            ("/other-host", Ok(())),
+            ("/other-host", Ok(Some("Probe terminated redirects, Response body: ".to_owned()))),
             ("/loop", Err("stopped after 10 redirects".to_owned())),
         ] {
             let action =

@@ -180,7 +180,11 @@ impl ProbeTask {
 
     async fn ask(&self, limit: Duration) -> Result<(), String> {
         if let Some(get) = &self.probe.http_get {
-            return http_get::http_get(get, &self.spec, &self.pod_ip, limit).await;
+            if let Some(warning) = http_get::http_get(get, &self.spec, &self.pod_ip, limit).await? {
+                let message = format!("{} probe warning: {warning}", self.kind.name());
+                self.kubelet.event(&self.pod, Some(&self.spec.name), true, "ProbeWarning", message);
+            }
+            return Ok(());
         }
         if let Some(socket) = &self.probe.tcp_socket {
             let port = http_get::port(&socket.port, &self.spec)?;
@@ -204,6 +208,7 @@ impl ProbeTask {
 }
 
 async fn ask_grpc(ip: &str, port: i32, service: String) -> Result<(), String> {
+    let ip = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{ip}:{port}")).map_err(|e| e.to_string())?;
     let channel = endpoint.connect().await.map_err(|error| error.to_string())?;
     let mut client = health::health_client::HealthClient::new(channel);
