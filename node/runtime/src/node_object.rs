@@ -265,8 +265,10 @@ impl NodeUpdater {
         let conditions = conditions
             .map(|(type_, holds, reason, message)| condition(old, type_, holds, reason, message, &now))
             .collect();
-        let images = runtime
-            .images
+        // The runtime's order varies, and each change would be a write.
+        let mut images = runtime.images;
+        images.sort_by(|a, b| (b.size_bytes, &a.names).cmp(&(a.size_bytes, &b.names)));
+        let images = images
             .into_iter()
             .take(IMAGES_MAX)
             .map(|image| ContainerImage { names: Some(image.names), size_bytes: i64::try_from(image.size_bytes).ok() })

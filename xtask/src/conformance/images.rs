@@ -130,7 +130,7 @@ pub fn base(tree: &Tree) -> Result<()> {
     tree.compile(SH_C, "/bin/sh", 0o755)?;
     tree.file("/etc/passwd", PASSWD)?;
     tree.file("/etc/group", GROUP)?;
-    ["/tmp", "/root", "/uploads", "/var/log/nginx", "/var/lib/nginx"]
+    ["/tmp", "/var/tmp", "/root", "/uploads", "/var/log/nginx", "/var/lib/nginx"]
         .iter()
         .try_for_each(|dir| tree.directory(dir, 0o1777))
 }

@@ -42,8 +42,12 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
 /// PUT of an object or of a subresource that has the object's shape.
 pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("UpdateOptions")?;
-    let (object, warnings) = payload.object(request, options.field_validation)?;
+    let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
+    // Upstream parses the version, and takes 0 for none.
+    if meta::resource_version(&object) == "0" {
+        meta::remove(&mut object, &["metadata", "resourceVersion"]);
+    }
     let name = request.info.name.as_str();
     check_name(&object, name)?;
     let mut change = Replace { request, object };

@@ -55,3 +55,12 @@ async fn discovery_has_upstreams_storage_version_hash() {
     };
     assert_eq!([hash("configmaps"), hash("bindings")], [json!("qFsyl6wFWjQ="), json!(null)]);
 }
+
+#[tokio::test]
+async fn a_put_with_the_resource_version_0_is_unconditional() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    api.create(MAPS, &map("a")).await;
+    let changed = json!({"metadata": {"name": "a", "resourceVersion": "0"}, "data": {"k": "new"}});
+    assert_eq!(api.put(&format!("{MAPS}/a"), &changed).await.1["data"], changed["data"]);
+}
