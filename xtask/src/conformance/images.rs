@@ -14,10 +14,11 @@ use super::oci::{Layer, Store, Tree};
 use crate::build;
 
 /// The programs that the images are built from or with, and the Debian package of each.
-const PROGRAMS: [(&str, &str); 12] = [
+const PROGRAMS: [(&str, &str); 13] = [
     ("bash", "bash"),
     ("cc", "gcc"),
     ("curl", "curl"),
+    ("wget", "wget"),
     ("dig", "bind9-dnsutils"),
     ("etcd", "etcd-server"),
     ("getent", "libc-bin"),
@@ -138,7 +139,8 @@ pub fn base(tree: &Tree) -> Result<()> {
 fn network_tools(tree: &Tree) -> Result<()> {
     // Debian's busybox shell would run its own nc and nslookup, whatever PATH says.
     tree.link("/bin/sh", "bash")?;
-    for name in ["dig", "nslookup", "curl", "ip", "ss", "getent"] {
+    // Debian's static busybox crashes on `wget -T`.
+    for name in ["dig", "nslookup", "curl", "wget", "ip", "ss", "getent"] {
         tree.program(&installed(name)?, &format!("/usr/bin/{name}"))?;
     }
     tree.program(&installed("nc.openbsd")?, "/usr/bin/nc")

@@ -17,7 +17,7 @@ pub enum Step {
     /// Nothing.
     None,
     /// This mark, before anything is created that could be left behind.
-    Mark(Action),
+    Mark(Box<Action>),
     /// A load balancer, or an update of it.
     Ensure,
     /// The deletion of its load balancer.
@@ -45,7 +45,7 @@ pub fn next_step(service: &Service, provider: &str, needs_finalizer: bool) -> St
     if is_named && (has_finalizer || !needs_finalizer) {
         return Step::Ensure;
     }
-    Step::Mark(mark(service, Some(provider), needs_finalizer))
+    Step::Mark(Box::new(mark(service, Some(provider), needs_finalizer)))
 }
 
 fn mark(service: &Service, provider: Option<&str>, with_finalizer: bool) -> Action {

@@ -94,9 +94,19 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let chunks: Vec<&[Endpoint]> =
             if nothing && created_none { vec![&[]] } else { rest.chunks(ENDPOINTS_PER_SLICE_MAX).collect() };
         for chunk in chunks {
-            creates.push(Action::create(&make(service, family, &ports, chunk, &labels)));
+            creates.push(make(service, family, &ports, chunk, &labels));
         }
     }
+    // The placeholder is filled rather than replaced, so that no reader sees it beside a slice with endpoints.
+    let mut fill_or_create = |new: EndpointSlice| {
+        let placeholder =
+            slices.iter().position(|old| old.address_type == new.address_type && old.endpoints.is_empty());
+        let Some(old) = placeholder.map(|at| slices.remove(at)) else { return Action::create(&new) };
+        let mut metadata = old.metadata.clone();
+        metadata.labels = new.metadata.labels;
+        Action::update(&EndpointSlice { metadata, ..new })
+    };
+    let creates: Vec<_> = creates.into_iter().map(&mut fill_or_create).collect();
     deletes.extend(slices.into_iter().map(|slice| Action::delete(&**slice)));
     // New places first, so that no reader sees fewer endpoints than there are.
     creates.into_iter().chain(updates).chain(deletes).collect()

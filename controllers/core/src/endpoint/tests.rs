@@ -98,6 +98,8 @@ fn slices_hold_a_hundred_and_change_as_little_as_possible() {
     assert_eq!(world.sizes(), [100, 100, 50]);
     world.run(&service, &[]);
     assert_eq!(world.sizes(), [0], "one empty slice says that there is none");
+    world.run(&service, &[]);
+    assert_eq!(world.run(&service, &pods[..1]), ["update"], "the placeholder is filled");
 }
 
 #[test]

@@ -143,7 +143,7 @@ impl Term<'_> {
         let (service, provider) = (self.services.get(&key)?, &self.provider);
         let actions = match service::next_step(&service, provider.name(), provider.has_load_balancer_resources()) {
             Step::None => return None,
-            Step::Mark(action) => Ok(vec![action]),
+            Step::Mark(action) => Ok(vec![*action]),
             Step::Delete => provider.delete_load_balancer(&service).await.map(|()| service::deleted(&service)),
             Step::Ensure => {
                 let mut nodes = self.managed_nodes();

@@ -146,7 +146,7 @@ impl Writer {
         if let Some(status) = wanted.status.as_ref().filter(|status| is_overruled || **status != self.written) {
             let mut own = status.clone();
             // Conditions of others stay theirs: a strategic merge patch leaves out what it does not name.
-            own.conditions.iter_mut().for_each(|list| list.retain(|condition| is_own(condition)));
+            own.conditions.iter_mut().for_each(|list| list.retain(is_own));
             let patch = json!({"metadata": {"uid": self.uid}, "status": own});
             match self.api.patch_status(&self.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 Ok(pod) => (self.written, self.version) = (status.clone(), version(&pod)),
