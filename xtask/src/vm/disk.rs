@@ -57,10 +57,11 @@ pub fn write_image(dir: &Path, root: &Path) -> Result<PathBuf> {
     Ok(image)
 }
 
-fn configuration() -> [(String, String); 7] {
+fn configuration() -> [(String, String); 8] {
     let file = |path: &str, content: String| (path.to_owned(), content);
     [
         file("etc/hostname", "vm\n".into()),
+        file("etc/hosts", "127.0.0.1 localhost\n".into()),
         file("etc/fstab", "/dev/vda / ext4 defaults 0 0\n".into()),
         file(
             "etc/systemd/network/host.network",
