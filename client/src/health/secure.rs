@@ -204,9 +204,9 @@ mod tests {
     async fn only_a_front_proxy_may_name_a_user() {
         let dir = tempfile::tempdir().unwrap();
         let [users, proxies, foreign] = ["users", "proxies", "foreign"].map(|name| Authority::create(name).unwrap());
-        let trust = |ca: &Authority| {
-            std::fs::write(dir.path().join("ca"), ca.certificate_pem()).unwrap();
-            ClientCa::load(&dir.path().join("ca")).ok()
+        let trust = |ca: &Authority, file: &str| {
+            std::fs::write(dir.path().join(file), ca.certificate_pem()).unwrap();
+            ClientCa::load(&dir.path().join(file)).ok()
         };
         let unreachable = tower::service_fn(|_: http::Request<kube::client::Body>| async {
             Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no API server"))
@@ -216,8 +216,8 @@ mod tests {
             acceptor: xebec_pki::self_signed_server_config(&localhost(), Vec::new(), &TlsPolicy::default())
                 .unwrap()
                 .into(),
-            client_ca: trust(&users),
-            front_proxy_ca: trust(&proxies),
+            client_ca: trust(&users, "users"),
+            front_proxy_ca: trust(&proxies, "proxies"),
             authentication: reviewer(),
             authorization: reviewer(),
         };

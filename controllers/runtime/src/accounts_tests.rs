@@ -53,6 +53,10 @@ const EXPECTED: &str = "
     ephemeral-volume-controller: create persistentvolumeclaims
     pvc-protection-controller: update persistentvolumeclaims
     pv-protection-controller: update persistentvolumes
+    attachdetach-controller: delete volumeattachments
+    local-volume-controller: create storageclasses, create csidrivers
+    network-policy-controller: create configmaps
+    dns-service-controller: create services
     service-controller: patch services/status";
 
 /// The rules of an account's role, as the columns of their lines.
@@ -60,6 +64,9 @@ fn rules(account: &str) -> Vec<Vec<&'static str>> {
     let (text, role) = match account {
         PROCESS => (CLUSTER_ROLES, format!("role system:{account}")),
         "bootstrap-signer" => (NAMESPACED_ROLES, format!("role kube-public/system:controller:{account}")),
+        "network-policy-controller" => {
+            (NAMESPACED_ROLES, format!("role xebec-network-policy/system:controller:{account}"))
+        }
         "token-cleaner" => (NAMESPACED_ROLES, format!("role kube-system/system:controller:{account}")),
         _ => (CONTROLLER_ROLES, format!("role {account}")),
     };
@@ -184,6 +191,13 @@ fn populate(fake: &Fake) {
             "csr",
             json!({ "spec": { "request": encode(&key.request_pem), "usages": ["client auth"],
             "signerName": "kubernetes.io/kube-apiserver-client-kubelet" } }),
+        ),
+        ("namespaces", "xebec-network-policy", json!({})),
+        ("networkpolicies", "a/deny", json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } })),
+        (
+            "volumeattachments",
+            "left",
+            json!({ "spec": { "attacher": "disk", "nodeName": "gone", "source": { "persistentVolumeName": "gone" } } }),
         ),
         ("clusterroles", "part", json!({ "rules": [{ "verbs": ["get"] }] })),
         ("clusterroles", "whole", json!({ "aggregationRule": { "clusterRoleSelectors": [{}] } })),

@@ -74,7 +74,8 @@ impl Checks<'_> {
         let secrets: Vec<_> = secrets.iter().map(|name| json!({"name": name})).collect();
         let container = json!({"name": "main", "image": format!("{REGISTRY}/private:1"), "resources": {"limits": limits},
             "command": ["sh", "-c", "echo started; sleep 86400"]});
-        let spec = json!({"nodeName": "vm", "imagePullSecrets": secrets, "containers": [container]});
+        // Short, so that an emulated machine also removes the sandbox within the time of a shutdown.
+        let spec = json!({"nodeName": "vm", "terminationGracePeriodSeconds": 5, "imagePullSecrets": secrets, "containers": [container]});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
         IsolatedCluster::kubectl(self.kubectl, &["create", "--filename=-"], &pod.to_string()).map(drop)
     }
