@@ -2,6 +2,8 @@
 
 mod instances;
 mod load_balancers;
+#[cfg(all(test, feature = "moto"))]
+mod moto_tests;
 mod query;
 mod routes;
 #[cfg(test)]
