@@ -17,7 +17,7 @@ test("the overview has what is wrong, and the nodes with their usage", async (t)
 test("the control plane has its leaders, members and certificates", async (t) => {
   const page = await open(t, "/control-plane");
   await sees(page, "The cluster survives the loss of 1 master.");
-  assert.deepEqual((await page.locator(".master .badge").allTextContents()).sort(), ["Follower", "Follower", "Leader"]);
+  assert.deepEqual((await page.locator(".master .title .badge").allTextContents()).sort(), ["Follower", "Follower", "Leader"]);
   await sees(page.locator(".masters"), "scheduler");
   await sees(page.locator(".tile", { hasText: "Last backup" }), /\d+[sm] ago/);
   await sees(page.locator("#certificates"), /\d+d left/);
