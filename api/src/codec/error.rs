@@ -33,7 +33,7 @@ pub enum Error {
     TooLarge(usize),
 }
 
-/// A field that decoding passed over but strict validation rejects.
+/// A field that decoding skipped but strict validation rejects.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StrictError {
     /// The schema has no such field.

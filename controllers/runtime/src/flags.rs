@@ -93,7 +93,7 @@ pub struct Flags {
     /// Controllers to run: `*` for all that are on by default, `name` to add, `-name` to leave out.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     pub controllers: Vec<String>,
-    /// `none` or `external`; or `bare`, which gives out addresses that nobody announces. Prefer `xebec cloud-controller`.
+    /// `none` or `external`; or `bare`, which gives out addresses without announcing them. Prefer `xebec cloud-controller`.
     #[arg(long, default_value = "none")]
     pub cloud_provider: String,
     /// CIDR from which the `bare` provider allocates addresses to LoadBalancer Services.

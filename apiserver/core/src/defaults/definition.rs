@@ -26,7 +26,7 @@ pub fn custom_resource_definition(definition: &mut Value) {
 }
 
 /// A version that objects have been stored in is not forgotten. A schema that is not structural, which a CRD from before v1 may
-/// have and then says so, is mended: here, an update with one is rejected.
+/// have and then says so, is fixed: here, an update with one is rejected.
 pub fn custom_resource_definition_update(new: &mut Value, _old: &Value) {
     remember_storage(new);
     if let Some(conditions) = meta::get_mut(new, &["status", "conditions"]).and_then(Value::as_array_mut) {

@@ -124,7 +124,7 @@ async fn a_creation_that_was_applied_and_deleted_before_its_repetition_does_not_
     let answer = creation.await.expect("no panic");
     assert_eq!(direct.get(&held.marker()).await.expect("answer").0, None, "{answer:?}");
     assert!(matches!(answer, Ok(Outcome::Committed(revision)) if revision == created), "{answer:?}");
-    // Whoever creates it again is somebody else, and may.
+    // Another client may create it again.
     assert!(matches!(store.commit(&put(&held.marker(), "2", 0)).await, Ok(Outcome::Committed(_))));
 }
 

@@ -255,7 +255,7 @@ fn build<A: Family>(
 /// becomes one range that admits none.
 fn source_ranges<A: Family>(listed: &[String]) -> Vec<A::Net> {
     let valid: Vec<_> = listed.iter().filter_map(|range| A::net(range.trim().parse().ok()?)).collect();
-    if valid.is_empty() && !listed.is_empty() { vec![A::NOBODY] } else { valid }
+    if valid.is_empty() && !listed.is_empty() { vec![A::NO_HOST] } else { valid }
 }
 
 /// Only characters that nftables takes in names; nothing else gets through validation anyway.

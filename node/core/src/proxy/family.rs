@@ -21,7 +21,7 @@ pub trait Family: Copy + Ord + Debug + Display + FromStr + Into<IpAddr> + Send +
     /// The loopback range, on which node ports are not served.
     const LOOPBACK: &'static str;
     /// A range that has no client in it.
-    const NOBODY: Self::Net;
+    const NO_HOST: Self::Net;
 
     /// The range, if it is of this family.
     fn net(range: IpNet) -> Option<Self::Net>;
@@ -33,7 +33,7 @@ impl Family for Ipv4Addr {
     const NFT: &'static str = "ip";
     const NFT_ADDRESS: &'static str = "ipv4_addr";
     const LOOPBACK: &'static str = "127.0.0.0/8";
-    const NOBODY: Ipv4Net = Ipv4Net::new_assert(Self::UNSPECIFIED, 32);
+    const NO_HOST: Ipv4Net = Ipv4Net::new_assert(Self::UNSPECIFIED, 32);
 
     fn net(range: IpNet) -> Option<Ipv4Net> {
         if let IpNet::V4(range) = range { Some(range.trunc()) } else { None }
@@ -46,7 +46,7 @@ impl Family for Ipv6Addr {
     const NFT: &'static str = "ip6";
     const NFT_ADDRESS: &'static str = "ipv6_addr";
     const LOOPBACK: &'static str = "::1";
-    const NOBODY: Ipv6Net = Ipv6Net::new_assert(Self::UNSPECIFIED, 128);
+    const NO_HOST: Ipv6Net = Ipv6Net::new_assert(Self::UNSPECIFIED, 128);
 
     fn net(range: IpNet) -> Option<Ipv6Net> {
         if let IpNet::V6(range) = range { Some(range.trunc()) } else { None }

@@ -24,7 +24,7 @@ fn base<A: Family>(rules: &mut Ruleset, node_port_ranges: &[IpNet]) {
         let own = IpNet::aggregate(&node_port_ranges.to_vec()).into_iter().filter_map(A::net);
         let own: Vec<String> = own.map(|range| range.to_string()).collect();
         to_node +=
-            &format!(" {ip} daddr {{ {} }}", if own.is_empty() { A::NOBODY.to_string() } else { own.join(", ") });
+            &format!(" {ip} daddr {{ {} }}", if own.is_empty() { A::NO_HOST.to_string() } else { own.join(", ") });
     }
     for (chain, rule) in [
         ("nat-prerouting", "jump services".to_owned()),
