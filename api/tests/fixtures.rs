@@ -149,3 +149,22 @@ fn objects_survive_any_number_of_round_trips() {
         out
     });
 }
+
+#[test]
+fn protobuf_is_transcoded_to_the_json_that_it_decodes_to() {
+    check_all(|fixture, gvk, _| {
+        // Also with every field at its zero value.
+        let empty = codec::encode_envelope(gvk, &serde_json::json!({})).unwrap();
+        let mut out = Vec::new();
+        for stored in [codec::wrap(gvk, codec::decode_envelope(&fixture.pb).unwrap().raw), empty, codec::wrap(gvk, &[])]
+        {
+            let mut decoded = codec::decode_any(&stored).unwrap();
+            decoded.as_object_mut().unwrap().retain(|key, _| key != "apiVersion" && key != "kind");
+            match codec::protobuf_to_json(&stored) {
+                Some(json) => difference(&serde_json::from_slice(&json).unwrap(), &decoded, "", &mut out),
+                None => out.push("not transcoded".to_owned()),
+            }
+        }
+        out
+    });
+}

@@ -7,7 +7,6 @@ mod delay;
 mod deprecated;
 pub mod etcd;
 pub mod faults;
-pub mod measure;
 mod packet_filter;
 pub mod plane;
 pub mod run;
@@ -17,4 +16,4 @@ pub mod workloads;
 
 #[allow(deprecated, reason = "keeps the released paths")]
 pub use deprecated::{cluster, images, kubectl, process, progress};
-pub use xebec_machine::{preflight, shell};
+pub use xebec_machine::{preflight, shell, usage as measure};

@@ -21,6 +21,9 @@ pub const PENDING_EVENTS_MAX: usize = 1_000;
 const REMEMBERED_EVENTS_MAX: usize = 4_096;
 /// A repetition after this long is a new event (client-go `defaultAggregateIntervalInSeconds`).
 const REMEMBER: Duration = Duration::from_secs(600);
+/// Events of one type about one object: a burst, then one for each interval (client-go `EventSourceObjectSpamFilter`).
+const SPAM_BURST: u32 = 25;
+const SPAM_INTERVAL: Duration = Duration::from_secs(300);
 /// Longest message, in bytes (validation limit of `events.k8s.io`).
 const MESSAGE_BYTES_MAX: usize = 1_024;
 
@@ -74,6 +77,31 @@ struct Written {
     last: Instant,
 }
 
+/// A rate limit for each object and type of event. Holds the time at which each could send a whole burst again.
+#[derive(Default)]
+struct SpamFilter(HashMap<String, Instant>);
+
+impl SpamFilter {
+    fn allows(&mut self, event: &PendingEvent, now: Instant) -> bool {
+        let ObjectReference { kind, namespace, name, uid, .. } = &event.regarding;
+        let key = format!("{:?}", (kind, namespace, name, uid, event.kind));
+        if self.0.len() >= REMEMBERED_EVENTS_MAX && !self.0.contains_key(&key) {
+            // The objects with the most events stay, if they are few.
+            self.0.retain(|_, full_at| *full_at > now + SPAM_INTERVAL * (SPAM_BURST / 2));
+            if self.0.len() >= REMEMBERED_EVENTS_MAX / 2 {
+                self.0.clear();
+            }
+        }
+        let full_at = self.0.entry(key).or_insert(now);
+        let after = now.max(*full_at) + SPAM_INTERVAL;
+        let is_allowed = after <= now + SPAM_INTERVAL * SPAM_BURST;
+        if is_allowed {
+            *full_at = after;
+        }
+        is_allowed
+    }
+}
+
 impl Recorder {
     /// A recorder that writes through `client` as `component` (for example `default-scheduler`) on `host` until `stop`.
     pub fn start(client: Client, component: &str, host: &str, stop: CancellationToken) -> Self {
@@ -123,6 +151,7 @@ impl Recorder {
 
 async fn write_all(shared: Arc<Shared>, client: Client) {
     let mut written: HashMap<EventKey, Written> = HashMap::new();
+    let mut spam_filter = SpamFilter::default();
     loop {
         let note = shared.pending.lock().pop_front();
         let Some(note) = note else {
@@ -131,6 +160,9 @@ async fn write_all(shared: Arc<Shared>, client: Client) {
                 () = shared.wake.notified() => continue,
             }
         };
+        if !spam_filter.allows(&note, Instant::now()) {
+            continue;
+        }
         let writing = write(&shared, &client, &note, &mut written);
         let result = tokio::select! {
             () = shared.stop.cancelled() => return,
@@ -211,5 +243,30 @@ fn build(shared: &Shared, note: &PendingEvent) -> Event {
         reporting_component: Some(shared.component.clone()),
         reporting_instance: Some(shared.host.clone()),
         ..Event::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_gets_a_burst_of_events_of_each_type_and_then_one_for_each_interval() {
+        let (mut filter, start) = (SpamFilter::default(), Instant::now());
+        let mut allowed = |name: &str, kind, after| {
+            let regarding = ObjectReference { name: Some(name.into()), ..ObjectReference::default() };
+            let event = PendingEvent {
+                regarding,
+                kind,
+                reason: String::new(),
+                message: String::new(),
+                at: jiff::Timestamp::MIN,
+            };
+            (0..100).filter(|_| filter.allows(&event, start + after)).count()
+        };
+        assert_eq!(allowed("a", EventType::Normal, Duration::ZERO), 25);
+        assert_eq!(allowed("a", EventType::Warning, Duration::ZERO), 25);
+        assert_eq!(allowed("b", EventType::Normal, Duration::ZERO), 25);
+        assert_eq!(allowed("a", EventType::Normal, SPAM_INTERVAL), 1);
     }
 }

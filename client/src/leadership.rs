@@ -228,10 +228,19 @@ async fn open(campaign: &Campaign) -> Result<Lines, CampaignEnd> {
         .map_err(|error| CampaignEnd::Request(kube::Error::HttpError(error)))?;
     let reader = match client.request_stream(request).await {
         Ok(reader) => reader,
-        Err(error) if failure::is_not_found(&error) => return Err(CampaignEnd::Unsupported),
+        Err(error) if is_unsupported(&error) => return Err(CampaignEnd::Unsupported),
         Err(error) => return Err(CampaignEnd::Request(error)),
     };
     Ok((reader.lines().boxed(), Instant::now()))
+}
+
+/// Whether the server does not know the path. A stock one authorizes the path first, and forbids it to all but admins. Ours
+/// forbids a Lease, which it names: falling back then would elect a second leader, unfenced.
+fn is_unsupported(error: &kube::Error) -> bool {
+    let names_nothing =
+        |status: &kube::core::Status| status.details.as_ref().is_none_or(|details| details.kind.is_empty());
+    failure::is_not_found(error)
+        || matches!(error, kube::Error::Api(status) if status.code == 403 && names_nothing(status))
 }
 
 async fn next_line((lines, heard): &mut Lines, silence_max: Duration) -> Result<Line, CampaignEnd> {
@@ -258,4 +267,18 @@ fn encode(text: &str) -> String {
             _ => format!("%{byte:02X}"),
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn only_a_server_without_elections_leads_to_a_lease() {
+        let is_unsupported = |status| super::is_unsupported(&kube::Error::Api(serde_json::from_value(status).unwrap()));
+        assert!(is_unsupported(json!({"code": 404})));
+        assert!(is_unsupported(json!({"code": 403, "reason": "Forbidden", "details": {}})));
+        assert!(!is_unsupported(json!({"code": 403, "details": {"kind": "leases", "name": "kube-scheduler"}})));
+        assert!(!is_unsupported(json!({"code": 503})));
+    }
 }

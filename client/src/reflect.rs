@@ -24,7 +24,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Longest pause. Short, because a cache that is behind holds up everything built on it.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Doubling pauses between the bounds. The spread over clients comes from their failing at different times.
+/// Doubling pauses between the bounds.
 struct RetryDelays(Duration);
 
 impl Iterator for RetryDelays {
@@ -33,7 +33,7 @@ impl Iterator for RetryDelays {
     fn next(&mut self) -> Option<Duration> {
         let pause = self.0;
         self.0 = (pause * 2).min(BACKOFF_MAX);
-        Some(pause)
+        Some(crate::jitter(pause, 0.5))
     }
 }
 
@@ -49,23 +49,32 @@ impl Backoff for RetryDelays {
 struct Raw {
     /// Holds the version alone, which the watch resumes from.
     metadata: ObjectMeta,
-    text: Box<RawValue>,
+    /// With `null` in place of `managedFields`, which no reader wants and which are half of many objects.
+    text: String,
 }
 
 impl<'de> Deserialize<'de> for Raw {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Object {
-            metadata: Metadata,
+        struct Object<'a> {
+            #[serde(borrow)]
+            metadata: Metadata<'a>,
         }
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
-        struct Metadata {
+        struct Metadata<'a> {
             resource_version: Option<String>,
+            #[serde(borrow)]
+            managed_fields: Option<&'a RawValue>,
         }
-        let text = Box::<RawValue>::deserialize(deserializer)?;
-        let Object { metadata } = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
-        Ok(Self { metadata: ObjectMeta { resource_version: metadata.resource_version, ..ObjectMeta::default() }, text })
+        let mut text = String::from(Box::<str>::from(Box::<RawValue>::deserialize(deserializer)?));
+        let Object { metadata } = serde_json::from_str(&text).map_err(D::Error::custom)?;
+        let Metadata { resource_version, managed_fields } = metadata;
+        if let Some(fields) = managed_fields.map(RawValue::get) {
+            let start = fields.as_ptr().addr() - text.as_ptr().addr();
+            text.replace_range(start..start + fields.len(), "null");
+        }
+        Ok(Self { metadata: ObjectMeta { resource_version, ..ObjectMeta::default() }, text })
     }
 }
 
@@ -117,9 +126,8 @@ pub(crate) fn start<K: Cached>(
         Some(namespace) => Api::namespaced_with(client, &namespace, &resource),
         None => Api::all_with(client, &resource),
     };
-    let read = move |raw: Raw| match serde_json::from_str::<K>(raw.text.get()) {
+    let read = move |raw: Raw| match serde_json::from_str::<K>(&raw.text) {
         Ok(mut object) => {
-            object.meta_mut().managed_fields = None;
             strip(&mut object);
             Some(object)
         }
@@ -158,6 +166,8 @@ async fn follow(
             Some(Err(error)) => tracing::warn!(%kind, %error, "failed to list or watch; retrying"),
             None => return,
         }
+        // A backlog of events must not keep other tasks from running.
+        tokio::task::coop::consume_budget().await;
     }
 }
 
@@ -167,14 +177,18 @@ mod tests {
     use kube::core::{ObjectList, WatchEvent};
 
     #[test]
-    fn objects_are_found_in_lists_and_events_as_they_came() {
-        let pod = r#"{"kind":"Pod","metadata":{"name":"a","resourceVersion":"7"},"spec":{"x": 1.50}}"#;
+    fn objects_are_found_in_lists_and_events_without_their_managed_fields() {
+        let pod =
+            r#"{"kind":"Pod","metadata":{"name":"a","managedFields":[{}],"resourceVersion":"7"},"spec":{"x": 1.50}}"#;
         let list = format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":[{pod}]}}"#);
         let list: ObjectList<Raw> = serde_json::from_str(&list).unwrap();
         let event: WatchEvent<Raw> = serde_json::from_str(&format!(r#"{{"type":"ADDED","object":{pod}}}"#)).unwrap();
         let WatchEvent::Added(added) = event else { panic!("{event:?}") };
         for raw in [&list.items[0], &added] {
-            assert_eq!((raw.text.get(), raw.metadata.resource_version.as_deref()), (pod, Some("7")));
+            assert_eq!(
+                (&raw.text, raw.metadata.resource_version.as_deref()),
+                (&pod.replace("[{}]", "null"), Some("7"))
+            );
         }
     }
 }

@@ -117,6 +117,12 @@ struct Forwarded {
 enum Bench {
     /// The reference cluster: start-up, idle cost, a Deployment's pods, failover
     Cluster,
+    /// The API server and the scheduler: the same workloads on stock Kubernetes and on Xebec, as a table of ratios
+    #[command(after_help = "--groups pods,writes,watches,scheduling --hundreds-of-pods N --seconds N")]
+    Apiserver(Forwarded),
+    /// Three masters with hollow nodes and 30 pods on each, then overload, then a kill of the leading master
+    #[command(after_help = "--nodes N (1000) --no-faults")]
+    Scale(Forwarded),
     /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
     Store {
         /// The etcd binary to compare with; without it only Xebec is measured
@@ -171,6 +177,8 @@ fn run(arguments: Arguments) -> Result<()> {
         }
         Command::Profile => profile::take(),
         Command::Bench { what: Bench::Cluster } => bench::cluster::run(),
+        Command::Bench { what: Bench::Apiserver(Forwarded { words }) } => bench::control_plane::apiserver(&words),
+        Command::Bench { what: Bench::Scale(Forwarded { words }) } => bench::control_plane::scale(&words),
         Command::Bench { what: Bench::Store { against, options } } => bench::store::run(against.as_deref(), &options),
     }
 }

@@ -11,6 +11,7 @@ mod census;
 mod envelope;
 mod error;
 mod json;
+mod protobuf_partial;
 mod protobuf_read;
 mod protobuf_write;
 mod scalar;
@@ -28,6 +29,7 @@ pub use error::{Error, StrictError};
 pub use json::{
     Decoded, decode_json, decode_untyped, decode_value, peek_type, strict_decoding_message, validate_fields,
 };
+pub use protobuf_partial::{decode_outline, protobuf_to_json};
 pub use protobuf_read::decode_protobuf;
 pub use protobuf_write::encode_protobuf;
 pub use stored_json::decode_stored_json;

@@ -31,11 +31,7 @@ fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>
     let mut reader = Reader::new(bytes)?;
     while let Some((number, wire)) = reader.next()? {
         // Unknown fields are skipped, as gogo's generated code does: they come from newer versions.
-        let Ok(index) = ty.by_number.binary_search_by_key(&number, |index| ty.fields[usize::from(*index)].number)
-        else {
-            continue;
-        };
-        let field = &ty.fields[usize::from(ty.by_number[index])];
+        let Some(field) = ty.numbered(number) else { continue };
         match (field.inline, field.element) {
             (true, Element::Type(id)) => fields(schema, schema.get(id), message(wire)?, map, depth)?,
             _ => field_into(schema, field, wire, map, depth)?,
@@ -44,14 +40,14 @@ fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>
     Ok(())
 }
 
-fn message(wire: Wire<'_>) -> Result<&[u8], Error> {
+pub(super) fn message(wire: Wire<'_>) -> Result<&[u8], Error> {
     match wire {
         Wire::Bytes(bytes) => Ok(bytes),
         _ => Err(WRONG_WIRE),
     }
 }
 
-fn field_into(
+pub(super) fn field_into(
     schema: &Schema,
     field: &Field,
     wire: Wire<'_>,
@@ -116,7 +112,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// One value; `before` is what an earlier occurrence of the field left, which messages merge into.
-fn element(
+pub(super) fn element(
     schema: &Schema,
     element: Element,
     wire: Wire<'_>,
@@ -160,7 +156,7 @@ pub(super) fn whole_or_float(number: Number) -> Value {
     }
 }
 
-fn entry(schema: &Schema, kind: Element, bytes: &[u8], depth: usize) -> Result<(String, Value), Error> {
+pub(super) fn entry(schema: &Schema, kind: Element, bytes: &[u8], depth: usize) -> Result<(String, Value), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
     let mut reader = Reader::new(bytes)?;
     let (mut key, mut value) = (String::new(), None);

@@ -39,24 +39,26 @@ pub(super) fn complete(schema: &Schema, ty: &Type, map: &mut Map<String, Value>)
             complete(schema, schema.get(id), map);
             continue;
         }
-        let present = match map.get(field.name) {
-            None | Some(Value::Null) => None,
-            Some(value) => Some(is_empty(field, value)),
-        };
-        match (present, field.presence) {
-            (Some(false), _) | (Some(true), Presence::Keep) => {}
-            // The one empty list that differs from an absent one: it is invalid, where an absent one has a default.
-            (Some(true), _) if ty.name == "autoscaling.v2.HPAScalingRules" => {}
-            (Some(true), _) => {
-                map.remove(field.name);
-            }
-            (None, _) => absent(schema, field, map),
+        match map.get(field.name) {
+            Some(value) if !value.is_null() && !is_omitted(ty, field, value) => {}
+            Some(value) if !value.is_null() => drop(map.remove(field.name)),
+            found => match absent_value(schema, field) {
+                Some(zero) => drop(map.insert(field.name.to_owned(), zero)),
+                None if found.is_some() => drop(map.remove(field.name)),
+                None => {}
+            },
         }
     }
 }
 
-/// A field that is nil, or was not there.
-fn absent(schema: &Schema, field: &Field, map: &mut Map<String, Value>) {
+/// Whether Go leaves this value of a field out.
+pub(super) fn is_omitted(ty: &Type, field: &Field, value: &Value) -> bool {
+    // HPAScalingRules has the one empty list that differs from an absent one: it is invalid, where an absent one has a default.
+    field.presence != Presence::Keep && is_empty(field, value) && ty.name != "autoscaling.v2.HPAScalingRules"
+}
+
+/// What Go prints for a field that is nil, or was not there.
+pub(super) fn absent_value(schema: &Schema, field: &Field) -> Option<Value> {
     let is_struct = field.container == Container::One
         && match field.element {
             // A list in Go, whatever it is in protobuf.
@@ -68,13 +70,7 @@ fn absent(schema: &Schema, field: &Field, map: &mut Map<String, Value>) {
         Presence::OmitEmpty => is_struct,
         Presence::OmitZero => false,
     };
-    if !printed {
-        map.remove(field.name);
-    } else if field.container == Container::One {
-        map.insert(field.name.to_owned(), zero(schema, field.element));
-    } else {
-        map.insert(field.name.to_owned(), Value::Null);
-    }
+    printed.then(|| if field.container == Container::One { zero(schema, field.element) } else { Value::Null })
 }
 
 /// Whether `omitempty` leaves this value out: never a pointer's, never a struct's.

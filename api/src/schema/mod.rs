@@ -275,6 +275,15 @@ impl Type {
         self.fields.iter().any(|field| field.number == 0 && field.name == "apiVersion")
     }
 
+    /// The field with this number in protobuf.
+    pub(crate) fn numbered(&self, number: u32) -> Option<&Field> {
+        let field = |index: &u16| &self.fields[usize::from(*index)];
+        self.by_number
+            .binary_search_by_key(&number, |index| field(index).number)
+            .ok()
+            .map(|at| field(&self.by_number[at]))
+    }
+
     /// All fields as JSON shows them: those of inlined structs in their place.
     pub fn json_fields(&self) -> Vec<&Field> {
         let mut fields = Vec::with_capacity(self.fields.len());

@@ -212,15 +212,19 @@ impl Objects {
         served: &ServedResource,
         namespace: &str,
         name: &str,
-    ) -> Result<Option<Entry>, Status> {
+    ) -> Result<Option<Arc<Entry>>, Status> {
         let (found, _) = self.store.get(&self.key(served, namespace, name)).await?;
-        let local = served.local_key(namespace, name);
-        found.map(|kv| self.entry(served, &local, &kv.value, kv.mod_revision)).transpose()
+        let (local, cache) = (served.local_key(namespace, name), self.caches.running(&self.prefix_of(served)));
+        found.map(|kv| Self::entry(served, cache.as_deref(), &local, &kv)).transpose()
     }
 
-    /// An entry of stored bytes.
-    pub fn entry(&self, served: &ServedResource, key: &str, stored: &Bytes, revision: i64) -> Result<Entry, Status> {
-        decode_entry(served, stored, revision).map_err(|error| Status::internal_error(&format!("{key}: {error}")))
+    /// The entry of a stored value. Where `cache` has the same, that is shared instead of decoded and held twice.
+    pub fn entry(served: &ServedResource, cache: Option<&Cache>, key: &str, kv: &Kv) -> Result<Arc<Entry>, Status> {
+        if let Some(entry) = cache.and_then(|cache| cache.get(key)).filter(|entry| entry.is_of(kv)) {
+            return Ok(entry);
+        }
+        let entry = decode_entry(served, &kv.value, kv.mod_revision);
+        entry.map(Arc::new).map_err(|error| Status::internal_error(&format!("{key}: {error}")))
     }
 
     /// The cache of a resource.
@@ -243,7 +247,7 @@ impl Objects {
         let served = self.served(group, resource)?;
         let cache = self.cache(served);
         if cache.wait(1, FILL_WAIT).await {
-            let entry = cache.snapshot().0.get(served.local_key(namespace, name).as_str()).cloned();
+            let entry = cache.get(&served.local_key(namespace, name));
             if let Some(entry) = entry {
                 return Ok(Some(served.typed(entry.value())));
             }
@@ -308,10 +312,14 @@ impl Objects {
 }
 
 fn decode_entry(served: &ServedResource, stored: &Bytes, revision: i64) -> Result<Entry, String> {
+    let protobuf = codec::set_resource_version(stored, revision.unsigned_abs()).ok();
+    if let Some(entry) = protobuf.as_ref().and_then(|protobuf| served.transcoded_entry(protobuf, revision)) {
+        return Ok(entry.read_from(stored, protobuf));
+    }
     let mut object = codec::decode_any(stored).map_err(|error| error.to_string())?;
     meta::set_resource_version(&mut object, revision.unsigned_abs());
     let api_version = served.descriptor.custom.as_ref().map(|_| meta::api_version(&object).into());
-    let mut entry = served.entry(object, revision).with_stored(stored.clone());
+    let mut entry = served.entry(object, revision).read_from(stored, protobuf);
     entry.api_version = api_version;
     Ok(entry)
 }

@@ -96,6 +96,19 @@ impl ServedResource {
         Entry::new(revision, labels, fields, Bytes::from(object.to_string().into_bytes().into_boxed_slice()))
     }
 
+    /// The same as [`Self::entry`] from an envelope, several times faster; `None` where that is needed after all.
+    pub fn transcoded_entry(&self, protobuf: &[u8], revision: i64) -> Option<Entry> {
+        if !self.has_protobuf || self.descriptor.is("apps", "StatefulSet") {
+            return None;
+        }
+        let json = codec::protobuf_to_json(protobuf)?.into_boxed_slice();
+        let mut outline = codec::decode_outline(protobuf, &["labels", "podIPs"]).ok()?;
+        let fields = self.fields(&outline);
+        let labels =
+            meta::metadata_mut(&mut outline).get_mut("labels").and_then(Value::as_object_mut).map(std::mem::take);
+        Some(Entry::new(revision, labels.unwrap_or_default(), fields, json.into()))
+    }
+
     /// Whether its objects are stored.
     pub fn is_stored(&self) -> bool {
         !self.storage_path.is_empty()

@@ -9,6 +9,7 @@ pub mod preflight;
 mod processors;
 pub mod shell;
 pub mod skip;
+pub mod usage;
 
 use std::{env, fs, thread};
 

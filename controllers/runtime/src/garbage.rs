@@ -175,6 +175,7 @@ impl GraphBuilder {
         let mut listed: HashMap<ObjectKey, String> = HashMap::new();
         let (mut unsynced, started) = (Some(unsynced), tokio::time::Instant::now());
         while let Some(event) = events.next().await {
+            tokio::task::coop::consume_budget().await;
             let event = match event {
                 Ok(event) => event,
                 Err(error) => {

@@ -9,6 +9,7 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use k8s_openapi::{
     NamespaceResourceScope,
     api::{
@@ -29,8 +30,9 @@ use k8s_openapi::{
         storage::v1::{CSIDriver, StorageClass, VolumeAttachment, VolumeAttributesClass},
     },
 };
-use kube::Api;
+use kube::{Api, api::ListParams};
 use parking_lot::Mutex;
+use serde::Deserialize;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
@@ -57,6 +59,8 @@ use crate::{
 const NODE_LEASES: &str = "kube-node-lease";
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
+const LATEST_PAGE_OBJECTS: u32 = 2000;
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
 const API_SERVERS_MAX: usize = 256;
 
@@ -512,29 +516,33 @@ fn strip_secret(secret: &mut Secret) {
 
 /// The newest object of a kind, as a write to wait for.
 async fn latest(client: &kube::Client, resource: &Resource) -> Result<Option<PendingWrite>, kube::Error> {
-    let request = http::Request::get(resource.path(None, None, None))
-        .header(
-            http::header::ACCEPT,
-            "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json",
-        )
-        .body(Vec::new())
-        .map_err(kube::Error::HttpError)?;
-    let list: serde_json::Value = client.request(request).await?;
-    let items = list["items"].as_array().cloned().unwrap_or_default();
-    let newest = items
-        .iter()
-        .map(|item| &item["metadata"])
-        .max_by_key(|meta| meta["resourceVersion"].as_str().and_then(|version| version.parse::<u64>().ok()));
-    Ok(newest.map(|meta| {
-        let text = |field: &str| meta[field].as_str().map(str::to_owned);
-        PendingWrite {
-            resource: resource.clone(),
-            key: ObjectKey::new(text("namespace").unwrap_or_default(), text("name").unwrap_or_default()),
-            uid: text("uid"),
-            version: text("resourceVersion").and_then(|version| version.parse().ok()),
-            removed: false,
+    #[derive(Deserialize)]
+    struct Page {
+        metadata: ListMeta,
+        items: Option<Vec<Item>>,
+    }
+    #[derive(Deserialize)]
+    struct Item {
+        metadata: Version,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Version {
+        resource_version: String,
+    }
+    let (mut highest, mut params) = (None, ListParams::default().limit(LATEST_PAGE_OBJECTS));
+    loop {
+        let request = kube::core::Request::new(resource.path(None, None, None)).list_metadata(&params);
+        let page: Page = client.request(request.map_err(kube::Error::BuildRequest)?).await?;
+        let versions = page.items.iter().flatten().filter_map(|item| item.metadata.resource_version.parse().ok());
+        highest = versions.max().max(highest);
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            let key = ObjectKey::default();
+            let write = PendingWrite { resource: resource.clone(), key, uid: None, version: highest, removed: false };
+            return Ok(highest.map(|_| write));
         }
-    }))
+    }
 }
 
 /// The key of an object in a namespace that an owner reference of `object` names.

@@ -2,8 +2,8 @@
 
 use crate::{controllers::ALL_CONTROLLERS, engine::Controller};
 
-/// Controllers that `*` does not include. Xebec's API server does not record when a legacy token is used, so the cleaner
-/// would invalidate tokens that are in use.
+/// Controllers that `*` does not include. API servers of release 0.1 do not record when a legacy token is used, so beside
+/// one the cleaner would invalidate tokens that are in use.
 const OFF_BY_DEFAULT: [&str; 1] = ["legacy-serviceaccount-token-cleaner-controller"];
 /// Upstream's older names, as kubeadm passes them.
 const ALIASES: [(&str, &str); 2] =

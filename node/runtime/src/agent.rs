@@ -95,7 +95,8 @@ pub(crate) async fn run(
     let port = listener.local_addr().map_err(|error| Error::io("kubelet port", error))?.port();
 
     // Real nodes need routes to all others; a hollow one only its own podCIDR.
-    let nodes = Cache::builder(Api::<Node>::all(client.clone()));
+    let without_images = |node: &mut Node| node.status.iter_mut().for_each(|status| status.images = None);
+    let nodes = Cache::builder(Api::<Node>::all(client.clone())).transform(without_images);
     let nodes = if hollow { nodes.fields(&format!("metadata.name={name}")) } else { nodes }.start(stop.clone());
     let pods =
         Cache::builder(Api::<Pod>::all(client.clone())).fields(&format!("spec.nodeName={name}")).start(stop.clone());

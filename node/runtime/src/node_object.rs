@@ -16,11 +16,11 @@ use k8s_openapi::{
         apis::meta::v1::{MicroTime, OwnerReference, Time},
     },
 };
-use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{Api, GetParams, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, ObjectKey, failure};
+use xebec_client::{Cache, ObjectKey, failure, jitter};
 use xebec_node_core::eviction::Pressure;
 
 use crate::{
@@ -37,6 +37,8 @@ const CHECK_PERIOD: Duration = Duration::from_secs(10);
 const CHECK_PERIOD_UNREADY: Duration = Duration::from_millis(500);
 /// Pause before a failed registration or heartbeat is tried again.
 const RETRY: Duration = Duration::from_millis(500);
+/// The part by which pauses vary, so that nodes that started together spread out.
+const JITTER: f64 = 0.1;
 /// Most images a Node lists (upstream's `nodeStatusMaxImages`).
 const IMAGES_MAX: usize = 50;
 /// Namespace of heartbeats.
@@ -168,7 +170,7 @@ impl NodeUpdater {
             // Controllers set an unreachable node's conditions to Unknown, and only the node resets them. As upstream's kubelet
             // does, it reads the Node from the API server, and retries soon after a failure, since it may be marked unreachable
             // meanwhile.
-            let answer = self.api.get(&self.config.name).await;
+            let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
             let is_answered = answer.is_ok();
             if let Some(told) = answer.ok().and_then(|node| node.status).filter(|told| contradicts(told, &written)) {
                 written = told;
@@ -201,7 +203,7 @@ impl NodeUpdater {
             }
             let pause = if ready && is_answered { CHECK_PERIOD } else { CHECK_PERIOD_UNREADY };
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(jitter(pause, JITTER)) => {}
                 () = marked_unknown.notified() => {}
                 Ok(()) = state.changed() => {}
             }
@@ -314,7 +316,7 @@ impl NodeUpdater {
                 _ => {}
             }
             failing = outcome.is_err();
-            tokio::time::sleep(if failing { RETRY.min(period) } else { period }).await;
+            tokio::time::sleep(jitter(if failing { RETRY.min(period) } else { period }, JITTER)).await;
         }
     }
 

@@ -1,4 +1,5 @@
 //! Measurements.
 
 pub mod cluster;
+pub mod control_plane;
 pub mod store;

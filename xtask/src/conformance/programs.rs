@@ -19,6 +19,8 @@ const TOOLS: [&str; 3] = ["ginkgo", "agnhost", "sample-apiserver"];
 const STRIPPED: [&str; 2] = ["-ldflags=-s -w", "-gcflags=all=-dwarf=false"];
 /// The conda-forge package of kubectl; a client may be one minor version behind its server.
 const KUBECTL_PACKAGE: &str = "kubernetes-client=1.34.3";
+/// The conda-forge package of the stock control plane.
+const SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
 
 /// Builds `suite.test` and the [`TOOLS`] in `dir`, unless they are there.
 pub fn ensure_suite(dir: &Path) -> Result<()> {
@@ -41,6 +43,13 @@ pub fn ensure_suite(dir: &Path) -> Result<()> {
 pub fn kubectl() -> Result<PathBuf> {
     from_conda_forge("kubernetes", KUBECTL_PACKAGE, "kubectl")
         .context("no kubectl for the specs; name one with --kubectl")
+}
+
+/// The directory of the stock kube-apiserver and kube-scheduler.
+pub fn kubernetes_server() -> Result<PathBuf> {
+    let mut program = from_conda_forge("kubernetes", SERVER_PACKAGE, "kube-apiserver")?;
+    program.pop();
+    Ok(program)
 }
 
 /// Builds the main package of a Go module of the checkout.

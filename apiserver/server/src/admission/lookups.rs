@@ -70,7 +70,7 @@ impl Snapshot for Lookups<'_> {
         let cache = self.objects.cache(served);
         let guaranteed = guaranteed_revision(served, &cache, self.announced);
         if cache.has_reached(guaranteed.unwrap_or(1))
-            && let Some(entry) = cache.snapshot().0.get(served.local_key(namespace, name).as_str())
+            && let Some(entry) = cache.get(&served.local_key(namespace, name))
         {
             return Some(Arc::new(served.typed(entry.value())));
         }

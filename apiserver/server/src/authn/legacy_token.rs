@@ -4,6 +4,9 @@ use super::jws::Jws;
 use super::keys::VerifyingKey;
 use super::{account, constant_time_eq};
 use crate::objects::Objects;
+use crate::objects::Stored;
+use crate::registry::ServedResource;
+use crate::store::{Compare, Txn};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use xebec_api::{Status, meta};
@@ -13,6 +16,8 @@ use xebec_apiserver_core::User;
 pub(super) const ISSUER: &str = "kubernetes/serviceaccount";
 /// The label with which the legacy token cleaner disables an unused token.
 const INVALID_SINCE_LABEL: &str = "kubernetes.io/legacy-token-invalid-since";
+/// The label by which the cleaner knows that a token is in use (KEP-2799).
+const LAST_USED_LABEL: &str = "kubernetes.io/legacy-token-last-used";
 
 /// The token's user, or `None` if it is not valid.
 pub(super) async fn user(
@@ -29,14 +34,30 @@ pub(super) async fn user(
         return Ok(None);
     }
     let user = account::user(namespace, name, uid);
-    let Some((secret, _)) = objects.live("", "secrets", namespace, secret).await? else { return Ok(None) };
+    let secrets = objects.registry.preferred("", "secrets").ok_or_else(Status::path_not_found)?;
+    let Some(found) = objects.get(secrets, namespace, secret).await? else { return Ok(None) };
+    let secret = &found.object;
     let Some((account, _)) = objects.live("", "serviceaccounts", namespace, name).await? else { return Ok(None) };
-    let stored = STANDARD.decode(meta::str_at(&secret, &["data", "token"])).unwrap_or_default();
+    let stored = STANDARD.decode(meta::str_at(secret, &["data", "token"])).unwrap_or_default();
     let is_valid = jws.claim("sub") == user.name
         && constant_time_eq(&stored, token.as_bytes())
-        && meta::deletion_timestamp(&secret).is_none()
-        && meta::label(&secret, INVALID_SINCE_LABEL).is_none_or(str::is_empty)
+        && meta::deletion_timestamp(secret).is_none()
+        && meta::label(secret, INVALID_SINCE_LABEL).is_none_or(str::is_empty)
         && meta::deletion_timestamp(&account).is_none()
         && meta::uid(&account) == uid;
+    if is_valid && let Err(status) = record_use(objects, secrets, found).await {
+        tracing::warn!(namespace, name, message = status.message, "failed to label a legacy token as used");
+    }
     Ok(is_valid.then_some(user))
+}
+
+/// Labels the Secret with today's date. If another writer comes first, the token's next use does it.
+async fn record_use(objects: &Objects, secrets: &ServedResource, secret: Stored) -> Result<(), Status> {
+    let (Stored { key, mut object, revision, .. }, today) = (secret, jiff::Timestamp::now().strftime("%F").to_string());
+    if meta::label(&object, LAST_USED_LABEL) != Some(&today) {
+        meta::set(&mut object, &["metadata", "labels", LAST_USED_LABEL], today.into());
+        let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: revision }];
+        objects.store.commit(&Txn { checks, puts: vec![(key, secrets.encode(&object)?)], ..Txn::default() }).await?;
+    }
+    Ok(())
 }

@@ -1,9 +1,10 @@
 //! Keeps RBAC and the node authorizer current from the watch caches.
 
 use super::Authorizer;
-use crate::cache::{Cache, Cursor, Event, Snapshot};
+use crate::cache::{Cache, Cursor, Entry, Event, Snapshot};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,7 +43,7 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
             authorizer.remove(resource, namespace, name);
         }
         for entry in snapshot.values() {
-            authorizer.apply(resource, &served.typed(entry.value()));
+            authorizer.apply(resource, &read(&served, entry));
         }
         if std::mem::take(&mut is_unread) {
             authorizer.unread.fetch_sub(1, Ordering::AcqRel);
@@ -56,6 +57,7 @@ async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cur
     while let Ok(batch) = cursor.next().await {
         for event in batch.events {
             change(authorizer, served, &event, known);
+            tokio::task::coop::consume_budget().await;
         }
     }
 }
@@ -64,13 +66,22 @@ fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known
     match &event.current {
         Some(entry) => {
             known.insert(Arc::clone(&event.key), Arc::clone(entry));
-            authorizer.apply(&served.api.plural, &served.typed(entry.value()));
+            authorizer.apply(&served.api.plural, &read(served, entry));
         }
         None => {
             known.remove(&event.key);
             let (namespace, name) = split(&event.key);
             authorizer.remove(&served.api.plural, namespace, name);
         }
+    }
+}
+
+/// Pods change often, so only what the node authorizer reads of them is decoded.
+fn read(served: &ServedResource, entry: &Entry) -> Value {
+    if served.descriptor.is("", "Pod") {
+        entry.outline(&["annotations", "spec", "resourceClaimStatuses", "extendedResourceClaimStatus"])
+    } else {
+        served.typed(entry.value())
     }
 }
 

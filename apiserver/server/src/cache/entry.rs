@@ -1,11 +1,13 @@
 //! A cached object, and a change of one.
 
+use super::IndexKey;
 use super::conversion::Conversions;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use xebec_api::codec;
 
 /// Reads a stored value of this key (behind the prefix) and revision.
 pub type Decode = Arc<dyn Fn(&str, &Bytes, i64) -> Result<Entry, String> + Send + Sync>;
@@ -17,12 +19,12 @@ pub struct Entry {
     pub revision: i64,
     /// Labels, for selectors.
     pub labels: Map<String, Value>,
-    /// Selectable fields.
+    /// The selectable fields that are not empty.
     pub fields: BTreeMap<String, String>,
     /// The object as JSON, without `apiVersion` and `kind`, which depend on the version that is asked for.
     pub json: Bytes,
-    /// The object as it is stored.
-    pub stored: Bytes,
+    /// The CRC-32C of the stored bytes.
+    checksum: u32,
     /// The `apiVersion` that a custom resource is stored in; `None` for other objects and for conversions.
     pub api_version: Option<Box<str>>,
     /// The object in other versions, if a webhook converts it.
@@ -35,13 +37,14 @@ pub struct Entry {
 
 impl Entry {
     /// An entry of these parts.
-    pub fn new(revision: i64, labels: Map<String, Value>, fields: BTreeMap<String, String>, json: Bytes) -> Self {
+    pub fn new(revision: i64, labels: Map<String, Value>, mut fields: BTreeMap<String, String>, json: Bytes) -> Self {
+        fields.retain(|_, value| !value.is_empty());
         Self {
             revision,
             labels,
             fields,
             json,
-            stored: Bytes::new(),
+            checksum: 0,
             api_version: None,
             conversions: Conversions::default(),
             protobuf: OnceLock::new(),
@@ -49,15 +52,45 @@ impl Entry {
         }
     }
 
-    /// Adds the bytes as they are stored.
+    /// Records the stored bytes that it was read from, and their form with a resourceVersion if they are protobuf.
     #[must_use]
-    pub fn with_stored(self, stored: Bytes) -> Self {
-        Self { stored, ..self }
+    pub fn read_from(self, stored: &[u8], protobuf: Option<Vec<u8>>) -> Self {
+        Self { checksum: crc32c::crc32c(stored), ..self.with_protobuf(protobuf) }
+    }
+
+    fn with_protobuf(self, protobuf: Option<Vec<u8>>) -> Self {
+        Self { protobuf: protobuf.map_or_else(OnceLock::new, |bytes| Some(bytes.into()).into()), ..self }
+    }
+
+    /// Whether it was read from this value. The revision alone may have been reused after a restore.
+    pub fn is_of(&self, kv: &crate::store::Kv) -> bool {
+        self.revision == kv.mod_revision && self.checksum == crc32c::crc32c(&kv.value)
+    }
+
+    /// The object's `metadata` as JSON.
+    pub fn metadata_json(&self) -> &str {
+        #[derive(serde::Deserialize)]
+        struct Object<'a> {
+            #[serde(borrow)]
+            metadata: &'a serde_json::value::RawValue,
+        }
+        serde_json::from_slice::<Object<'_>>(&self.json).map_or("{}", |object| object.metadata.get())
+    }
+
+    /// The object with at least its upper scalars and the fields named in `whole`; see [`codec::decode_outline`].
+    pub fn outline(&self, whole: &[&str]) -> Value {
+        let outline = self.protobuf.get().and_then(|bytes| codec::decode_outline(bytes.as_ref()?, whole).ok());
+        outline.unwrap_or_else(|| self.value())
+    }
+
+    /// The size that it counts for: protobuf, where there is any, is a little smaller than JSON.
+    pub(super) fn size_bytes(&self) -> usize {
+        2 * self.json.len()
     }
 
     /// The object as data, without `apiVersion` and `kind`.
     pub fn value(&self) -> Value {
-        xebec_api::codec::decode_stored_json(&self.json).unwrap_or(Value::Null)
+        codec::decode_stored_json(&self.json).unwrap_or(Value::Null)
     }
 
     /// The object in protobuf, encoded by `encode` the first time.
@@ -86,7 +119,11 @@ impl Entry {
             metadata.insert("resourceVersion".into(), Value::String(revision.to_string()));
         }
         let json = serde_json::to_vec(&value).map_or_else(|_| self.json.clone(), Bytes::from);
-        Self::new(revision, self.labels.clone(), self.fields.clone(), json).with_stored(self.stored.clone())
+        let protobuf = self
+            .protobuf
+            .get()
+            .and_then(|old| codec::set_resource_version(old.as_ref()?, revision.unsigned_abs()).ok());
+        Self::new(revision, self.labels.clone(), self.fields.clone(), json).with_protobuf(protobuf)
     }
 }
 
@@ -116,10 +153,16 @@ impl Event {
         self.gone.get_or_init(make).clone()
     }
 
+    /// What watchers may know the object by, before or after the change.
+    pub(super) fn index_keys(&self) -> impl Iterator<Item = IndexKey> {
+        let content = self.previous.iter().chain(&self.current).flat_map(|entry| IndexKey::of_content(entry));
+        content.chain(IndexKey::of_place(&self.key))
+    }
+
     /// The size that the event counts for in the window and in a batch; it never changes.
     pub(super) fn size_bytes(&self) -> usize {
         let object = self.current.as_ref().or(self.previous.as_ref());
-        object.map_or(0, |entry| entry.json.len() + entry.stored.len()) + self.key.len() + EVENT_OVERHEAD_BYTES
+        object.map_or(0, |entry| entry.size_bytes()) + self.key.len() + EVENT_OVERHEAD_BYTES
     }
 }
 

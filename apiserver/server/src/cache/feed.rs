@@ -100,6 +100,7 @@ pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(
         other => other?,
     };
     cache.state.lock().reset(snapshot, revision);
+    cache.paged.lock().clear();
     // The revision is announced only when the watch has caught up, since readers want the present.
     cache.revision.send_replace(if revision == now { revision } else { 0 });
     Ok(())
@@ -153,7 +154,7 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
             item = watch.next() => {
                 (is_asked, due) = (false, Instant::now() + QUIET_MAX);
                 match item {
-                    Ok(WatchItem::Events(events)) => apply(cache, events),
+                    Ok(WatchItem::Events(events)) => apply(cache, events).await,
                     Ok(WatchItem::Progress(revision)) => advance(cache, revision),
                     Ok(WatchItem::Compacted) => return Ended::Compacted,
                     Err(error) => return Ended::Broken(error),
@@ -179,28 +180,31 @@ async fn pump(cache: &Cache, watch: &mut StoreWatch) -> Ended {
     }
 }
 
-fn apply(cache: &Cache, events: Vec<StoreEvent>) {
+async fn apply(cache: &Cache, events: Vec<StoreEvent>) {
     let Some(last) = events.last().map(|event| event.kv.mod_revision) else { return };
-    let mut state = cache.state.lock();
-    for event in events {
-        let revision = event.kv.mod_revision;
-        // A resumed watch may repeat what is known already.
-        if revision <= state.revision || is_lost(cache, &event) {
-            continue;
+    // A resumed watch may repeat what is known already.
+    let known = cache.state.lock().revision;
+    // Decoded before the lock is taken, so that readers do not wait for it.
+    let mut changes = Vec::with_capacity(events.len());
+    for event in events.into_iter().filter(|event| event.kv.mod_revision > known && !is_lost(cache, event)) {
+        let (Some(key), revision) = (key_of(cache, &event.kv.key), event.kv.mod_revision) else { continue };
+        let current = if event.deleted { None } else { decode(cache, &key, &event.kv.value, revision) };
+        if event.deleted || current.is_some() {
+            changes.push((revision, key, current));
         }
-        let Some(key) = key_of(cache, &event.kv.key) else { continue };
+        tokio::task::coop::consume_budget().await;
+    }
+    let mut state = cache.state.lock();
+    for (revision, key, current) in changes {
         let previous = state.snapshot.get(&key).cloned();
-        if event.deleted {
-            if previous.is_some() {
-                state.push(Event::new(revision, key, None, previous));
-            }
-        } else if let Some(entry) = decode(cache, &key, &event.kv.value, revision) {
-            state.push(Event::new(revision, key, Some(entry), previous));
+        if current.is_some() || previous.is_some() {
+            state.push(Event::new(revision, key, current, previous));
         }
     }
     state.revision = state.revision.max(last);
     let revision = state.revision;
     drop(state);
+    cache.expire_paged();
     cache.revision.send_replace(revision);
 }
 
@@ -217,8 +221,10 @@ fn is_lost(cache: &Cache, event: &StoreEvent) -> bool {
 fn advance(cache: &Cache, revision: i64) {
     let mut state = cache.state.lock();
     state.revision = state.revision.max(revision);
+    state.trim();
     let revision = state.revision;
     drop(state);
+    cache.expire_paged();
     cache.revision.send_if_modified(|known| {
         let grows = revision > *known;
         *known = revision.max(*known);

@@ -4,27 +4,36 @@
 //! falls behind the window is ended, never skipped over (kubernetes `apiserver/pkg/storage/cacher` has the same contract).
 
 mod conversion;
+mod cursor;
 mod entry;
 mod feed;
+mod index;
 mod window;
 
 pub use conversion::ConversionSender;
+pub use cursor::Cursor;
 pub use entry::{Decode, Entry, Event};
-pub use window::{Cursor, CursorLost};
+pub use index::{IndexKey, NODE_NAME};
+pub use window::CursorLost;
 
 use crate::store::Store;
 use imbl::OrdMap;
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use window::Window;
 
 /// Interval of progress requests while a reader waits.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Snapshots kept for the further pages of lists, and for how long. Other pages are read from the store.
+const PAGED_SNAPSHOTS_MAX: usize = 8;
+const PAGED_SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Keys (behind the resource's prefix) to entries, in key order.
 pub type Snapshot = OrdMap<Arc<str>, Arc<Entry>>;
@@ -41,6 +50,8 @@ pub struct Source {
 pub struct Cache {
     source: Source,
     state: Mutex<Window>,
+    /// Snapshots that lists are being paged through, with their revisions; the oldest first.
+    paged: Mutex<VecDeque<(Instant, i64, Snapshot)>>,
     revision: watch::Sender<i64>,
     progress_wanted: Notify,
     exact: AtomicBool,
@@ -52,6 +63,7 @@ impl Cache {
         Self {
             source,
             state: Mutex::new(Window::default()),
+            paged: Mutex::default(),
             revision,
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
@@ -62,6 +74,45 @@ impl Cache {
     pub fn snapshot(&self) -> (Snapshot, i64) {
         let state = self.state.lock();
         (state.snapshot.clone(), state.revision)
+    }
+
+    /// The object of a key.
+    pub fn get(&self, key: &str) -> Option<Arc<Entry>> {
+        self.state.lock().snapshot.get(key).cloned()
+    }
+
+    /// As [`Self::snapshot`], with the keys of the objects that may have all of `wanted`, if that leaves out most.
+    pub fn candidates(&self, wanted: &[IndexKey]) -> (Snapshot, i64, Option<Vec<Arc<str>>>) {
+        let state = self.state.lock();
+        // Looking up a key costs several times as much as stepping over it.
+        let keys = state.index.narrowest(wanted).filter(|(_, keys)| keys.len() <= state.snapshot.len() / 4);
+        (state.snapshot.clone(), state.revision, keys.map(|(_, keys)| keys.iter().cloned().collect()))
+    }
+
+    /// The one of `wanted` that the fewest objects have.
+    pub fn narrowest(&self, wanted: &[IndexKey]) -> Option<IndexKey> {
+        self.state.lock().index.narrowest(wanted).map(|(key, _)| key)
+    }
+
+    /// Keeps a snapshot for the further pages of a list.
+    pub fn keep_for_paging(&self, snapshot: &Snapshot, revision: i64) {
+        let mut paged = self.paged.lock();
+        if paged.iter().all(|(_, known, _)| *known != revision) {
+            paged.push_back((Instant::now(), revision, snapshot.clone()));
+            if paged.len() > PAGED_SNAPSHOTS_MAX {
+                paged.pop_front();
+            }
+        }
+    }
+
+    /// The objects at `revision`, if they were kept for paging.
+    pub fn snapshot_at(&self, revision: i64) -> Option<Snapshot> {
+        self.expire_paged();
+        self.paged.lock().iter().find(|(_, known, _)| *known == revision).map(|(_, _, snapshot)| snapshot.clone())
+    }
+
+    fn expire_paged(&self) {
+        self.paged.lock().retain(|(since, ..)| since.elapsed() < PAGED_SNAPSHOT_AGE_MAX);
     }
 
     /// The objects and the sequence number of this state, unless that is `known`.
@@ -83,17 +134,17 @@ impl Cache {
     /// Waits until everything up to `revision` is in the cache (1: until it is filled); `false` after `limit`.
     pub async fn wait(&self, revision: i64, limit: Duration) -> bool {
         let mut changes = self.revision.subscribe();
-        let deadline = tokio::time::Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         loop {
             if *changes.borrow_and_update() >= revision.max(1) {
                 return true;
             }
             self.request_progress();
-            let pause = (tokio::time::Instant::now() + PROGRESS_INTERVAL).min(deadline);
+            let pause = (Instant::now() + PROGRESS_INTERVAL).min(deadline);
             match tokio::time::timeout_at(pause, changes.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return false,
-                Err(_) if tokio::time::Instant::now() >= deadline => return *changes.borrow() >= revision.max(1),
+                Err(_) if Instant::now() >= deadline => return *changes.borrow() >= revision.max(1),
                 Err(_) => {}
             }
         }
@@ -167,6 +218,11 @@ impl Caches {
             }
         });
         cache
+    }
+
+    /// The cache of a prefix, if it runs.
+    pub fn running(&self, prefix: &str) -> Option<Arc<Cache>> {
+        self.running.lock().get(prefix).map(|running| Arc::clone(&running.cache))
     }
 
     /// Ends the cache of a prefix that nothing will be stored under any more, and its watches.

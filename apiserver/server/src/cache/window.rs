@@ -1,59 +1,142 @@
-//! The objects, the recent events, and cursors over them.
+//! The objects and the recent events.
 
-use super::{Cache, Event, Snapshot};
-use std::collections::VecDeque;
+use super::index::Index;
+use super::{Entry, Event, IndexKey, Snapshot};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-/// Events kept at most per resource.
-const WINDOW_EVENTS_MAX: usize = 8192;
 /// Events kept at least per resource, whatever their size.
 const WINDOW_EVENTS_MIN: usize = 128;
-/// Bytes of events kept per resource, beyond the minimum.
-const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Bytes of events kept per resource, whatever their age.
+const WINDOW_BYTES: usize = 4 * 1024 * 1024;
+/// Younger events are kept up to the size of the collection itself, which is what a watcher would have to list otherwise.
+const RECENT: Duration = Duration::from_secs(30);
 /// Bytes of events at which a batch is full. A watcher that does not read holds one batch.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
+
+/// Names a [`Subscription`].
+pub(super) type SubscriptionId = (IndexKey, u64);
+
+/// The events that wait for one watcher of an [`IndexKey`].
+struct Subscription {
+    /// Their numbers. It stops growing when the first has left the window, which ends the watch.
+    pending: VecDeque<u64>,
+    /// Its value is not used.
+    changed: watch::Sender<i64>,
+}
 
 /// State of one cache. Invariant: `events` holds every change after `oldest` up to `revision`, in order.
 #[derive(Default)]
 pub(super) struct Window {
     pub(super) snapshot: Snapshot,
     pub(super) revision: i64,
-    events: VecDeque<Arc<Event>>,
+    pub(super) index: Index,
+    objects_bytes: usize,
+    events: VecDeque<(Instant, Arc<Event>)>,
     events_bytes: usize,
     /// Number of the first event in `events`, counted since the start.
     first: u64,
     /// Changes at or below this revision are not in the window any more.
     oldest: i64,
+    subscriptions: HashMap<IndexKey, HashMap<u64, Subscription>>,
+    last_subscription: u64,
 }
 
 impl Window {
     /// Restarts from `snapshot`. All cursors are lost, since the events in between are unknown.
     pub(super) fn reset(&mut self, snapshot: Snapshot, revision: i64) {
-        self.first = self.end() + 1;
-        self.events.clear();
-        self.events_bytes = 0;
-        self.snapshot = snapshot;
-        self.revision = revision;
-        self.oldest = revision;
+        let mut index = Index::default();
+        snapshot.iter().for_each(|(key, entry)| index.update(key, None, Some(entry)));
+        *self = Self {
+            objects_bytes: snapshot.values().map(|entry| entry.size_bytes()).sum(),
+            first: self.end() + 1,
+            oldest: revision,
+            last_subscription: self.last_subscription,
+            snapshot,
+            revision,
+            index,
+            ..Self::default()
+        };
     }
 
     pub(super) fn push(&mut self, event: Event) {
         debug_assert!(event.revision >= self.revision, "events come in order");
+        // The map keeps its first key, which the index then shares.
+        let key = self.snapshot.get_key_value(&event.key).map_or(&event.key, |(key, _)| key).clone();
+        self.index.update(&key, event.previous.as_deref(), event.current.as_deref());
         match &event.current {
-            Some(entry) => self.snapshot.insert(Arc::clone(&event.key), Arc::clone(entry)),
-            None => self.snapshot.remove(&event.key),
+            Some(entry) => self.snapshot.insert(key, Arc::clone(entry)),
+            None => self.snapshot.remove(&key),
         };
+        let size = |entry: &Option<Arc<Entry>>| entry.as_ref().map_or(0, |entry| entry.size_bytes());
+        self.objects_bytes = (self.objects_bytes + size(&event.current)).saturating_sub(size(&event.previous));
+        self.notify(&event);
         self.events_bytes += event.size_bytes();
-        self.events.push_back(Arc::new(event));
-        while self.events.len() > WINDOW_EVENTS_MAX
-            || (self.events.len() > WINDOW_EVENTS_MIN && self.events_bytes > WINDOW_BYTES_MAX)
-        {
-            let Some(event) = self.events.pop_front() else { break };
-            self.events_bytes = self.events_bytes.saturating_sub(event.size_bytes());
+        self.events.push_back((Instant::now(), Arc::new(event)));
+        self.trim();
+    }
+
+    /// Drops the events that are beyond the window's bounds.
+    pub(super) fn trim(&mut self) {
+        while self.events.len() > WINDOW_EVENTS_MIN && self.events_bytes > WINDOW_BYTES {
+            let is_over = self.events_bytes > self.objects_bytes;
+            let Some((_, event)) = self.events.pop_front_if(|(at, _)| is_over || at.elapsed() > RECENT) else { break };
+            self.events_bytes -= event.size_bytes();
             self.first += 1;
             self.oldest = event.revision;
         }
+    }
+
+    fn notify(&mut self, event: &Event) {
+        if self.subscriptions.is_empty() {
+            return;
+        }
+        let number = self.end();
+        for key in event.index_keys() {
+            for Subscription { pending, changed } in
+                self.subscriptions.get_mut(&key).into_iter().flat_map(HashMap::values_mut)
+            {
+                if pending.back() != Some(&number) && pending.front().is_none_or(|next| *next >= self.first) {
+                    pending.push_back(number);
+                    changed.send_replace(0);
+                }
+            }
+        }
+    }
+
+    /// Collects the events of `key` from the one numbered `next` on.
+    pub(super) fn subscribe(&mut self, key: IndexKey, next: u64) -> (SubscriptionId, watch::Receiver<i64>) {
+        let concerns = |number: &u64| self.event(*number).is_ok_and(|event| event.index_keys().any(|own| own == key));
+        let pending = if next < self.first { [next].into() } else { (next..self.end()).filter(concerns).collect() };
+        let (changed, changes) = watch::channel(0);
+        self.last_subscription += 1;
+        self.subscriptions.entry(key).or_default().insert(self.last_subscription, Subscription { pending, changed });
+        ((key, self.last_subscription), changes)
+    }
+
+    pub(super) fn unsubscribe(&mut self, (key, id): SubscriptionId) {
+        if self.subscriptions.get_mut(&key).is_some_and(|all| all.remove(&id).is_some() && all.is_empty()) {
+            self.subscriptions.remove(&key);
+        }
+    }
+
+    fn pending(&self, (key, id): SubscriptionId) -> Option<&VecDeque<u64>> {
+        Some(&self.subscriptions.get(&key)?.get(&id)?.pending)
+    }
+
+    pub(super) fn is_drained(&self, id: SubscriptionId) -> bool {
+        self.pending(id).is_some_and(VecDeque::is_empty)
+    }
+
+    pub(super) fn take_subscribed(&mut self, id: SubscriptionId) -> Result<Batch, CursorLost> {
+        let batch = self.collect(self.pending(id).ok_or(CursorLost { oldest: self.oldest })?.iter().copied())?;
+        if let Some(subscription) = self.subscriptions.get_mut(&id.0).and_then(|all| all.get_mut(&id.1)) {
+            subscription.pending.drain(..batch.events.len());
+        }
+        Ok(batch)
     }
 
     pub(super) fn end(&self) -> u64 {
@@ -64,24 +147,30 @@ impl Window {
         if since < self.oldest {
             return Err(CursorLost { oldest: self.oldest });
         }
-        Ok(self.first + self.events.partition_point(|event| event.revision <= since) as u64)
+        Ok(self.first + self.events.partition_point(|(_, event)| event.revision <= since) as u64)
     }
 
-    fn batch(&self, next: u64) -> Result<Batch, CursorLost> {
-        if next < self.first {
-            return Err(CursorLost { oldest: self.oldest });
-        }
-        let skip = usize::try_from(next - self.first).unwrap_or(usize::MAX);
-        let mut bytes = 0;
-        let fits = |event: &&Arc<Event>| {
-            let had_space = bytes < BATCH_BYTES_MAX;
+    fn event(&self, number: u64) -> Result<&Arc<Event>, CursorLost> {
+        let found = number.checked_sub(self.first).and_then(|index| self.events.get(usize::try_from(index).ok()?));
+        found.map(|(_, event)| event).ok_or(CursorLost { oldest: self.oldest })
+    }
+
+    pub(super) fn batch(&self, next: u64) -> Result<Batch, CursorLost> {
+        self.collect(next..self.end())
+    }
+
+    /// The first of these events, up to a batch's size.
+    fn collect(&self, numbers: impl Iterator<Item = u64>) -> Result<Batch, CursorLost> {
+        let (mut events, mut bytes) = (Vec::<Arc<Event>>::new(), 0);
+        for number in numbers {
+            if let Some(last) = events.last().filter(|_| bytes >= BATCH_BYTES_MAX) {
+                return Ok(Batch { revision: last.revision, events });
+            }
+            let event = self.event(number)?;
             bytes += event.size_bytes();
-            had_space
-        };
-        let events: Vec<_> = self.events.iter().skip(skip).take_while(fits).cloned().collect();
-        let whole = skip + events.len() == self.events.len();
-        let revision = if whole { self.revision } else { events.last().map_or(0, |event| event.revision) };
-        Ok(Batch { events, revision })
+            events.push(Arc::clone(event));
+        }
+        Ok(Batch { events, revision: self.revision })
     }
 }
 
@@ -101,70 +190,70 @@ pub struct Batch {
     pub revision: i64,
 }
 
-/// The place of one watcher in the window.
-pub struct Cursor {
-    cache: Arc<Cache>,
-    next: u64,
-    changes: watch::Receiver<i64>,
-}
-
-impl Cursor {
-    pub(super) fn new(cache: Arc<Cache>, next: u64, mut changes: watch::Receiver<i64>) -> Self {
-        changes.mark_changed();
-        Self { cache, next, changes }
-    }
-
-    /// The next events; waits while there are none. Cancel safe.
-    pub async fn next(&mut self) -> Result<Batch, CursorLost> {
-        loop {
-            let batch = self.cache.state.lock().batch(self.next)?;
-            if !batch.events.is_empty() {
-                self.next += batch.events.len() as u64;
-                return Ok(batch);
-            }
-            if self.changes.changed().await.is_err() {
-                // The cache lives as long as its cursors, so that its sender cannot be gone; end the watch anyway.
-                return Err(CursorLost { oldest: batch.revision });
-            }
-        }
-    }
-
-    /// Waits for any change, or for the cache to be read again. For controllers, which then take a new snapshot.
-    pub async fn changed(&mut self) {
-        if let Err(lost) = self.next().await {
-            tracing::debug!(%lost, "a controller's watch fell behind");
-        }
-    }
-
-    /// Everything up to this revision has been handed out, unless events wait.
-    pub fn seen(&self) -> Option<i64> {
-        self.cache
-            .state
-            .lock()
-            .batch(self.next)
-            .ok()
-            .filter(|batch| batch.events.is_empty())
-            .map(|batch| batch.revision)
-    }
-
-    /// Asks the store for a fresh revision.
-    pub fn request_progress(&self) {
-        self.cache.request_progress();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::Entry;
     use bytes::Bytes;
     use std::collections::BTreeMap;
 
     fn put(window: &mut Window, key: &str, revision: i64) {
-        let entry = Arc::new(Entry::new(revision, serde_json::Map::new(), BTreeMap::new(), Bytes::from_static(b"{}")));
+        put_on(window, key, "", revision);
+    }
+
+    /// An object of a KiB on a node.
+    fn put_on(window: &mut Window, key: &str, node: &str, revision: i64) {
+        let fields = BTreeMap::from([(crate::cache::NODE_NAME.to_owned(), node.to_owned())]);
+        let entry = Arc::new(Entry::new(revision, serde_json::Map::new(), fields, Bytes::from_static(&[b' '; 1024])));
         let previous = window.snapshot.get(key).cloned();
         window.push(Event::new(revision, key.into(), Some(entry), previous));
         window.revision = revision;
+    }
+
+    fn revisions(batch: Result<Batch, CursorLost>) -> Vec<i64> {
+        batch.expect("in the window").events.iter().map(|event| event.revision).collect()
+    }
+
+    #[test]
+    fn a_subscription_gets_the_events_of_objects_that_have_its_key_before_or_after() {
+        let (mut window, node) = (Window::default(), IndexKey::node("n1"));
+        put_on(&mut window, "a/x", "n1", 1);
+        put_on(&mut window, "a/y", "n2", 2);
+        let (id, changes) = window.subscribe(node, 0);
+        put_on(&mut window, "a/y", "n2", 3);
+        assert!(!changes.has_changed().unwrap());
+        put_on(&mut window, "a/x", "n1", 4);
+        put_on(&mut window, "a/x", "n2", 5);
+        put_on(&mut window, "a/y", "n1", 6);
+        assert!(changes.has_changed().unwrap() && !window.is_drained(id));
+        assert_eq!(revisions(window.take_subscribed(id)), [1, 4, 5, 6]);
+        assert!(window.is_drained(id));
+        assert_eq!(window.index.narrowest(&[node]).unwrap().1, &["a/y".into()].into());
+        window.unsubscribe(id);
+        assert!(window.subscriptions.is_empty());
+    }
+
+    #[test]
+    fn a_subscription_is_lost_only_when_an_event_of_its_own_leaves_the_window() {
+        let mut window = Window::default();
+        let [quiet, unread] = ["n1", "n2"].map(|node| window.subscribe(IndexKey::node(node), 0).0);
+        (1..10_000).for_each(|revision| put_on(&mut window, "a/x", "n2", revision));
+        assert_eq!(revisions(window.take_subscribed(quiet)), [0; 0]);
+        assert!(window.take_subscribed(unread).is_err());
+        assert!(window.pending(unread).unwrap().len() <= window.events.len() + 1);
+        let late = window.subscribe(IndexKey::node("n1"), 0).0;
+        assert!(window.take_subscribed(late).is_err());
+        window.reset(Snapshot::default(), 10_000);
+        assert!(window.take_subscribed(quiet).is_err() && !window.is_drained(quiet));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_collection_keeps_more_events_while_they_are_recent() {
+        let mut window = Window::default();
+        (1..10_000).for_each(|revision| put(&mut window, &format!("a/{revision}"), revision));
+        assert!(window.position_after(4000).is_ok());
+        tokio::time::advance(RECENT * 2).await;
+        window.trim();
+        assert!(window.position_after(4000).is_err());
     }
 
     #[test]
@@ -178,18 +267,18 @@ mod tests {
         let position = window.position_after(15).expect("in the window");
         let batch = window.batch(position).expect("in the window");
         assert_eq!(batch.events.iter().map(|e| e.revision).collect::<Vec<_>>(), vec![16, 17, 18, 19, 20]);
-        for revision in 21..=(21 + WINDOW_EVENTS_MAX as i64) {
+        for revision in 21..10_000 {
             put(&mut window, "a/b", revision);
         }
         assert!(window.batch(position).is_err());
-        assert_eq!(window.events.len(), WINDOW_EVENTS_MAX);
+        assert!(window.events_bytes <= WINDOW_BYTES);
     }
 
     #[test]
     fn a_batch_is_bounded_by_bytes_and_has_at_least_one_event() {
         let mut window = Window::default();
         for revision in 1..=20 {
-            let json = Bytes::from(vec![b' '; if revision == 1 { 2 * BATCH_BYTES_MAX } else { BATCH_BYTES_MAX / 4 }]);
+            let json = Bytes::from(vec![b' '; if revision == 1 { 2 * BATCH_BYTES_MAX } else { BATCH_BYTES_MAX / 8 }]);
             let entry = Arc::new(Entry::new(revision, serde_json::Map::new(), BTreeMap::new(), json));
             window.push(Event::new(revision, "a".into(), Some(entry), None));
         }

@@ -1,9 +1,11 @@
 //! API Priority and Fairness: a request waits here for a seat of its priority level.
 
 use super::Exchange;
+use crate::http::Throttle;
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -14,6 +16,8 @@ use xebec_apiserver_core::rbac::Attributes;
 
 /// Longest wait for a seat: a quarter of the default request timeout, as upstream.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The priority levels of leader elections and of nodes' heartbeats, whose requests are not throttled.
+const URGENT_LEVELS: [&str; 2] = ["leader-election", "node-high"];
 
 type Waiter = oneshot::Sender<Occupied>;
 type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
@@ -22,6 +26,7 @@ type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
 pub struct Fairness {
     configuration: ArcSwap<Configuration>,
     dispatcher: Shared,
+    throttle: Throttle,
 }
 
 /// A seat, which is released when this is dropped, also if the request was cancelled meanwhile.
@@ -30,6 +35,7 @@ struct Occupied(Option<Seat>, Shared);
 /// A request's permission to execute.
 pub struct Permit {
     _seat: Option<Occupied>,
+    is_urgent: bool,
     /// The uids of its FlowSchema and PriorityLevelConfiguration.
     uids: [Option<HeaderValue>; 2],
 }
@@ -40,7 +46,8 @@ impl Fairness {
         let configuration = Configuration::new(Vec::new(), Vec::new());
         let mut dispatcher = Dispatcher::new(seats.max(1));
         dispatcher.configure(configuration.levels());
-        Self { configuration: ArcSwap::from_pointee(configuration), dispatcher: Arc::new(Mutex::new(dispatcher)) }
+        let (configuration, dispatcher) = (ArcSwap::from_pointee(configuration), Arc::new(Mutex::new(dispatcher)));
+        Self { configuration, dispatcher, throttle: Throttle::default() }
     }
 
     /// Puts another configuration into effect.
@@ -67,7 +74,7 @@ impl Fairness {
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
         if exchange.is_proxied() || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
-            return Ok(Permit { _seat: None, uids: [None, None] });
+            return Ok(Permit { _seat: None, is_urgent: false, uids: [None, None] });
         }
         let configuration = self.configuration.load_full();
         let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
@@ -90,7 +97,13 @@ impl Fairness {
             }
             _ => return Err(rejected()),
         };
-        Ok(Permit { _seat: seat, uids: [uid(class.schema), uid(class.level)] })
+        let is_urgent = URGENT_LEVELS.contains(&meta::name(class.level));
+        Ok(Permit { _seat: seat, is_urgent, uids: [uid(class.schema), uid(class.level)] })
+    }
+
+    /// Runs a request's handler. When the CPUs are busy, urgent requests and the server's own tasks go first.
+    pub async fn execute<F: Future>(&self, permit: &Permit, handler: Pin<&mut F>) -> F::Output {
+        if permit.is_urgent { handler.await } else { self.throttle.run(handler).await }
     }
 }
 

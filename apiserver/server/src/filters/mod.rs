@@ -88,7 +88,7 @@ async fn authenticated(
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
     app.authorizer.check(&user, info, query, recorder).await?;
-    let mut reply = router::route(exchange, user, request).await?;
+    let mut reply = app.fairness.execute(&seat, std::pin::pin!(router::route(exchange, user, request))).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)
 }

@@ -1,7 +1,7 @@
 //! The body of a list response in every form, as pieces that are encoded when the client is ready for them.
 
 use super::read::Listed;
-use super::respond::{partial, protobuf, typed_json};
+use super::respond::{partial, partial_json, protobuf, typed_json};
 use super::{ResourceRequest, tables};
 use crate::cache::Entry;
 use crate::http::{Reply, chunked_reply};
@@ -61,6 +61,10 @@ pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> 
         (MediaType::Yaml, _) => yaml_list(form, entries),
         (MediaType::Json, _) if wanted.pretty => pretty_list(form, entries),
         (MediaType::Json, Transform::None) => json_list(&form.head, form.items_key, entries, cached_json(served)),
+        (MediaType::Json, Transform::PartialMetadata { version }) => {
+            let item = move |entry: &Entry| [Bytes::new(), partial_json(&served, entry, version).into()];
+            json_list(&form.head, form.items_key, entries, item)
+        }
         (MediaType::Json, _) => {
             let Form { head, items_key, item } = form;
             json_list(&head, items_key, entries, move |entry| [Bytes::new(), item(entry).to_string().into()])

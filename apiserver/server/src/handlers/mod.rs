@@ -23,7 +23,7 @@ pub use tables::include_object;
 
 use crate::admission::{Freshness, Scope};
 use crate::app::App;
-use crate::cache::Entry;
+use crate::cache::{Entry, IndexKey, NODE_NAME};
 use crate::filters::Exchange;
 use crate::http::{Reply, Reservation};
 use crate::leadership::Fence;
@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
-use xebec_api::selector::{FieldSelector, LabelSelector};
+use xebec_api::selector::{FieldSelector, LabelSelector, Operator};
 use xebec_apiserver_core::fields as core_fields;
 use xebec_apiserver_core::limits::{self, Extent};
 use xebec_apiserver_core::rbac::Attributes;
@@ -222,6 +222,22 @@ impl ResourceRequest {
     /// Whether the client selects.
     pub fn has_selector(&self) -> bool {
         ["labelSelector", "fieldSelector"].iter().any(|key| self.query.get(key).is_some_and(|value| !value.is_empty()))
+    }
+
+    /// What every object that the options select has in the watch cache's index.
+    pub fn index_keys(&self, options: &ListOptions) -> Vec<IndexKey> {
+        // A conversion webhook may change labels.
+        let labels =
+            LabelSelector::parse(&options.label_selector).ok().filter(|_| self.served.conversion_webhook().is_none());
+        let labels =
+            labels.iter().flat_map(LabelSelector::requirements).filter_map(|wanted| match &wanted.values[..] {
+                [value] if wanted.operator == Operator::In => Some(IndexKey::label(&wanted.key, value)),
+                _ => None,
+            });
+        let fields =
+            FieldSelector::parse(&options.field_selector).ok().filter(|_| self.served.descriptor.custom.is_none());
+        let node = fields.as_ref().and_then(|fields| fields.exact(NODE_NAME)).filter(|name| !name.is_empty());
+        node.map(IndexKey::node).into_iter().chain(labels).collect()
     }
 
     /// Which objects the options select.

@@ -2,8 +2,9 @@
 
 use super::continue_token::ContinueToken;
 use super::{ResourceRequest, list_body, respond};
-use crate::cache::{Entry, Snapshot};
+use crate::cache::{Cache, Entry, Snapshot};
 use crate::http::Reply;
+use crate::objects::Objects;
 use crate::store::{Kv, prefix_end};
 use http::StatusCode;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ const CACHE_WAIT: Duration = Duration::from_millis(1000);
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
 /// Objects read from the store at once.
 const STORE_PAGE_KEYS: usize = 500;
+/// Largest collection that is read from the store for a list with selectors, when the cache lags.
+const SCAN_KEYS_MAX: usize = 5000;
 /// Upstream's message for a continue token whose revision has been compacted.
 const CONTINUE_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a \
     new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the \
@@ -47,7 +50,7 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
         let cache = request.app.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {
             let key = served.local_key(&request.info.namespace, name);
-            let entry = cache.snapshot().0.get(key.as_str()).cloned().ok_or_else(not_found)?;
+            let entry = cache.get(&key).ok_or_else(not_found)?;
             return respond_converted(request, entry).await;
         }
     }
@@ -55,7 +58,7 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
         has_arrived(request, wanted).await?;
     }
     let stored = request.app.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
-    respond_converted(request, Arc::new(stored)).await
+    respond_converted(request, stored).await
 }
 
 async fn respond_converted(request: &ResourceRequest, mut entry: Arc<Entry>) -> Result<Reply, Status> {
@@ -138,7 +141,11 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         }
         let token = ContinueToken::decode(&options.continue_token)?;
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
-        return from_store(request, page).await;
+        let cache = request.app.objects.cache(&request.served);
+        return match cache.snapshot_at(page.revision).filter(|_| !selects_converted(request)) {
+            Some(snapshot) => Ok(from_snapshot(request, &cache, (&snapshot, None), &page)),
+            None => from_store(request, page).await,
+        };
     }
     let wanted = revision_of(&options.resource_version)?.or(is_enabled(Failpoint::StaleCacheRead).then_some(0));
     let exact = options.resource_version_match == Some(ResourceVersionMatch::Exact)
@@ -163,13 +170,20 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
                 let now = request.app.objects.store.current_revision().await?;
                 cache.wait(now, CACHE_WAIT).await
             };
-            if !consistent {
+            // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
+            if !consistent && cache.is_exact() && request.has_selector() && cache.snapshot().0.len() > SCAN_KEYS_MAX {
+                return Err(Status::too_many_requests("the watch cache lags behind the store", 1));
+            } else if !consistent {
                 return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
             }
         }
     }
-    let (snapshot, revision) = cache.snapshot();
-    Ok(from_snapshot(request, &selectable(request, snapshot).await?, revision, &filter, limit))
+    let (snapshot, revision, mut candidates) = cache.candidates(&request.index_keys(options));
+    if !request.info.name.is_empty() && !(request.served.descriptor.namespaced && request.info.namespace.is_empty()) {
+        candidates = Some(vec![request.served.local_key(&request.info.namespace, &request.info.name).into()]);
+    }
+    let (snapshot, page) = (selectable(request, snapshot).await?, Page { filter: &filter, limit, start: "", revision });
+    Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
 }
 
 /// Waits for a revision: whether the cache has it; if only the store has, it is `false`.
@@ -184,16 +198,23 @@ async fn has_arrived(request: &ResourceRequest, revision: i64) -> Result<bool, S
     if revision > now { Err(too_large(revision, now)) } else { Ok(false) }
 }
 
+/// Reads a page from a snapshot of `cache`; of its objects only the candidates, if there are any.
 fn from_snapshot(
     request: &ResourceRequest,
-    snapshot: &Snapshot,
-    revision: i64,
-    filter: &super::Filter,
-    limit: usize,
+    cache: &Cache,
+    (snapshot, candidates): (&Snapshot, Option<&[Arc<str>]>),
+    &Page { filter, limit, start, revision }: &Page<'_>,
 ) -> Listed {
     let prefix = request.served.local_prefix(&request.info.namespace);
-    let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
-    let mut matching = range.filter(|(key, entry)| filter(key, entry));
+    let first = Arc::<str>::from(format!("{prefix}{start}"));
+    let range: Box<dyn Iterator<Item = (&Arc<str>, &Arc<Entry>)>> = match candidates {
+        Some(keys) => {
+            let keys = &keys[keys.partition_point(|key| *key < first)..];
+            Box::new(keys.iter().filter_map(|key| snapshot.get_key_value(key)))
+        }
+        None => Box::new(snapshot.range(first..)),
+    };
+    let mut matching = range.take_while(|(key, _)| key.starts_with(&prefix)).filter(|(key, entry)| filter(key, entry));
     let mut listed = Listed { entries: Vec::new(), revision, rest: String::new(), remaining: None };
     let mut last = None;
     for (key, entry) in matching.by_ref() {
@@ -204,10 +225,13 @@ fn from_snapshot(
         }
     }
     if let Some(last) = last {
-        let remaining = matching.count();
+        // With a selector upstream does not say how many remain.
+        let remaining = if request.has_selector() { matching.take(1).count() } else { matching.count() };
         if remaining > 0 {
+            if snapshot.len() > STORE_PAGE_KEYS && !selects_converted(request) {
+                cache.keep_for_paging(snapshot, revision);
+            }
             listed.rest = ContinueToken::after(revision, &last[prefix.len()..]).encode();
-            // With a selector upstream does not say how many remain.
             listed.remaining = (!request.has_selector()).then_some(remaining);
         }
     }
@@ -261,20 +285,15 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     }
 }
 
-/// Keys and entries of stored values. Where the cache has the same revision, its entry is shared instead of decoded and held twice.
+/// Keys and entries of stored values.
 fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
     let (objects, served) = (&request.app.objects, &request.served);
-    let (prefix, (cached, _)) = (objects.prefix_of(served), objects.cache(served).snapshot());
+    let (prefix, cache) = (objects.prefix_of(served), objects.cache(served));
     let mut entries = Vec::with_capacity(kvs.len());
     for kv in kvs {
         let key = String::from_utf8_lossy(&kv.key);
         let Some(key) = key.strip_prefix(&prefix) else { continue };
-        let entry = match cached.get(key).filter(|entry| entry.revision == kv.mod_revision && entry.stored == kv.value)
-        {
-            Some(entry) => Arc::clone(entry),
-            None => Arc::new(objects.entry(served, key, &kv.value, kv.mod_revision)?),
-        };
-        entries.push((Arc::from(key), entry));
+        entries.push((Arc::from(key), Objects::entry(served, Some(&cache), key, kv)?));
     }
     Ok(entries)
 }

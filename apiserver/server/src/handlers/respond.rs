@@ -108,7 +108,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
             (Transform::PartialMetadata { version }, MediaType::Json | MediaType::Yaml) => {
-                let render = move |entry: &Entry| whole(partial(&served.typed(entry.value()), version).to_string());
+                let render = move |entry: &Entry| whole(partial_json(&served, entry, version));
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
             (Transform::PartialMetadata { version }, MediaType::Protobuf) => {
@@ -171,11 +171,16 @@ pub fn protobuf(served: &ServedResource, entry: &Entry) -> Option<Bytes> {
         // Shared bytes are of the stored version; others are rare enough to be made again.
         return codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from);
     }
-    entry.protobuf(|entry| {
-        let patched = codec::set_resource_version(&entry.stored, entry.revision.unsigned_abs());
-        let encoded = patched.or_else(|_| codec::encode_envelope(gvk, &served.typed(entry.value())));
-        encoded.ok().map(Bytes::from)
-    })
+    entry.protobuf(|entry| codec::encode_envelope(gvk, &served.typed(entry.value())).ok().map(Bytes::from))
+}
+
+/// An entry as PartialObjectMetadata in JSON.
+pub fn partial_json(served: &ServedResource, entry: &Entry, version: &str) -> String {
+    if served.converts() {
+        return partial(&served.typed(entry.value()), version).to_string();
+    }
+    let metadata = entry.metadata_json();
+    format!(r#"{{"apiVersion":"meta.k8s.io/{version}","kind":"PartialObjectMetadata","metadata":{metadata}}}"#)
 }
 
 /// An object as PartialObjectMetadata.

@@ -2,7 +2,7 @@
 
 use super::read::{revision_of, scope, selectable, too_large};
 use super::{ResourceRequest, respond};
-use crate::cache::{Cache, Entry, Snapshot};
+use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
 use crate::http::{Reply, bytes_reply};
 use crate::watch::{Framing, WatchPlan, body};
 use bytes::Bytes;
@@ -58,7 +58,7 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     request.app.metrics.watches.inc();
     let guard = Counted(request.app.metrics.watches.clone());
     let plan = WatchPlan {
-        cursor,
+        cursor: restrict(request, &options, &cache, cursor),
         initial,
         initial_end: (initial_wanted == Some(true)).then_some(revision),
         bookmarks: options.allow_watch_bookmarks,
@@ -74,6 +74,18 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
     *reply.body_mut() = body(plan);
     Ok(reply)
+}
+
+/// Spares the watch the events that cannot concern it.
+fn restrict(request: &ResourceRequest, options: &ListOptions, cache: &Cache, cursor: Cursor) -> Cursor {
+    let (name, namespace) = (request.info.name.as_str(), request.info.namespace.as_str());
+    let by_name = (!name.is_empty()).then(|| IndexKey::name(name));
+    let by_namespace =
+        (request.served.descriptor.namespaced && !namespace.is_empty()).then(|| IndexKey::namespace(namespace));
+    match by_name.or_else(|| cache.narrowest(&request.index_keys(options))).or(by_namespace) {
+        Some(key) => cursor.restricted(key),
+        None => cursor,
+    }
 }
 
 /// Upstream's answer while its cache has no connection to the store.

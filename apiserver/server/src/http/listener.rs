@@ -1,5 +1,6 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
+use super::Throttle;
 use super::reply::Reply;
 use crate::authn::ClientCertificate;
 use crate::store_health::StoreHealth;
@@ -10,7 +11,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -32,6 +33,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECTIONS_MAX: usize = 16_384;
 /// Pause after the system refused to accept a connection (file descriptors used up).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// When a master dies, all its clients connect to the others at once.
+static HANDSHAKES: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]
@@ -107,7 +111,7 @@ async fn connection<H, F>(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "listener: no delay");
     }
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, HANDSHAKES.run(acceptor.accept(stream))).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(%address, %error, "TLS handshake");

@@ -6,6 +6,7 @@ mod error;
 mod listener;
 mod metrics;
 mod reply;
+mod throttle;
 
 pub use body::{BodyBudget, Reservation, read_body};
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
@@ -13,3 +14,4 @@ pub use error::{status_reply, status_reply_to};
 pub use listener::{Peer, serve};
 pub use metrics::{Metrics, Outcome, RequestLabels};
 pub use reply::{Body, Reply, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply};
+pub use throttle::Throttle;

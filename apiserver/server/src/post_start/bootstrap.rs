@@ -53,6 +53,10 @@ async fn attempt(app: &Arc<App>) -> Result<(), Status> {
         let namespace = json!({"metadata": {"name": name}, "spec": {"finalizers": ["kubernetes"]}});
         ensure(app, "", "namespaces", &namespace).await?;
     }
+    // Tells the legacy token cleaner since when a token without a last-used label has not been used (KEP-2799).
+    let tracking = json!({"metadata": {"name": "kube-apiserver-legacy-service-account-token-tracking", "namespace": "kube-system"},
+        "data": {"since": jiff::Timestamp::now().strftime("%F").to_string()}});
+    ensure(app, "", "configmaps", &tracking).await?;
     let roles = stream::iter(policy::objects()).map(Ok);
     roles.try_for_each_concurrent(AT_A_TIME, |object| repair(app.clone(), with_controller_user(object))).await?;
     for (name, value, description) in [

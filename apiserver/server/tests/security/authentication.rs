@@ -100,6 +100,10 @@ async fn tokens_without_audiences_are_valid_for_the_api_server_only() {
         assert!(is_valid_for(&admin, token, &["vault", "api"]).await, "{name}");
         assert!(!is_valid_for(&admin, token, &["vault"]).await, "{name}");
     }
+    let tracking = "/api/v1/namespaces/kube-system/configmaps/kube-apiserver-legacy-service-account-token-tracking";
+    let since = admin.get(tracking).await.1["data"]["since"].clone();
+    let labels = admin.get(&format!("{SECRETS}/old-token")).await.1["metadata"]["labels"].clone();
+    assert!(since.is_string() && labels["kubernetes.io/legacy-token-last-used"].as_str() >= since.as_str());
     // ECDSA signatures differ each time, so this token is well signed but not the Secret's.
     assert_eq!(whoami(&bearer(&anonymous, &key.sign(&claims))).await, Err(401));
     assert_eq!(admin.delete(&format!("{SECRETS}/old-token")).await.0, StatusCode::OK);

@@ -131,6 +131,7 @@ fn from_yaml(input: &Input) -> Result<(), Rejection> {
 fn from_protobuf(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
     // The same bytes as an envelope's own fields, and as its content.
+    drop(codec::protobuf_to_json(&codec::wrap(&descriptor.gvk, part(input, 0))));
     drop(codec::decode_any(&[b"k8s\0".as_slice(), part(input, 0)].concat()));
     create(descriptor, codec::decode_any(&codec::wrap(&descriptor.gvk, part(input, 0))).map_err(Rejection::of)?)
         .map(drop)

@@ -1,0 +1,210 @@
+//! Reading stored protobuf without building the whole `Value`: straight to JSON text, or only an outline.
+
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
+
+use super::protobuf_read::{element, entry, field_into, is_varint, message};
+use super::scalar::{absent_value, complete, is_omitted};
+use super::wire::{Reader, Wire};
+use super::{DEPTH_MAX, Error, decode_envelope};
+use crate::schema::{Container, Element, Field, Scalar, Schema, Type, built_in_schema};
+
+/// The JSON of an enveloped object, without `apiVersion` and `kind`: what [`super::decode_any`] gives, with the fields in
+/// Go's order. `None` for an encoding that Go does not write, and for invalid bytes; `decode_any` decides about those.
+pub fn protobuf_to_json(envelope: &[u8]) -> Option<Vec<u8>> {
+    let (ty, raw) = open(envelope).ok()?;
+    let mut writer = Writer { schema: built_in_schema(), out: Vec::with_capacity(2 * raw.len()), read: Vec::new() };
+    writer.object(ty, raw, DEPTH_MAX)?;
+    Some(writer.out)
+}
+
+/// The scalars of an enveloped object's first two levels, and in full the fields there that are named in `whole`. The
+/// rest is skipped without being read.
+pub fn decode_outline(envelope: &[u8], whole: &[&str]) -> Result<Value, Error> {
+    let (ty, raw) = open(envelope)?;
+    outline(built_in_schema(), ty, raw, whole, true)
+}
+
+fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
+    let unknown = decode_envelope(envelope)?;
+    if !unknown.content_type.is_empty() {
+        return Err(Error::NotProtobuf);
+    }
+    let gvk = unknown.gvk()?;
+    Ok((built_in_schema().kind(&gvk).ok_or(Error::UnknownKind(gvk))?, unknown.raw))
+}
+
+fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: bool) -> Result<Value, Error> {
+    let (mut reader, mut map) = (Reader::new(bytes)?, Map::new());
+    while let Some((number, wire)) = reader.next()? {
+        let Some(field) = ty.numbered(number).filter(|field| !field.inline) else { continue };
+        let is_single = matches!(field.container, Container::One | Container::Pointer);
+        match field.element {
+            _ if whole.contains(&field.name) => field_into(schema, field, wire, &mut map, DEPTH_MAX - 1)?,
+            Element::Scalar(_) if is_single => field_into(schema, field, wire, &mut map, DEPTH_MAX - 1)?,
+            Element::Type(id) if is_single && is_top && schema.get(id).special.is_none() => {
+                map.insert(field.name.to_owned(), outline(schema, schema.get(id), message(wire)?, whole, false)?);
+            }
+            _ => {}
+        }
+    }
+    complete(schema, ty, &mut map);
+    Ok(Value::Object(map))
+}
+
+struct Writer<'a> {
+    schema: &'static Schema,
+    out: Vec<u8>,
+    /// The fields of the messages that are being written, outermost first.
+    read: Vec<(u32, Wire<'a>)>,
+}
+
+impl<'a> Writer<'a> {
+    fn object(&mut self, ty: &Type, bytes: &'a [u8], depth: usize) -> Option<()> {
+        self.out.push(b'{');
+        self.members(ty, bytes, depth)?;
+        self.close(b'}');
+        Some(())
+    }
+
+    /// Writes each member with a comma behind it.
+    fn members(&mut self, ty: &Type, bytes: &'a [u8], depth: usize) -> Option<()> {
+        let (depth, first, mut reader) = (depth.checked_sub(1)?, self.read.len(), Reader::new(bytes).ok()?);
+        while let Some(field) = reader.next().ok()? {
+            self.read.push(field);
+        }
+        if !self.read[first..].is_sorted_by_key(|(number, _)| *number) {
+            return None;
+        }
+        for field in &ty.fields {
+            let own = &self.read[first..];
+            let start = own.partition_point(|(number, _)| *number < field.number);
+            let count = own[start..].iter().take_while(|(number, _)| *number == field.number).count();
+            self.member(ty, field, first + start..first + start + count, depth)?;
+        }
+        self.read.truncate(first);
+        Some(())
+    }
+
+    fn member(&mut self, ty: &Type, field: &Field, read: std::ops::Range<usize>, depth: usize) -> Option<()> {
+        let schema = self.schema;
+        match (field.container, field.element, &self.read[read.clone()]) {
+            (_, Element::Type(id), []) if field.inline => self.members(schema.get(id), &[], depth),
+            (_, Element::Type(id), &[(_, Wire::Bytes(bytes))]) if field.inline => {
+                self.members(schema.get(id), bytes, depth)
+            }
+            _ if field.inline => None,
+            (_, _, []) => self.absent(field),
+            (Container::List, Element::Scalar(scalar), _) if is_varint(scalar) && self.is_packed(read.clone()) => None,
+            (Container::List, ..) => {
+                self.key(field);
+                self.out.push(b'[');
+                for index in read {
+                    self.element(field.element, self.read[index].1, depth)?;
+                    self.out.push(b',');
+                }
+                self.close(b']');
+                self.out.push(b',');
+                Some(())
+            }
+            (Container::Map, _, entries) => {
+                let pair = |(_, wire): &(u32, Wire<'_>)| entry(schema, field.element, message(*wire)?, depth);
+                self.value(field, &Value::Object(entries.iter().map(pair).collect::<Result<_, _>>().ok()?))
+            }
+            (_, _, &[(_, wire)]) if self.is_printed_as_it_is(field.element, wire) => {
+                self.key(field);
+                self.element(field.element, wire, depth)?;
+                self.out.push(b',');
+                Some(())
+            }
+            (_, _, &[(_, wire)]) => match element(schema, field.element, wire, None, depth).ok()? {
+                Value::Null => self.absent(field),
+                value if is_omitted(ty, field, &value) => Some(()),
+                value => self.value(field, &value),
+            },
+            _ => None,
+        }
+    }
+
+    fn is_packed(&self, read: std::ops::Range<usize>) -> bool {
+        self.read[read].iter().any(|(_, wire)| matches!(wire, Wire::Bytes(_)))
+    }
+
+    /// Whether the value is neither null nor empty, without decoding it.
+    fn is_printed_as_it_is(&self, element: Element, wire: Wire<'_>) -> bool {
+        match (element, wire) {
+            (Element::Scalar(Scalar::String), Wire::Bytes(text)) => !text.is_empty(),
+            (Element::Type(id), Wire::Bytes(bytes)) => {
+                let ty = self.schema.get(id);
+                ty.special.is_none() || field_set(ty, bytes).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    fn element(&mut self, of: Element, wire: Wire<'a>, depth: usize) -> Option<()> {
+        match (of, wire) {
+            (Element::Scalar(Scalar::String), Wire::Bytes(text)) => {
+                return serde_json::to_writer(&mut self.out, std::str::from_utf8(text).ok()?).ok();
+            }
+            (Element::Type(id), Wire::Bytes(bytes)) => {
+                let ty = self.schema.get(id);
+                if ty.special.is_none() {
+                    return self.object(ty, bytes, depth);
+                } else if let Some(json) = field_set(ty, bytes) {
+                    self.out.extend_from_slice(serde_json::from_slice::<&RawValue>(json).ok()?.get().as_bytes());
+                    return Some(());
+                }
+            }
+            _ => {}
+        }
+        serde_json::to_writer(&mut self.out, &element(self.schema, of, wire, None, depth).ok()?).ok()
+    }
+
+    fn absent(&mut self, field: &Field) -> Option<()> {
+        absent_value(self.schema, field).map_or(Some(()), |zero| self.value(field, &zero))
+    }
+
+    fn value(&mut self, field: &Field, value: &Value) -> Option<()> {
+        self.key(field);
+        serde_json::to_writer(&mut self.out, value).ok()?;
+        self.out.push(b',');
+        Some(())
+    }
+
+    /// The schema's names need no escaping.
+    fn key(&mut self, field: &Field) {
+        self.out.push(b'"');
+        self.out.extend_from_slice(field.name.as_bytes());
+        self.out.extend_from_slice(b"\":");
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.out.pop_if(|last| *last == b',');
+        self.out.push(bracket);
+    }
+}
+
+/// The JSON text of a `FieldsV1`, if it is an object on one line: a watch delimits its events by lines.
+fn field_set<'a>(ty: &Type, bytes: &'a [u8]) -> Option<&'a [u8]> {
+    let mut reader = Reader::new(bytes).ok().filter(|_| ty.name == "meta.v1.FieldsV1")?;
+    let Some((1, Wire::Bytes(json))) = reader.next().ok()? else { return None };
+    (reader.remaining() == 0 && json.starts_with(b"{") && !json.contains(&b'\n')).then_some(json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{codec::encode_envelope, gvk::GroupVersionKind};
+    use serde_json::json;
+
+    #[test]
+    fn an_outline_has_the_upper_scalars_and_the_named_fields() {
+        let pod = json!({"metadata": {"name": "a", "labels": {"k": "v"}, "annotations": {"k": "v"}},
+            "spec": {"nodeName": "n", "containers": [{"name": "c"}], "securityContext": {"runAsUser": 1}}});
+        let stored = encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
+        let outline = decode_outline(&stored, &["labels"]).unwrap();
+        assert_eq!(outline["metadata"], json!({"name": "a", "labels": {"k": "v"}}));
+        assert_eq!(outline["spec"], json!({"nodeName": "n", "containers": null}));
+    }
+}

@@ -1,0 +1,52 @@
+//! Watches of what a run is judged by: ready nodes, ready pods, and nodes that stopped being ready.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use k8s_openapi::{
+    api::{apps::v1::Deployment, core::v1::Node},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::Cache;
+
+pub struct Observer {
+    nodes: Cache<Node>,
+    deployments: Cache<Deployment>,
+    lost: Arc<AtomicUsize>,
+    _watches: DropGuard,
+}
+
+impl Observer {
+    pub fn start(client: &kube::Client) -> Self {
+        let stop = CancellationToken::new();
+        let (nodes, lost) = (Cache::start(client.clone(), stop.clone()), Arc::new(AtomicUsize::new(0)));
+        let count = Arc::clone(&lost);
+        nodes.on_change(move |change| {
+            // By the transition time, so that a gap in the watch hides nothing.
+            let [old, new] = [&change.old, &change.new].map(|node| node.as_deref().and_then(ready_since));
+            count.fetch_add(usize::from(old.is_some() && old != new), Ordering::Relaxed);
+        });
+        Self { nodes, deployments: Cache::start(client.clone(), stop.clone()), lost, _watches: stop.drop_guard() }
+    }
+
+    pub fn ready_nodes(&self) -> usize {
+        self.nodes.list().iter().filter(|node| ready_since(node).is_some()).count()
+    }
+
+    pub fn ready_pods(&self) -> usize {
+        let ready = |deployment: &Arc<Deployment>| usize::try_from(deployment.status.as_ref()?.ready_replicas?).ok();
+        self.deployments.list().iter().filter_map(ready).sum()
+    }
+
+    pub fn lost_nodes(&self) -> usize {
+        self.lost.load(Ordering::Relaxed)
+    }
+}
+
+fn ready_since(node: &Node) -> Option<&Time> {
+    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == "Ready" && condition.status == "True")?.last_transition_time.as_ref()
+}

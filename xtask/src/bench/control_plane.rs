@@ -1,0 +1,30 @@
+//! The API server and the scheduler against stock ones, and a whole cluster at scale.
+
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{
+    build::{self, Need, Profile},
+    conformance::programs,
+};
+
+/// Installs the stock programs, runs both sides, and prints the table.
+pub fn apiserver(options: &[String]) -> Result<()> {
+    let mut command = load_generator("apiserver")?;
+    command.arg("--etcd").arg(build::etcd()?.join("etcd")).arg("--kubernetes").arg(programs::kubernetes_server()?);
+    build::run_visibly(command.args(options))
+}
+
+/// Runs three masters with hollow nodes, and prints the table.
+pub fn scale(options: &[String]) -> Result<()> {
+    build::run_visibly(load_generator("scale")?.args(options))
+}
+
+fn load_generator(benchmark: &str) -> Result<Command> {
+    build::install_missing(Need::Build)?;
+    let xebec = build::xebec(Profile::Release)?;
+    let mut command = build::cargo(&["run", "--release", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
+    command.arg(xebec).arg(benchmark);
+    Ok(command)
+}
