@@ -92,6 +92,9 @@ fn percent(part: i64, whole: i64) -> i64 {
 /// The size of the pod's images on the node. Each counts by the fraction of nodes that have it, so that the first node
 /// to pull an image does not attract all of its pods.
 fn image_locality(snapshot: &Snapshot, node_count: usize, pod: &PodInfo, node: &NodeInfo) -> i64 {
+    if node.images.is_empty() {
+        return 0;
+    }
     let containers = || pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
     let present = containers().filter_map(|container| {
         let image = container.image.as_deref()?;

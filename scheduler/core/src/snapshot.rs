@@ -94,6 +94,8 @@ pub struct Snapshot {
     pub(crate) nominated: OrdMap<String, (Arc<PodInfo>, Arc<str>)>,
     /// On how many nodes each image is present.
     pub(crate) image_nodes: OrdMap<String, u32>,
+    /// By label key, how many nodes have each value.
+    pub(crate) domains: OrdMap<String, OrdMap<String, u32>>,
 }
 
 impl Snapshot {
@@ -130,7 +132,7 @@ impl Snapshot {
         let spec = node.spec.clone().unwrap_or_default();
         let status = node.status.as_ref();
         info.known = true;
-        info.labels = Arc::new(node.metadata.labels.clone().unwrap_or_default());
+        self.set_labels(&mut info, node.metadata.labels.clone().unwrap_or_default());
         info.taints = spec.taints.unwrap_or_default().into();
         info.unschedulable = spec.unschedulable.unwrap_or(false);
         info.allocatable =
@@ -142,6 +144,22 @@ impl Snapshot {
         });
         self.set_images(&mut info, sized.collect());
         self.nodes.insert(name, Arc::new(info));
+    }
+
+    fn set_labels(&mut self, node: &mut NodeInfo, labels: Labels) {
+        if *node.labels == labels {
+            return;
+        }
+        for (all, add) in [(&*node.labels, false), (&labels, true)] {
+            for (key, value) in all {
+                let values = self.domains.entry(key.clone()).or_default();
+                tally(values, value, add);
+                if values.is_empty() {
+                    self.domains.remove(key);
+                }
+            }
+        }
+        node.labels = Arc::new(labels);
     }
 
     fn set_images(&mut self, node: &mut NodeInfo, images: BTreeMap<String, i64>) {
@@ -156,6 +174,7 @@ impl Snapshot {
     pub fn remove_node(&mut self, name: &str) {
         let Some(mut info) = self.nodes.get(name).map(|info| (**info).clone()) else { return };
         self.set_images(&mut info, BTreeMap::new());
+        self.set_labels(&mut info, Labels::new());
         if info.pods.is_empty() {
             self.nodes.remove(name);
         } else {

@@ -54,6 +54,31 @@ impl Constraint {
         (!self.honor_affinity || node_affinity_accepts(&pod.spec, node))
             && (!self.honor_taints || taints_tolerated(&pod.spec, node))
     }
+
+    fn counts_on_all(&self, pod: &PodInfo) -> bool {
+        let has_affinity = pod.spec.affinity.as_ref().is_some_and(|affinity| affinity.node_affinity.is_some());
+        !(self.honor_taints || self.honor_affinity && (has_affinity || pod.spec.node_selector.is_some()))
+    }
+
+    /// The matching pods in the domains of the nodes that count and have all of `keys`, and the number of those domains.
+    /// Domains without pods may be left out.
+    fn domains<'a>(&self, snapshot: &'a Snapshot, pod: &PodInfo, keys: &[String]) -> (HashMap<&'a String, i64>, usize) {
+        let (pods, mut domains) = (matching(snapshot, &pod.namespace, &self.selector), HashMap::new());
+        let mut add = |node: &'a Arc<NodeInfo>| {
+            if let Some(domain) = node.labels.get(&self.topology_key) {
+                *domains.entry(domain).or_insert(0) += pods.get(&node.name).copied().unwrap_or(0);
+            }
+        };
+        // The usual case costs as much as there are matching pods, however many nodes there are.
+        if self.counts_on_all(pod) && keys.iter().all(|key| *key == self.topology_key) {
+            pods.keys().filter_map(|name| snapshot.node(name)).for_each(add);
+            return (domains, snapshot.domains.get(&self.topology_key).map_or(0, imbl::OrdMap::len));
+        }
+        let counts = |node: &&Arc<NodeInfo>| keys.iter().all(|key| node.labels.contains_key(key)) && self.counts_on(pod, node);
+        snapshot.nodes().filter(counts).for_each(&mut add);
+        let count = domains.len();
+        (domains, count)
+    }
 }
 
 fn own_constraints(pod: &PodInfo) -> &[TopologySpreadConstraint] {
@@ -129,20 +154,11 @@ impl HardSpread {
 }
 
 fn count(snapshot: &Snapshot, pod: &PodInfo, keys: &[String], constraint: Constraint) -> Counted {
-    let pods = matching(snapshot, &pod.namespace, &constraint.selector);
-    let mut domains = HashMap::new();
-    for node in snapshot.nodes() {
-        let labelled = keys.iter().all(|key| node.labels.contains_key(key));
-        if let Some(domain) = node.labels.get(&constraint.topology_key)
-            && labelled
-            && constraint.counts_on(pod, node)
-        {
-            *domains.entry(domain.clone()).or_insert(0) += pods.get(&node.name).copied().unwrap_or(0);
-        }
-    }
+    let (domains, count) = constraint.domains(snapshot, pod, keys);
     // Too few domains count as an empty one (KEP-3022).
-    let too_few = constraint.min_domains.is_some_and(|min| domains.len() < min);
-    let fewest = if too_few { 0 } else { domains.values().copied().min().unwrap_or(0) };
+    let has_empty = domains.len() < count || constraint.min_domains.is_some_and(|min| count < min);
+    let fewest = if has_empty { 0 } else { domains.values().copied().min().unwrap_or(0) };
+    let domains = domains.into_iter().map(|(domain, pods)| (domain.clone(), pods)).collect();
     let this_pod = i64::from(constraint.selector.matches(&pod.labels));
     Counted { constraint, domains, fewest, this_pod }
 }
@@ -164,21 +180,12 @@ pub(crate) fn soft_costs(
     let labelled = |node: &NodeInfo| constraints.iter().all(|c| node.labels.contains_key(&c.topology_key));
     let mut costs: Vec<Option<f64>> = nodes.iter().map(|node| (by_default || labelled(node)).then_some(0.0)).collect();
     for constraint in &constraints {
-        let pods = matching(snapshot, &pod.namespace, &constraint.selector);
-        let mut domains: HashMap<&String, i64> = HashMap::new();
-        for node in snapshot.nodes() {
-            if let Some(domain) = node.labels.get(&constraint.topology_key)
-                && constraint.counts_on(pod, node)
-            {
-                *domains.entry(domain).or_insert(0) += pods.get(&node.name).copied().unwrap_or(0);
-            }
-        }
+        let (domains, count) = constraint.domains(snapshot, pod, &[]);
         // The weight evens out constraints over many small and few large domains (upstream `topologyNormalizingWeight`).
-        let weight = f64::from(u32::try_from(domains.len()).unwrap_or(u32::MAX).saturating_add(2)).ln();
+        let weight = f64::from(u32::try_from(count).unwrap_or(u32::MAX).saturating_add(2)).ln();
         for (node, cost) in nodes.iter().zip(&mut costs) {
-            let domain = node.labels.get(&constraint.topology_key).and_then(|domain| domains.get(domain));
-            if let (Some(cost), Some(count)) = (cost.as_mut(), domain) {
-                *cost += to_f64(*count) * weight + to_f64(constraint.max_skew - 1);
+            if let (Some(cost), Some(domain)) = (cost.as_mut(), node.labels.get(&constraint.topology_key)) {
+                *cost += to_f64(domains.get(domain).copied().unwrap_or(0)) * weight + to_f64(constraint.max_skew - 1);
             }
         }
     }
