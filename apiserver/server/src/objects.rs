@@ -4,7 +4,8 @@ use crate::cache::{Cache, Caches, Decode, Entry};
 use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::{Registry, ServedResource};
-use crate::store::{Kv, Store, prefix_end};
+use crate::storage::OwnWrites;
+use crate::store::{Kv, SharedRead, Store, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -35,6 +36,8 @@ pub struct Stored {
     pub revision: i64,
     /// Whether it is stored under an old encryption key, or in another version than its CRD's storage version.
     pub is_stale: bool,
+    /// The size of its stored form.
+    pub size_bytes: usize,
 }
 
 /// Access to all objects.
@@ -50,6 +53,10 @@ pub struct Objects {
     prefix: String,
     /// Weak, because it looks Services up here.
     converter: OnceLock<Weak<Converter>>,
+    /// What this server has written.
+    pub own_writes: OwnWrites,
+    /// The reads of the revision that admission waits for.
+    pub admission_reads: Arc<SharedRead<i64>>,
 }
 
 impl Objects {
@@ -57,7 +64,17 @@ impl Objects {
     pub fn new(store: Arc<Store>, caches: Caches, registry: Registry, prefix: &str) -> Self {
         let prefix = format!("/{}", prefix.trim_matches('/'));
         let (crd_registry, crd_registry_lock) = (ArcSwap::default(), Mutex::default());
-        Self { store, caches, registry, crd_registry, crd_registry_lock, prefix, converter: OnceLock::new() }
+        Self {
+            store,
+            caches,
+            registry,
+            crd_registry,
+            crd_registry_lock,
+            prefix,
+            converter: OnceLock::new(),
+            own_writes: OwnWrites::default(),
+            admission_reads: Arc::default(),
+        }
     }
 
     /// Sets what calls conversion webhooks.
@@ -118,7 +135,13 @@ impl Objects {
             webhook.default_stored(&mut object);
         }
         let object = served.typed(self.convert(served, object, &served.descriptor.gvk).await?);
-        Ok(Stored { key, object, revision: kv.mod_revision, is_stale: kv.is_stale || needs_migration })
+        Ok(Stored {
+            key,
+            object,
+            revision: kv.mod_revision,
+            is_stale: kv.is_stale || needs_migration,
+            size_bytes: kv.value.len(),
+        })
     }
 
     /// The resource of CustomResourceDefinitions.
@@ -204,6 +227,16 @@ impl Objects {
         let (found, _) = self.store.get(&key).await?;
         let Some(kv) = found else { return Ok(None) };
         self.decode(served, key, &kv).await.map(Some)
+    }
+
+    /// An object as it probably is in the store: from a running watch cache, unless this server has written it since.
+    pub async fn guess(&self, served: &ServedResource, namespace: &str, name: &str) -> Option<Stored> {
+        let (key, cache) = (self.key(served, namespace, name), self.caches.running(&self.prefix_of(served))?);
+        let is_current = cache.has_reached(self.own_writes.last(&key));
+        let entry = cache.get(&served.local_key(namespace, name)).filter(|_| is_current)?;
+        let value = entry.known_protobuf().filter(|_| served.has_protobuf)?.clone();
+        let kv = Kv { key: Bytes::new(), value, mod_revision: entry.revision, create_revision: 0, is_stale: false };
+        self.decode(served, key, &kv).await.ok()
     }
 
     /// Reads an object from the store as the cache would hold it.

@@ -2,6 +2,7 @@
 
 use crate::api_resource::ApiResource;
 use crate::cache::Entry;
+use crate::http::to_json;
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
@@ -93,7 +94,7 @@ impl ServedResource {
             map.remove("apiVersion");
             map.remove("kind");
         }
-        Entry::new(revision, labels, fields, Bytes::from(object.to_string().into_bytes().into_boxed_slice()))
+        Entry::new(revision, labels, fields, Bytes::from(to_json(&object).into_boxed_slice()))
     }
 
     /// The same as [`Self::entry`] from an envelope, several times faster; `None` where that is needed after all.
@@ -136,12 +137,17 @@ impl ServedResource {
 
     /// The object as it is stored: in the storage version, without what the store itself knows.
     pub fn encode(&self, object: &Value) -> Result<Bytes, Status> {
+        let failed =
+            |error: &dyn std::fmt::Display| Status::internal_error(&format!("cannot encode the object: {error}"));
+        // Patching the bytes spares most objects a copy.
+        let is_plain = self.has_protobuf && !self.converts() && object["metadata"].get("selfLink").is_none();
+        if is_plain && let Ok(encoded) = codec::encode_envelope(&self.storage, object) {
+            return codec::set_resource_version(&encoded, 0).map(Bytes::from).map_err(|error| failed(&error));
+        }
         let mut stored = self.in_storage_version(object.clone());
         let metadata = meta::metadata_mut(&mut stored);
         metadata.remove("resourceVersion");
         metadata.remove("selfLink");
-        let failed =
-            |error: &dyn std::fmt::Display| Status::internal_error(&format!("cannot encode the object: {error}"));
         let encoded = match self.has_protobuf {
             true => codec::encode_envelope(&self.storage, &stored).map_err(|error| match error {
                 codec::Error::TooDeep => Status::bad_request(format!(
@@ -172,7 +178,7 @@ impl ServedResource {
                 map.remove("apiVersion");
                 map.remove("kind");
             }
-            Bytes::from(object.to_string())
+            Bytes::from(to_json(&object))
         })
     }
 

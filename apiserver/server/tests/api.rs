@@ -12,6 +12,7 @@ mod proxying;
 mod security;
 mod silence;
 mod strictness;
+mod watch_cache;
 mod webhooks;
 mod world;
 

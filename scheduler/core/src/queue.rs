@@ -115,7 +115,8 @@ impl SchedulingQueue {
     /// A cluster event that may make pods schedulable: unschedulable pods are retried once their back-off has expired.
     pub fn changed(&mut self, now: Duration) {
         self.changes += 1;
-        let is_stuck = |key: &&String| self.entries.get(*key).is_some_and(|entry| matches!(entry.waiting, Waiting::Change(_)));
+        let is_stuck =
+            |key: &&String| self.entries.get(*key).is_some_and(|entry| matches!(entry.waiting, Waiting::Change(_)));
         let stuck: Vec<String> = self.timed.keys().map(|(_, key)| key).filter(is_stuck).cloned().collect();
         for key in stuck {
             self.retry(&key, now);

@@ -29,7 +29,7 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
         }
     };
     let each = |score: &dyn Fn(&NodeInfo) -> i64| -> Vec<i64> { nodes.iter().map(|node| score(node)).collect() };
-    let node_count = snapshot.node_count();
+    let node_count = if snapshot.image_nodes.is_empty() { 0 } else { snapshot.node_count() };
     add(RESOURCES_FIT, &|| each(&|node| allocation(profile, pod, node)));
     add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
     add(IMAGE_LOCALITY, &|| each(&|node| image_locality(snapshot, node_count, pod, node)));

@@ -74,7 +74,8 @@ impl Constraint {
             pods.keys().filter_map(|name| snapshot.node(name)).for_each(add);
             return (domains, snapshot.domains.get(&self.topology_key).map_or(0, imbl::OrdMap::len));
         }
-        let counts = |node: &&Arc<NodeInfo>| keys.iter().all(|key| node.labels.contains_key(key)) && self.counts_on(pod, node);
+        let counts =
+            |node: &&Arc<NodeInfo>| keys.iter().all(|key| node.labels.contains_key(key)) && self.counts_on(pod, node);
         snapshot.nodes().filter(counts).for_each(&mut add);
         let count = domains.len();
         (domains, count)

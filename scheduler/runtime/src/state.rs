@@ -231,14 +231,20 @@ impl State {
             PodState::Assigned => {
                 let finished = pod.status.as_ref().and_then(|status| status.phase.as_deref());
                 // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
-                let old = change.old.as_deref().filter(|old| matches!(self.role(old), PodState::Assigned));
+                let old = change
+                    .old
+                    .as_deref()
+                    .filter(|old| old.metadata.uid == pod.metadata.uid && matches!(self.role(old), PodState::Assigned));
                 let frees = matches!(finished, Some("Succeeded" | "Failed"))
                     | old.is_some_and(|old| affects_scheduling(Some(old), pod))
                     | inner.snapshot.clear_nomination(&uid);
                 inner.assumed.remove(&uid);
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
-                inner.snapshot.set_pod(pod);
+                // Most changes of a bound pod are of its status.
+                if frees || old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp) {
+                    inner.snapshot.set_pod(pod);
+                }
                 if frees || !inner.awaiting_pods.is_empty() {
                     inner.queue.changed(now);
                 }

@@ -23,8 +23,8 @@ pub fn scale(options: &[String]) -> Result<()> {
 
 fn load_generator(benchmark: &str) -> Result<Command> {
     build::install_missing(Need::Build)?;
-    let xebec = build::xebec(Profile::Release)?;
-    let mut command = build::cargo(&["run", "--release", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
+    let xebec = build::xebec(Profile::Dist)?;
+    let mut command = build::dist(&["run", "--quiet", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
     command.arg(xebec).arg(benchmark);
     Ok(command)
 }

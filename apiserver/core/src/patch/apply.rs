@@ -110,13 +110,15 @@ pub fn track_update<'a>(
     let changed = target.writable(changed, writer.subresource);
     let mut own = Entry::new(writer, UPDATE, target.gvk, ctx);
     for entry in &mut entries {
-        entry.fields = entry.fields.recursive_difference(&removed).difference(&changed);
+        entry.fields.subtract(&removed, true);
+        entry.fields.subtract(&changed, false);
     }
     if !changed.is_empty() {
+        own.fields = changed;
         if let Some(index) = entries.iter().position(|entry| entry.is_same_manager(&own)) {
-            own.fields = entries.swap_remove(index).fields;
+            let changed = std::mem::replace(&mut own.fields, entries.swap_remove(index).fields);
+            own.fields.extend(&changed);
         }
-        own.fields.extend(&changed);
         entries.push(own);
     }
     managed_fields::write(new, entries);
@@ -149,7 +151,8 @@ pub fn apply<'a>(
 
     let base = live.unwrap_or(&nothing);
     let mut merged = merge(base, config, walk);
-    if let Some(previous) = &previous {
+    // An applier that states the same fields again has dropped none.
+    if let Some(previous) = previous.as_ref().filter(|previous| previous.fields != own.fields) {
         let mut kept = own.fields.clone();
         others.iter().for_each(|entry| kept.extend(&entry.fields));
         prune(&mut merged, &previous.fields, &kept, walk);
@@ -164,7 +167,8 @@ pub fn apply<'a>(
         }
     }
     for entry in &mut others {
-        entry.fields = entry.fields.recursive_difference(&removed).difference(&changed);
+        entry.fields.subtract(&removed, true);
+        entry.fields.subtract(&changed, false);
     }
     if let Some(previous) = previous.filter(|_| changed.is_empty() && removed.is_empty()) {
         own.time = previous.time;

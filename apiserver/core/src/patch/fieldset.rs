@@ -152,10 +152,10 @@ pub(super) fn walk_item(walk: Walk<'_>) -> Walk<'_> {
 pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String, &'v Value, Walk<'s>)> {
     match (walk, value) {
         (Walk::Struct(shape), Value::Object(map)) => {
-            map.iter().map(|(key, v)| (format!("f:{key}"), v, walk_field(shape, key, v))).collect()
+            map.iter().map(|(key, v)| (["f:", key].concat(), v, walk_field(shape, key, v))).collect()
         }
         (Walk::FreeMap(shape), Value::Object(map)) => {
-            map.iter().map(|(key, v)| (format!("f:{key}"), v, walk_entry(shape, v))).collect()
+            map.iter().map(|(key, v)| (["f:", key].concat(), v, walk_entry(shape, v))).collect()
         }
         (Walk::Set | Walk::Keyed(..), Value::Array(items)) => {
             items.iter().map(|v| (item_element(walk, v), v, walk_item(walk))).collect()
@@ -202,6 +202,9 @@ impl FieldSet {
 
     /// What a write has added or changed, and what it has removed (structured-merge-diff `typed.Compare`).
     pub(super) fn of_changes(new: &Value, old: &Value, walk: Walk<'_>) -> (Self, Self) {
+        if !(new.is_object() || new.is_array() || old.is_object() || old.is_array()) {
+            return Default::default();
+        }
         let (mut changed, mut removed) = (Self::default(), Self::default());
         let mut before = grouped(old, walk);
         for (element, (values, below)) in grouped(new, walk) {
@@ -263,14 +266,31 @@ impl FieldSet {
 
     /// Writes FieldsV1.
     pub fn to_value(&self) -> Value {
-        let entries = self.0.iter().map(|(key, node)| {
-            let mut value = node.below.to_value();
-            if node.member && !node.below.is_empty() {
+        self.clone().into_value()
+    }
+
+    pub(super) fn into_value(self) -> Value {
+        let entries = self.0.into_iter().map(|(key, Node { member, below })| {
+            let needs_dot = member && !below.is_empty();
+            let mut value = below.into_value();
+            if needs_dot {
                 value["."] = json!({});
             }
-            (key.clone(), value)
+            (key, value)
         });
         Value::Object(entries.collect())
+    }
+
+    /// [`Self::difference`], or with `recursive` [`Self::recursive_difference`], in place: it costs the size of `other`.
+    pub(super) fn subtract(&mut self, other: &Self, recursive: bool) {
+        for (key, theirs) in &other.0 {
+            let Some(node) = self.0.get_mut(key) else { continue };
+            node.member &= !theirs.member;
+            node.below.subtract(&theirs.below, recursive);
+            if node.is_empty() || (recursive && theirs.member) {
+                self.0.remove(key);
+            }
+        }
     }
 
     /// Whether there is no path in it.
@@ -297,21 +317,16 @@ impl FieldSet {
 
     /// Paths of this set that are not in the other.
     pub fn difference(&self, other: &Self) -> Self {
-        self.filtered(|key, node| {
-            other.0.get(key).map_or_else(
-                || node.clone(),
-                |o| Node { member: node.member && !o.member, below: node.below.difference(&o.below) },
-            )
-        })
+        let mut rest = self.clone();
+        rest.subtract(other, false);
+        rest
     }
 
     /// Paths of this set that are neither in the other nor below one of its members.
     pub fn recursive_difference(&self, other: &Self) -> Self {
-        self.filtered(|key, node| match other.0.get(key) {
-            None => node.clone(),
-            Some(o) if o.member => Node::default(),
-            Some(o) => Node { member: node.member, below: node.below.recursive_difference(&o.below) },
-        })
+        let mut rest = self.clone();
+        rest.subtract(other, true);
+        rest
     }
 
     fn filtered(&self, keep: impl Fn(&str, &Node) -> Node) -> Self {

@@ -47,7 +47,7 @@ impl Entry {
             && (self.operation == APPLY || self.api_version == other.api_version)
     }
 
-    fn to_value(&self) -> Value {
+    fn into_value(self) -> Value {
         let mut entry = Map::new();
         for (key, text) in [
             ("manager", self.manager.as_str()),
@@ -59,9 +59,22 @@ impl Entry {
         ] {
             entry.extend((!text.is_empty()).then(|| (key.to_owned(), text.into())));
         }
-        entry.insert("fieldsV1".into(), self.fields.to_value());
+        entry.insert("fieldsV1".into(), self.fields.into_value());
         Value::Object(entry)
     }
+}
+
+/// A copy of an object without its managed fields, which are half of what copying it would cost.
+pub fn without_managed_fields(object: &Value) -> Value {
+    let Some(map) = object.as_object() else { return object.clone() };
+    let copy = |(key, value): (&String, &Value)| match value.as_object().filter(|_| key == PATH[0]) {
+        Some(metadata) => {
+            let kept = metadata.iter().filter(|(key, _)| *key != PATH[1]);
+            (key.clone(), kept.map(|(key, value)| (key.clone(), value.clone())).collect())
+        }
+        None => (key.clone(), value.clone()),
+    };
+    map.iter().map(copy).collect()
 }
 
 /// The set without the paths that have no owner.
@@ -106,7 +119,7 @@ pub(super) fn write(object: &mut Value, mut entries: Vec<Entry>) {
     if entries.is_empty() {
         meta::remove(object, &PATH);
     } else {
-        meta::set(object, &PATH, entries.iter().map(Entry::to_value).collect());
+        meta::set(object, &PATH, entries.into_iter().map(Entry::into_value).collect());
     }
 }
 
@@ -141,8 +154,9 @@ fn merge_oldest_updates(entries: &mut Vec<Entry>) {
 }
 
 /// Restores the stored entries if only their times distinguish `new` from `old`, so that the write is a no-op. A
-/// manager may have sent a value that is stored in another form, such as `0.5` for `500m`.
-pub(crate) fn keep_times_if_unchanged(new: &mut Value, old: &Value) {
+/// manager may have sent a value that is stored in another form, such as `0.5` for `500m`. `old` is the
+/// `stored` object with its defaults.
+pub(crate) fn keep_times_if_unchanged(new: &mut Value, old: &Value, stored: &Value) {
     fn same_except(new: &Value, old: &Value, skipped: &[&str]) -> bool {
         let (Some(new), Some(old)) = (new.as_object(), old.as_object()) else { return false };
         let counts = |(key, _): &(&String, &Value)| !skipped.contains(&key.as_str());
@@ -158,7 +172,7 @@ pub(crate) fn keep_times_if_unchanged(new: &mut Value, old: &Value) {
         sort(&mut entries);
         entries
     };
-    if let Some(stored) = meta::get(old, &PATH).filter(|_| timeless(new) == timeless(old)) {
-        meta::set(new, &PATH, stored.clone());
+    if let Some(entries) = meta::get(stored, &PATH).filter(|_| timeless(new) == timeless(stored)) {
+        meta::set(new, &PATH, entries.clone());
     }
 }

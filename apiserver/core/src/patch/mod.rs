@@ -10,6 +10,7 @@ mod structured_merge;
 pub use fieldset::FieldSet;
 pub use json::{json_patch, merge_patch};
 pub(crate) use managed_fields::keep_times_if_unchanged;
+pub use managed_fields::without_managed_fields;
 pub use strategic::strategic_merge_patch;
 
 use xebec_api::Status;

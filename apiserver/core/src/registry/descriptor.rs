@@ -13,7 +13,7 @@ use super::strategies::{counted_metadata, qualifies_finalizers, strategy_of};
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
 use crate::conversion::Conversion;
-use crate::patch::keep_times_if_unchanged;
+use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::table::Printer;
 use crate::{custom, defaults, subresource, validate};
 
@@ -115,6 +115,8 @@ impl ResourceDescriptor {
         let errors_of = |new: &Value| match subresource {
             "status" | "approval" => (self.strategy.validate_status_update)(new, old),
             "" | "scale" => [(self.strategy.validate)(new), (self.strategy.validate_update)(new, old)].concat(),
+            // It changes nothing else in the spec than the node's name, which the Binding has.
+            "binding" => validate::operation(subresource, new, old),
             // These subresources exist to change what an update of the object itself may not.
             _ => [(self.strategy.validate)(new), validate::operation(subresource, new, old)].concat(),
         };
@@ -228,7 +230,9 @@ impl ResourceDescriptor {
             );
             return Err(Status::bad_request(message));
         }
-        let old = &self.defaulted(old);
+        let (stored, mut old) = (old, without_managed_fields(old));
+        self.default(&mut old);
+        let old = &old;
         *new = self.confine(subresource, new.take(), old);
         keep_system_metadata(new, old);
         match subresource {
@@ -242,7 +246,7 @@ impl ResourceDescriptor {
         if subresource != "binding" {
             self.count_generation(new, old, subresource);
         }
-        keep_times_if_unchanged(new, old);
+        keep_times_if_unchanged(new, old, stored);
         let metadata_errors = |object: &Value| self.validate_metadata(object, self.strategy.name);
         errors.extend(validate::ratchet(metadata_errors(new), || metadata_errors(old)));
         errors.extend(validate_metadata_update(new, old));

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use xebec_api::meta;
 
 use super::{ResourceDescriptor, StatusRule};
+use crate::patch::without_managed_fields;
 
 /// Metadata that every write carries: its preconditions and its field ownership.
 const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
@@ -37,12 +38,13 @@ impl ResourceDescriptor {
             }
             return sent;
         }
-        let mut new = stored.clone();
-        for field in BOOKKEEPING {
-            copy(&sent, &mut new, &["metadata", field]);
-        }
-        for path in self.writable_paths(subresource) {
-            copy(&sent, &mut new, &path);
+        let mut new = without_managed_fields(stored);
+        let bookkeeping = BOOKKEEPING.map(|field| vec!["metadata", field]);
+        for path in bookkeeping.into_iter().chain(self.writable_paths(subresource)) {
+            match meta::remove(&mut sent, &path) {
+                Some(value) if !value.is_null() => meta::set(&mut new, &path, value),
+                _ => drop(meta::remove(&mut new, &path)),
+            }
         }
         if subresource == "resize" {
             resize(&sent, &mut new);

@@ -3,7 +3,7 @@
 use super::lookups::with_snapshot;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
-use xebec_api::Status;
+use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
 use xebec_apiserver_core::rbac;
 
@@ -13,6 +13,8 @@ pub async fn mutate(
     attributes: &Attributes<'_>,
     object: &mut Value,
 ) -> Result<bool, Status> {
+    // No plugin reads them, and they would be half of the copy.
+    let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
     let mutated = with_snapshot(request, |snapshot| {
         let mut mutated = object.clone();
         admission::run_mutating(snapshot, attributes, &mut mutated).map(|()| mutated)
@@ -20,6 +22,7 @@ pub async fn mutate(
     let mutated = mutated.await??;
     let is_changed = mutated != *object;
     *object = mutated;
+    managed_fields.into_iter().for_each(|entries| meta::set(object, &["metadata", "managedFields"], entries));
     Ok(is_changed)
 }
 

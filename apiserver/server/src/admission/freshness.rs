@@ -2,7 +2,7 @@
 //!
 //! Admission reads watch caches, which lag the store. Every write to a resource that configures admission also puts one
 //! key, in the same transaction. A request reads that key's revision, linearizably, and waits until the caches that it
-//! uses have reached it. They nearly always have, so the cost is one point read.
+//! uses have reached it. They nearly always have, so the cost is one point read, which concurrent requests share.
 
 use crate::cache::Cache;
 use crate::objects::Objects;
@@ -46,7 +46,10 @@ pub struct Freshness(OnceCell<i64>);
 impl Freshness {
     /// Reads the revision.
     pub async fn revision(&self, objects: &Objects) -> Result<i64, Status> {
-        let read = async || Ok::<_, Status>(objects.store.get(KEY).await?.0.map_or(1, |kv| kv.mod_revision));
+        let read = || {
+            let store = Arc::clone(&objects.store);
+            objects.admission_reads.join(async move { Ok(store.get(KEY).await?.0.map_or(1, |kv| kv.mod_revision)) })
+        };
         self.0.get_or_try_init(read).await.copied()
     }
 

@@ -1,7 +1,7 @@
 //! Keeps RBAC and the node authorizer current from the watch caches.
 
 use super::Authorizer;
-use crate::cache::{Cache, Cursor, Entry, Event, Snapshot};
+use crate::cache::{Cache, Cursor, Entry, Event, NODE_NAME, Snapshot};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use serde_json::Value;
@@ -78,7 +78,9 @@ fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known
 
 /// Pods change often, so only what the node authorizer reads of them is decoded.
 fn read(served: &ServedResource, entry: &Entry) -> Value {
-    if served.descriptor.is("", "Pod") {
+    if served.descriptor.is("", "Pod") && !entry.fields.contains_key(NODE_NAME) {
+        entry.outline(&[])
+    } else if served.descriptor.is("", "Pod") {
         entry.outline(&["annotations", "spec", "resourceClaimStatuses", "extendedResourceClaimStatus"])
     } else {
         served.typed(entry.value())

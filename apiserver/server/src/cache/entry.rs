@@ -93,6 +93,11 @@ impl Entry {
         codec::decode_stored_json(&self.json).unwrap_or(Value::Null)
     }
 
+    /// The object in protobuf, if that needs no encoding.
+    pub fn known_protobuf(&self) -> Option<&Bytes> {
+        self.protobuf.get()?.as_ref()
+    }
+
     /// The object in protobuf, encoded by `encode` the first time.
     pub fn protobuf(&self, encode: impl FnOnce(&Self) -> Option<Bytes>) -> Option<Bytes> {
         self.protobuf.get_or_init(|| encode(self)).clone()

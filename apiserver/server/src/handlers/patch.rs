@@ -7,9 +7,12 @@ use super::{ResourceRequest, respond};
 use crate::http::Reply;
 use crate::storage::{ObjectUpdater, update_object};
 use serde_json::Value;
+use std::borrow::Cow;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::patch::apply::apply;
-use xebec_apiserver_core::patch::{PatchError, PatchType, json_patch, merge_patch, strategic_merge_patch};
+use xebec_apiserver_core::patch::{
+    PatchError, PatchType, json_patch, merge_patch, strategic_merge_patch, without_managed_fields,
+};
 use xebec_apiserver_core::request::WriteOptions;
 
 /// PATCH of an object or of a subresource that has the object's shape.
@@ -32,8 +35,11 @@ impl Patch<'_> {
     /// The result of a server-side apply, decoded like a body.
     fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
         let (request, descriptor) = (self.request, &self.request.served.descriptor);
-        let merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
+        let mut merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
+        // They were just written, and need no decoding.
+        let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
         let mut new = descriptor.decode(&merged).map_err(Status::bad_request)?.value;
+        managed_fields.into_iter().for_each(|entries| meta::set(&mut new, &["metadata", "managedFields"], entries));
         meta::set_gvk(&mut new, &descriptor.gvk);
         Ok(new)
     }
@@ -43,10 +49,15 @@ impl Patch<'_> {
         let descriptor = &self.request.served.descriptor;
         let gvk = &descriptor.gvk;
         let document = &self.body.value;
+        // Where a result has no managed fields, `track` takes the stored ones.
+        let base = || match document["metadata"].get("managedFields") {
+            Some(_) => Cow::Borrowed(stored),
+            None => Cow::Owned(without_managed_fields(stored)),
+        };
         let patched = match self.body.kind {
             PatchType::Json => json_patch(stored, document),
-            PatchType::Merge => merge_patch(stored, document),
-            PatchType::Strategic => strategic_merge_patch(gvk, stored, document),
+            PatchType::Merge => merge_patch(&base(), document),
+            PatchType::Strategic => strategic_merge_patch(gvk, &base(), document),
             PatchType::Apply => {
                 let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
                 return of_subresource(
@@ -107,11 +118,6 @@ impl ObjectUpdater for Patch<'_> {
         let stated = descriptor.confine_configuration("", &self.body.value);
         let new = self.applied(None, &stated)?;
         Ok(Some(new))
-    }
-
-    fn retries_on_conflict(&self) -> bool {
-        // A patch that names a version is bound to it.
-        meta::resource_version(&self.body.value).is_empty()
     }
 }
 

@@ -49,10 +49,6 @@ impl ObjectUpdater for Bind<'_> {
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         subresource::bind(stored, &self.binding, &self.request.ctx)
     }
-
-    fn retries_on_conflict(&self) -> bool {
-        true
-    }
 }
 
 /// POST of an Eviction: a delete that respects PodDisruptionBudgets.
@@ -138,10 +134,6 @@ impl ObjectUpdater for Spend<'_> {
             Permit::Free | Permit::WhileUnchanged => Ok(stored.clone()),
         }
     }
-
-    fn retries_on_conflict(&self) -> bool {
-        true
-    }
 }
 
 /// Sets the pod's DisruptionTarget condition, by which controllers tell a disruption from a failure.
@@ -156,9 +148,5 @@ impl ObjectUpdater for Mark<'_> {
         let descriptor = &self.request.served.descriptor;
         check_resource_version(descriptor, stored, Some(self.uid), self.version.as_deref())?;
         Ok(eviction::mark(stored, &self.request.ctx))
-    }
-
-    fn retries_on_conflict(&self) -> bool {
-        true
     }
 }

@@ -110,11 +110,4 @@ impl ObjectUpdater for Scale<'_> {
         track_update(descriptor, &mut scaled, Some(stored), writer, ctx);
         Ok(scaled)
     }
-
-    fn retries_on_conflict(&self) -> bool {
-        match &self.sent {
-            Sent::Whole((scale, _)) => meta::resource_version(scale).is_empty(),
-            Sent::Patch(patch) => meta::resource_version(&patch.value).is_empty(),
-        }
-    }
 }

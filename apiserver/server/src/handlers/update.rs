@@ -98,10 +98,6 @@ impl ObjectUpdater for Replace<'_> {
         track(self.request, &mut new, None);
         Ok(Some(new))
     }
-
-    fn retries_on_conflict(&self) -> bool {
-        false
-    }
 }
 
 /// The stored object with what the request's subresource takes over from `sent`.

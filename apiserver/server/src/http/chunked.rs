@@ -4,7 +4,7 @@
 //! [`STALL_TIMEOUT`] it fails and releases those too, since they keep replaced objects alive.
 
 use super::reply::{Body, GZIP_BYTES_MIN, Reply, accepts_gzip, bytes_reply};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use futures::{Stream, StreamExt as _};
 use http::header::{CONTENT_ENCODING, VARY};
@@ -24,11 +24,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn coalesce(pieces: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Bytes> {
     let mut pieces = pieces.peekable();
     std::iter::from_fn(move || {
-        let mut chunk = BytesMut::new();
-        while let Some(piece) = pieces.next_if(|piece| chunk.len() < CHUNK_BYTES && piece.len() < CHUNK_BYTES) {
-            chunk.extend_from_slice(&piece);
+        // Measured first, so that the chunk is allocated once.
+        let (mut small, mut bytes) = (Vec::new(), 0);
+        while let Some(piece) = pieces.next_if(|piece| bytes < CHUNK_BYTES && piece.len() < CHUNK_BYTES) {
+            bytes += piece.len();
+            small.push(piece);
         }
-        if chunk.is_empty() { pieces.next() } else { Some(chunk.freeze()) }
+        if bytes == 0 { pieces.next() } else { Some(small.concat().into()) }
     })
 }
 

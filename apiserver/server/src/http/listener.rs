@@ -15,7 +15,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
+use xebec_store_write_coalescing::CoalescingStream;
 
 /// Time a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,6 +142,9 @@ async fn connection<H, F>(
         .max_local_error_reset_streams(RESETS_MAX)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    // Only HTTP/2 has several responses to send with one system call.
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    let stream = if is_http2 { Either::Left(CoalescingStream::new(stream)) } else { Either::Right(stream) };
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     // hyper times HTTP/1 headers only once it knows the protocol, and HTTP/2 headers never.
     let stays_silent = async {

@@ -46,7 +46,12 @@ pub fn bytes_reply(status: StatusCode, content_type: &str, bytes: impl Into<Byte
 
 /// A reply in JSON.
 pub fn json_reply(status: StatusCode, value: &serde_json::Value) -> Reply {
-    bytes_reply(status, "application/json", value.to_string())
+    bytes_reply(status, "application/json", to_json(value))
+}
+
+/// The JSON text of a value. `to_string` takes longer, through `Display`.
+pub fn to_json(value: &serde_json::Value) -> Vec<u8> {
+    serde_json::to_vec(value).expect("a Value has only strings as keys")
 }
 
 /// A reply in plain text.

@@ -79,9 +79,6 @@ async fn update(
         fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
             Ok((self.0)(stored).unwrap_or_else(|| stored.clone()))
         }
-        fn retries_on_conflict(&self) -> bool {
-            true
-        }
     }
     let served = app.objects.registry.preferred(group, resource).ok_or_else(Status::path_not_found)?;
     let mut request = ResourceRequest::internal(app, served, Verb::Update, meta::namespace(object), meta::name(object));

@@ -36,6 +36,11 @@ impl Allocations {
         Self::between(request, new, None).await
     }
 
+    /// Whether the request's objects are given addresses and ports.
+    pub fn apply_to(request: &ResourceRequest) -> bool {
+        is_service(request)
+    }
+
     /// Keeps the numbers of a Service, takes new ones and gives back what is no longer needed.
     pub async fn for_update(request: &ResourceRequest, new: &mut Value, old: &Value) -> Result<Self, Status> {
         if is_service(request) && request.info.subresource.is_empty() {

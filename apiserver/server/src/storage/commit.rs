@@ -22,7 +22,11 @@ pub async fn commit(app: &App, mut txn: Txn, fence: Option<&Fence>) -> Result<Co
     let fence = fence.filter(|_| !is_enabled(Failpoint::IgnoreFencingToken));
     txn.checks.extend(fence.map(Fence::check));
     let current = match app.objects.store.commit(&txn).await? {
-        Outcome::Committed(revision) => return Ok(Commit::Done(revision)),
+        Outcome::Committed(revision) => {
+            let keys = txn.puts.iter().map(|(key, _)| key).chain(&txn.deletes);
+            keys.for_each(|key| app.objects.own_writes.record(key, revision));
+            return Ok(Commit::Done(revision));
+        }
         Outcome::Failed(current) => current,
     };
     let failed = |index: usize| {

@@ -34,44 +34,46 @@ pub async fn create_object(
     admission.mutate(&mut object).await?;
     // After mutating admission, which may give an object its name.
     check_name(&object, &request.info.name)?;
+    let generates_name = meta::name(&object).is_empty();
     for attempt in 0..NAME_ATTEMPTS_MAX {
-        let mut new = object.clone();
+        let mut new = if generates_name || shares_labels { object.clone() } else { object.take() };
         descriptor.before_create(&mut new, namespace, &request.ctx, attempt)?;
         if shares_labels {
             defaults::share_job_labels(&mut new, &object);
         }
         request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
         admission.validate(&new).await?;
-        match insert(request, &admission, &new, options, crd_exists.as_ref()).await? {
-            Some(object) => return Ok(Written { object, created: true }),
-            None if meta::name(&object).is_empty() => {}
-            None => return Err(name_taken(request, &new).await),
+        if insert(request, &admission, &mut new, options, crd_exists.as_ref()).await? {
+            return Ok(Written { object: new, created: true });
+        } else if !generates_name {
+            return Err(name_taken(request, &new).await);
         }
     }
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
 }
 
-/// Commits an admitted object with its allocations and quota charges; `None` if its name is taken.
+/// Commits an admitted object with its allocations and quota charges; `false` if its name is taken.
 async fn insert(
     request: &ResourceRequest,
     admission: &Admission<'_>,
-    admitted: &Value,
+    new: &mut Value,
     options: &WriteOptions,
     crd_exists: Option<&Compare>,
-) -> Result<Option<Value>, Status> {
+) -> Result<bool, Status> {
     let (objects, served) = (&request.app.objects, &request.served);
-    let (namespace, name) = (meta::namespace(admitted), meta::name(admitted));
+    let (namespace, name) = (&meta::namespace(new).to_owned(), &meta::name(new).to_owned());
+    let unallocated = Allocations::apply_to(request).then(|| new.clone());
     for _ in 0..COMMIT_ATTEMPTS_MAX {
-        let mut new = admitted.clone();
-        let charges = Charges::of(request, &admission.attributes(name), &new).await?;
-        let allocations = Allocations::for_create(request, &mut new).await?;
+        unallocated.iter().for_each(|admitted| new.clone_from(admitted));
+        let charges = Charges::of(request, &admission.attributes(name), new).await?;
+        let allocations = Allocations::for_create(request, new).await?;
         if options.dry_run {
-            return Ok(objects.get(served, namespace, name).await?.is_none().then_some(new));
+            return Ok(objects.get(served, namespace, name).await?.is_none());
         }
         let key = objects.key(served, namespace, name);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
-            puts: vec![(key, objects.encode(served, &new).await?)],
+            puts: vec![(key, objects.encode(served, new).await?)],
             ..Txn::default()
         };
         allocations.join(&mut txn)?;
@@ -81,11 +83,11 @@ async fn insert(
         let last = txn.checks.len() - 1;
         match commit(&request.app, txn, request.fence.as_ref()).await? {
             Commit::Done(revision) => {
-                meta::set_resource_version(&mut new, revision.unsigned_abs());
-                return Ok(Some(new));
+                meta::set_resource_version(new, revision.unsigned_abs());
+                return Ok(true);
             }
             Commit::Refused(index) if crd_exists.is_some() && index == last => return Err(Status::path_not_found()),
-            Commit::Refused(0) => return Ok(None),
+            Commit::Refused(0) => return Ok(false),
             // The next attempt reads the allocations and quotas again.
             Commit::Refused(index) => allocations.refused(request, name, index)?,
         }

@@ -3,11 +3,13 @@
 pub mod commit;
 mod create;
 mod delete;
+mod own_writes;
 mod quota;
 mod update;
 
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
+pub use own_writes::OwnWrites;
 pub use update::{ObjectUpdater, Written, update_object};
 
 use crate::handlers::ResourceRequest;

@@ -18,6 +18,8 @@ use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Attempts of a write that is bound to no resourceVersion, while others write the same object.
 const CONFLICT_ATTEMPTS_MAX: usize = 16;
+/// What a write's nonce, or the watch cache's resourceVersion, adds to a stored object.
+const ADDED_BYTES_MAX: usize = 24;
 
 /// The outcome of a write.
 #[derive(Debug)]
@@ -37,9 +39,6 @@ pub trait ObjectUpdater: Send {
     fn absent(&mut self) -> Result<Option<Value>, Status> {
         Ok(None)
     }
-
-    /// Whether it is applied again after a conflict although its result has a resourceVersion, as a patch's has.
-    fn retries_on_conflict(&self) -> bool;
 }
 
 /// Stores a new version of an object, or deletes it if the change removed the last thing that kept it.
@@ -50,6 +49,16 @@ pub async fn update_object(
     change: &mut dyn ObjectUpdater,
 ) -> Result<Written, Status> {
     let descriptor = &request.served.descriptor;
+    // A commit proves the watch cache right, and saves a read. Any other result counts only once the store agrees.
+    let mut guessed = None;
+    if let Some(guess) = request.app.objects.guess(&request.served, &request.info.namespace, name).await {
+        match attempt(request, &guess, options, change).await {
+            Ok(Attempt::Committed(object)) => return Ok(Written { object, created: false }),
+            Err(status) if status.code == 504 => return Err(status),
+            Ok(Attempt::Conflict) => {}
+            result => guessed = Some((guess.revision, result)),
+        }
+    }
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
         let Some(stored) = super::read_for_write(request, name).await? else {
             return match change.absent()? {
@@ -60,25 +69,34 @@ pub async fn update_object(
                 None => Err(Status::not_found(&descriptor.resource, name)),
             };
         };
-        let new = change.apply(&stored.object)?;
-        let conditional = !meta::resource_version(&new).is_empty() && !change.retries_on_conflict();
-        check_update_preconditions(descriptor, &new, &stored.object)?;
-        match try_update(request, &stored, new, options).await? {
-            Ok(written) => return Ok(written),
-            Err(0) if conditional => return Err(Status::modified(&descriptor.resource, name)),
-            Err(_) => {}
+        let result = match guessed.take().filter(|(revision, _)| *revision == stored.revision && !stored.is_stale) {
+            Some((_, result)) => result,
+            None => attempt(request, &stored, options, change).await,
+        };
+        if let Attempt::Committed(object) | Attempt::NotStored(object) = result? {
+            return Ok(Written { object, created: false });
         }
     }
     Err(Status::modified(&descriptor.resource, name))
 }
 
-/// One attempt. The inner error is the index of the compare that failed; 0 is the object's own.
-async fn try_update(
+/// The result of one attempt.
+enum Attempt {
+    Committed(Value),
+    /// Nothing changes, or it is a dry run.
+    NotStored(Value),
+    /// A compare failed. A write that is bound to a resourceVersion fails at its next attempt.
+    Conflict,
+}
+
+async fn attempt(
     request: &ResourceRequest,
     stored: &Stored,
-    mut new: Value,
     options: &WriteOptions,
-) -> Result<Result<Written, usize>, Status> {
+    change: &mut dyn ObjectUpdater,
+) -> Result<Attempt, Status> {
+    let mut new = change.apply(&stored.object)?;
+    check_update_preconditions(&request.served.descriptor, &new, &stored.object)?;
     let descriptor = &request.served.descriptor;
     let old = &stored.object;
     let old_scale = scale_of(request, old);
@@ -98,10 +116,12 @@ async fn try_update(
     let encoded = objects.encode(served, &new).await?;
     // Two forms of the same object (an empty field there or absent) are one and the same at rest.
     // Key rotation and storage migration rely on an update without changes rewriting a stale object.
+    let may_be_equal = served.converts() || stored.size_bytes.abs_diff(encoded.len()) <= ADDED_BYTES_MAX;
     let is_unchanged = !stored.is_stale
-        && (ResourceDescriptor::is_unchanged(&new, old) || encoded == objects.encode(served, old).await?);
+        && (ResourceDescriptor::is_unchanged(&new, old)
+            || (may_be_equal && encoded == objects.encode(served, old).await?));
     if is_unchanged || options.dry_run {
-        return Ok(Ok(Written { object: new, created: false }));
+        return Ok(Attempt::NotStored(new));
     }
     let key = stored.key.clone();
     let mut txn =
@@ -121,11 +141,11 @@ async fn try_update(
     match commit(&request.app, txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => {
             meta::set_resource_version(&mut new, revision.unsigned_abs());
-            Ok(Ok(Written { object: new, created: false }))
+            Ok(Attempt::Committed(new))
         }
         Commit::Refused(index) => {
             allocations.refused(request, meta::name(&new), index)?;
-            Ok(Err(index))
+            Ok(Attempt::Conflict)
         }
     }
 }

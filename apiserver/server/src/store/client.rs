@@ -4,6 +4,7 @@ use super::StoreError;
 use super::epoch::Epoch;
 use crate::encryption::Encryption;
 use bytes::Bytes;
+use hyper_util::rt::TokioIo;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -12,9 +13,12 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
+use tower::ServiceExt as _;
+use xebec_pki::TlsConnector;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, StatusRequest};
+use xebec_store_write_coalescing::CoalescingStream;
 
 /// Largest message accepted from the store, in bytes; a page of 500 objects of 1.5 MiB would be more, so pages are small.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
@@ -105,7 +109,7 @@ impl Store {
                 .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
                 .keep_alive_while_idle(true)
                 .tcp_nodelay(true);
-            endpoints.push(if url.starts_with("https://") {
+            let connector = if url.starts_with("https://") {
                 let ca = config.ca.clone().ok_or_else(|| refused(&"--etcd-cafile is needed for https"))?;
                 let tls = xebec_pki::ClientTls {
                     ca,
@@ -114,10 +118,12 @@ impl Store {
                     alpn: vec![b"h2".to_vec()],
                 };
                 let tls = xebec_pki::client_config(&tls).map_err(|error| refused(&error))?;
-                endpoint.connect_with_connector_lazy(xebec_pki::TlsConnector::new(tls))
+                TlsConnector::new(tls)
             } else {
-                endpoint.connect_lazy()
-            });
+                TlsConnector::plaintext()
+            };
+            let coalescing = connector.map_response(|stream| TokioIo::new(CoalescingStream::new(stream.into_inner())));
+            endpoints.push(endpoint.connect_with_connector_lazy(coalescing));
         }
         if endpoints.is_empty() {
             return Err(StoreError::Refused("no endpoint is given".into()));

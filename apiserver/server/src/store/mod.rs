@@ -4,12 +4,14 @@ mod client;
 mod commit;
 mod epoch;
 mod lease;
+mod shared_read;
 mod txn;
 mod watch;
 mod write_outcome;
 
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use lease::LeaseHold;
+pub use shared_read::SharedRead;
 pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};
 

@@ -9,7 +9,7 @@ use xebec_node_core::{
     termination::{self, Termination},
 };
 
-use super::{Kubelet, worker::Handle};
+use super::Kubelet;
 
 impl Kubelet {
     /// Decides about a pod that is new here. What the runtime knows already, or what has ended, was decided about before.
@@ -42,8 +42,9 @@ impl Kubelet {
             if let Some(rejection) = eviction::rejection(pod, &state.pressure).filter(|_| !has_started(pod)) {
                 return Some(rejection);
             }
-            let others = self.pods();
-            let running = others.iter().map(AsRef::as_ref).filter(|other: &&Pod| {
+            let others: Vec<_> =
+                self.workers.lock().values().map(|each| (each.pod_for_admission(), each.is_gone())).collect();
+            let running = others.iter().map(|(other, _)| &**other).filter(|other: &&Pod| {
                 admitted.contains(pod::uid(other)) && !matches!(pod::phase(other), "Succeeded" | "Failed")
             });
             if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, running) {
@@ -51,11 +52,10 @@ impl Kubelet {
             }
             if let Some(node) = node.filter(|_| !has_started(pod)) {
                 // The scheduler no longer counts a pod whose object is gone.
-                let present: Vec<_> =
-                    self.workers.lock().values().filter(|each| !each.is_gone()).map(Handle::pod).collect();
+                let present = others.iter().filter(|(_, is_gone)| !is_gone).map(|(other, _)| &**other);
                 let counts =
                     |other: &&Pod| (admitted.contains(pod::uid(other)) || has_started(other)) && !pod::has_ended(other);
-                let others: Vec<&Pod> = present.iter().map(AsRef::as_ref).filter(counts).collect();
+                let others: Vec<&Pod> = present.filter(counts).collect();
                 if let Some(rejection) = admit::misfit(pod, node, &others) {
                     let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
                     let victims = termination::preemption_victims(&others, fits).filter(|_| pod::is_critical(pod));
