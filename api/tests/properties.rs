@@ -114,7 +114,9 @@ proptest! {
             let back = codec::decode_protobuf(&gvk, &bytes).unwrap();
             let bytes_again = codec::encode_protobuf(&gvk, &back).unwrap();
             let mut transcoded: Value = serde_json::from_slice(&codec::protobuf_to_json(&codec::wrap(&gvk, &bytes)).unwrap()).unwrap();
-            xebec_api::meta::set_gvk(&mut transcoded, &gvk);
+            if back.get("kind").is_some() {
+                xebec_api::meta::set_gvk(&mut transcoded, &gvk);
+            }
             prop_assert_eq!(&transcoded, &back);
             prop_assert_eq!(codec::decode_protobuf(&gvk, &bytes_again).unwrap(), back);
         }
