@@ -303,6 +303,9 @@ async fn request(
         }
         pause((waited / 20).clamp(RETRY, PENDING_POLL_MAX), stop).await;
     }
+    if stop.is_cancelled() {
+        return Ok(());
+    }
     Err(BootstrapError::Denied { name, reason: format!("not signed within {SIGNING_MAX:?}") })
 }
 

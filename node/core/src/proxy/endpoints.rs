@@ -13,8 +13,8 @@ const AFFINITY_SECONDS_MAX: u32 = 86_400;
 const AFFINITY_SECONDS: u32 = 10_800;
 /// The label that ties a slice to its Service.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
-/// The label with which other proxies claim a Service.
-const PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
+/// Labels of Services that kube-proxy leaves alone: with the first, another proxy claims one.
+const UNPROXIED_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
 
 /// An address and port to send to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,8 +139,12 @@ pub(super) fn key_of(service: &Service) -> (&str, &str) {
     (service.metadata.namespace.as_deref().unwrap_or_default(), service.metadata.name.as_deref().unwrap_or_default())
 }
 
-pub(super) fn is_claimed_elsewhere(service: &Service) -> bool {
-    service.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROXY_LABEL))
+pub(super) fn is_unproxied(service: &Service) -> bool {
+    service
+        .metadata
+        .labels
+        .as_ref()
+        .is_some_and(|labels| UNPROXIED_LABELS.iter().any(|label| labels.contains_key(*label)))
 }
 
 pub(super) fn by_service<'a>(
@@ -178,13 +182,13 @@ fn ports_of<A: Family>(
     slices: &[&EndpointSlice],
 ) -> Vec<ServicePort<A>> {
     let Some(spec) = &service.spec else { return Vec::new() };
-    let elsewhere = is_claimed_elsewhere(service);
+    let unproxied = is_unproxied(service);
     let external_name = spec.type_.as_deref() == Some("ExternalName");
     let families = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     // Headless Services have "None", which is no address.
     let cluster_ip = families.filter_map(|address| address.parse::<A>().ok()).next();
     let Some(cluster_ip) = cluster_ip.filter(|ip| !options.served_here.contains(ip)) else { return Vec::new() };
-    if elsewhere || external_name {
+    if unproxied || external_name {
         return Vec::new();
     }
     let build = |port: &ApiPort| build(options, zone, service, port, cluster_ip, slices);
@@ -303,4 +307,17 @@ pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>
 /// [`stale_flows`] of IPv4.
 pub fn stale_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<UdpTarget> {
     stale_flows(before, after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_with_the_label_of_another_proxy_or_of_headless_ones_is_not_proxied() {
+        let with =
+            |label: &str| serde_json::from_value(serde_json::json!({"metadata": {"labels": {label: ""}}})).unwrap();
+        let labels = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless", "app"];
+        assert_eq!(labels.map(|label| is_unproxied(&with(label))), [true, true, false]);
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use serde_json::json;
 
-use super::endpoints::{by_service, is_claimed_elsewhere, key_of};
+use super::endpoints::{by_service, is_unproxied, key_of};
 
 /// The response on one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub fn health_checks<'a>(
         let (namespace, name) = key_of(service);
         let local_endpoints = ready_on(node, slices.get(&(namespace, name)).into_iter().flatten().copied());
         let check = HealthCheck { namespace: namespace.to_owned(), name: name.to_owned(), local_endpoints };
-        (port > 0 && !is_claimed_elsewhere(service)).then_some((port, check))
+        (port > 0 && !is_unproxied(service)).then_some((port, check))
     };
     services.into_iter().filter_map(check).collect()
 }
