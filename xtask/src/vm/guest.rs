@@ -30,8 +30,10 @@ impl Guest {
     /// Boots the disk `image` with the kernel in `root`, and returns when its shell responds. Logs go to `dir`.
     pub fn boot(dir: &Path, root: &Path, image: &Path, accel: &str) -> Result<Self> {
         // An earlier boot's device is used again.
-        let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
-        IsolatedCluster::output(Path::new("ip"), &["-batch", "-"], &links)?;
+        if IsolatedCluster::output(Path::new("ip"), &["link", "show", TAP], "").is_err() {
+            let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
+            IsolatedCluster::output(Path::new("ip"), &["-batch", "-"], &links)?;
+        }
         let mut dns = IsolatedCluster::command(Path::new("dnsmasq"));
         dns.args(["--no-daemon", "--no-resolv", "--no-hosts", "--conf-file=/dev/null", "--bind-interfaces"]);
         dns.args([format!("--listen-address={HOST_ADDRESS}"), format!("--address=/example.test/{HOST_ADDRESS}")]);

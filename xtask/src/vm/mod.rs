@@ -49,6 +49,9 @@ pub struct Flags {
     /// Only install the machine's root file system in the cache
     #[arg(long)]
     prepare: bool,
+    /// Only the second boot, in which the machine is a cluster of its own
+    #[arg(long)]
+    skip_join: bool,
 }
 
 /// Builds the machine, joins it to a reference cluster of its own, checks it, and removes both.
@@ -77,7 +80,9 @@ pub fn run(flags: &Flags) -> Result<()> {
             let guest = guest?;
             check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
         };
-        boot(&|guest| checks::run(&cluster, &kubectl, guest))?;
+        if !flags.skip_join {
+            boot(&|guest| checks::run(&cluster, &kubectl, guest))?;
+        }
         boot(&installation::run)
     });
     result.and(cluster.down())
