@@ -50,7 +50,9 @@ impl Guest {
         qemu.args(["-serial", &format!("file:{}", console.display())]);
         let guest = Self { _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
         let booted = format!("the machine has booted (see {})", console.display());
-        wait::until(&booted, BOOT_MAX, || guest.run("systemctl is-active containerd systemd-resolved"))?;
+        wait::until(&booted, BOOT_MAX, || {
+            guest.run("systemctl is-active containerd; systemctl is-active systemd-resolved")
+        })?;
         Ok(guest)
     }
 
