@@ -179,7 +179,8 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         }
     }
     let (snapshot, revision, mut candidates) = cache.candidates(&request.index_keys(options));
-    if !request.info.name.is_empty() && !(request.served.descriptor.namespaced && request.info.namespace.is_empty()) {
+    let spans_namespaces = request.served.descriptor.namespaced && request.info.namespace.is_empty();
+    if !request.info.name.is_empty() && !spans_namespaces {
         candidates = Some(vec![request.served.local_key(&request.info.namespace, &request.info.name).into()]);
     }
     let (snapshot, page) = (selectable(request, snapshot).await?, Page { filter: &filter, limit, start: "", revision });
