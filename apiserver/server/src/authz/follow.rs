@@ -78,12 +78,12 @@ fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known
 
 /// Pods change often, so only what the node authorizer reads of them is decoded.
 fn read(served: &ServedResource, entry: &Entry) -> Value {
-    if served.descriptor.is("", "Pod") && !entry.fields.contains_key(NODE_NAME) {
-        entry.outline(&[])
-    } else if served.descriptor.is("", "Pod") {
+    if !served.descriptor.is("", "Pod") {
+        served.typed(entry.value())
+    } else if entry.fields.contains_key(NODE_NAME) {
         entry.outline(&["annotations", "spec", "resourceClaimStatuses", "extendedResourceClaimStatus"])
     } else {
-        served.typed(entry.value())
+        entry.outline(&[])
     }
 }
 

@@ -79,7 +79,7 @@ impl Entry {
 
     /// The object with at least its upper scalars and the fields named in `whole`; see [`codec::decode_outline`].
     pub fn outline(&self, whole: &[&str]) -> Value {
-        let outline = self.protobuf.get().and_then(|bytes| codec::decode_outline(bytes.as_ref()?, whole).ok());
+        let outline = self.known_protobuf().and_then(|bytes| codec::decode_outline(bytes, whole).ok());
         outline.unwrap_or_else(|| self.value())
     }
 
@@ -124,10 +124,8 @@ impl Entry {
             metadata.insert("resourceVersion".into(), Value::String(revision.to_string()));
         }
         let json = serde_json::to_vec(&value).map_or_else(|_| self.json.clone(), Bytes::from);
-        let protobuf = self
-            .protobuf
-            .get()
-            .and_then(|old| codec::set_resource_version(old.as_ref()?, revision.unsigned_abs()).ok());
+        let protobuf =
+            self.known_protobuf().and_then(|old| codec::set_resource_version(old, revision.unsigned_abs()).ok());
         Self::new(revision, self.labels.clone(), self.fields.clone(), json).with_protobuf(protobuf)
     }
 }
