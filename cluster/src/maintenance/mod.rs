@@ -1,9 +1,10 @@
 //! What an installed master does beside running its components: it renews its certificates, follows rotations, takes backups,
-//! admits joining masters, and holds the virtual IP.
+//! admits joining masters, approves its own node's serving certificate, and holds the virtual IP.
 
 pub(crate) mod backup;
 pub(crate) mod bucket;
 pub(crate) mod join_server;
+mod local_node;
 mod restart;
 pub(crate) mod virtual_ip;
 
@@ -71,6 +72,7 @@ impl Maintenance {
                     due = restart::wait_until_due(self) => due.map(|()| End::Restart),
                     failed = join_server::serve(&self.machine) => failed.map(|never| match never {}),
                     never = backup::on_schedule(self) => match never {},
+                    never = local_node::approve_serving_certificates(&self.machine) => match never {},
                 }
             };
             stop.run_until_cancelled(work).await.unwrap_or(Ok(End::Stopped))

@@ -280,6 +280,10 @@ async fn request(
         },
         status: None,
     };
+    // A master on the same machine approves the request that it finds here.
+    let path = identities.dir.join(format!("{}.csr.json", csr.stem));
+    crate::kubelet::write_atomically(&path, serde_json::json!(object).to_string().as_bytes())
+        .map_err(|source| BootstrapError::File { path: path.clone(), source })?;
     api.create(&PostParams::default(), &object).await?;
     let (begun, mut warned) = (tokio::time::Instant::now(), false);
     while begun.elapsed() < SIGNING_MAX && !stop.is_cancelled() {
@@ -294,6 +298,7 @@ async fn request(
             let certificate_pem = String::from_utf8_lossy(&certificate.0).into_owned();
             let issued = Issued { certificate_pem, key_pem: key.key_pem };
             issued.write(&identities.dir, csr.stem)?;
+            fs::remove_file(&path).map_err(|source| BootstrapError::File { path, source })?;
             tracing::info!(node = csr.node, signer = csr.signer, "certificate obtained");
             return Ok(());
         }
