@@ -88,7 +88,7 @@ enum Command {
     /// Inject each known bug into the store or the API server, and verify that chaos runs and simulations detect it
     #[command(alias = "mutations")]
     Failpoints {
-        /// Only the short chaos runs, as in `cargo xtask test`
+        /// Only the short chaos runs
         #[arg(long)]
         quick: bool,
         /// Only this bug

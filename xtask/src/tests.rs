@@ -79,7 +79,7 @@ fn skip_summary(log: &str) -> String {
 }
 
 /// Runs the tests of every crate, some twice to compare with two versions of etcd, then the reference cluster with real
-/// containers, the chaos runs' disks, five minutes of chaos, and chaos runs that must find a bug each.
+/// containers, the chaos runs' disks, one short chaos run, and the dashboard.
 fn run_all(quick: bool) -> Result<()> {
     build::install_missing(Need::Tests)?;
     run_visibly(&mut tests(&["--workspace", "--quiet"])?)?;
@@ -107,8 +107,7 @@ fn run_all(quick: bool) -> Result<()> {
     ])?;
     command.env("XEBEC_BINARY", &binary);
     run_visibly(&mut command)?;
-    dashboard::test(&binary)?;
-    failpoints::run(failpoints::Extent::Quick, None)
+    dashboard::test(&binary)
 }
 
 #[cfg(test)]

@@ -24,7 +24,9 @@ pub fn scale(options: &[String]) -> Result<()> {
 fn load_generator(benchmark: &str) -> Result<Command> {
     build::install_missing(Need::Build)?;
     let xebec = build::xebec(Profile::Dist)?;
-    let mut command = build::dist(&["run", "--quiet", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
+    // Not `dist`: the generator waits for the servers, and a second link-time optimisation would take many minutes.
+    let mut command =
+        build::cargo(&["run", "--quiet", "--release", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
     command.arg(xebec).arg(benchmark);
     Ok(command)
 }

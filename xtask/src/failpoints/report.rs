@@ -15,7 +15,7 @@ use crate::build::{Need, Profile, install_missing, xebec};
 /// Which runs to make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// The short chaos runs, which are part of the tests. The simulations have a test of their own.
+    /// The short chaos runs. The simulations have a test of their own.
     Quick,
     /// Every run and every simulation.
     All,
