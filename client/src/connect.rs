@@ -25,10 +25,11 @@ use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
 use crate::identity::{FileIdentity, IdentityError, NoIdentity};
 use crate::service_account::ServiceAccountToken;
 
-/// Time between HTTP/2 pings.
-const PING_INTERVAL: Duration = Duration::from_millis(2_000);
-/// How long a ping may stay unanswered until the connection counts as dead.
-const PING_TIMEOUT: Duration = Duration::from_millis(2_000);
+/// Time between HTTP/2 pings, and how long one may stay unanswered until the connection counts as dead.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one in
+/// their own process, and a lost connection can cost them a list of all pods.
+pub const CONTROL_LOOP_PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout for a response's headers. Watches and log streams send theirs at once too.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle connections kept for reuse, per server.
@@ -94,6 +95,7 @@ pub struct Connection {
     http: HttpClient<Dial, Body>,
     user_agent: HeaderValue,
     head_timeout: Duration,
+    ping_timeout: Duration,
 }
 
 impl Connection {
@@ -114,7 +116,8 @@ impl Connection {
         let user_agent = HeaderValue::from_str(&format!("xebec-{}/{}", options.component, env!("CARGO_PKG_VERSION")))
             .map_err(|_| ConnectError::Header("the component's name"))?;
         Ok(Self {
-            http: http_client(dial.clone()),
+            http: http_client(dial.clone(), PING_TIMEOUT),
+            ping_timeout: PING_TIMEOUT,
             config,
             dial,
             user_agent,
@@ -124,7 +127,16 @@ impl Connection {
 
     /// The same settings with separate connections, to avoid head-of-line blocking.
     pub fn separate(&self) -> Self {
-        Self { http: http_client(self.dial.clone()), ..self.clone() }
+        Self { http: http_client(self.dial.clone(), self.ping_timeout), ..self.clone() }
+    }
+
+    /// As [`Self::separate`], but a server may be silent for `timeout`, if that is longer than the default of 2 s. If many
+    /// clients gave up on a slow server at once, their handshakes and lists would keep it slow.
+    pub fn with_ping_timeout(&self, timeout: Duration) -> Self {
+        let ping_timeout = timeout.max(PING_TIMEOUT);
+        // A request must have time left for the next server.
+        let dial = self.dial.with_handshake_timeout(ping_timeout.min(self.head_timeout / 2));
+        Self { dial, ping_timeout, ..self.clone() }.separate()
     }
 
     /// The same servers without this connection's credentials, for [`Self::fenced_as`]. It has TLS connections of its
@@ -137,7 +149,7 @@ impl Connection {
         });
         let mut config = self.config.clone();
         config.auth_info = AuthInfo::default();
-        Self { http: http_client(dial.clone()), config, dial, ..self.clone() }
+        Self { http: http_client(dial.clone(), self.ping_timeout), config, dial, ..self.clone() }
     }
 
     /// As [`Self::fenced`], authenticating with a ServiceAccount's `token`. Call it on [`Self::anonymous`].
@@ -236,15 +248,15 @@ fn server(url: &str, tls_server_name: Option<&str>) -> Result<Server, ConnectErr
     Ok(Server { port: uri.port_u16().unwrap_or(default_port), host, tls_name })
 }
 
-fn http_client(dial: Dial) -> HttpClient<Dial, Body> {
+fn http_client(dial: Dial, ping_timeout: Duration) -> HttpClient<Dial, Body> {
     Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .http2_keep_alive_timeout(PING_TIMEOUT)
-        .build(dial)
+        .http2_keep_alive_interval(ping_timeout)
+        .http2_keep_alive_timeout(ping_timeout)
+        .build(dial.for_new_pool())
 }
 
 static REQUESTS: xebec_metrics::Counter =

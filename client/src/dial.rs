@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::single_flight::SingleFlight;
 use crate::socket;
 
 /// Bound on resolving and connecting to one server.
@@ -66,13 +67,21 @@ pub(crate) struct Dial {
     /// Which server is tried first by the next connection.
     next: Arc<AtomicUsize>,
     tls: Arc<ClientConfig>,
+    handshake_timeout: Duration,
+    flight: Arc<SingleFlight>,
 }
 
 impl Dial {
     pub(crate) fn new(servers: Vec<Server>, tls: Arc<ClientConfig>) -> Self {
         // Clients begin anywhere, or they would all be at the first server, and be cut off with it.
         let next = RandomState::new().hash_one(()) as usize % servers.len().max(1);
-        Self { servers: servers.into(), next: Arc::new(next.into()), tls }
+        Self {
+            servers: servers.into(),
+            next: Arc::new(next.into()),
+            tls,
+            handshake_timeout: HANDSHAKE_TIMEOUT,
+            flight: Arc::default(),
+        }
     }
 
     /// A dialer for the same servers, with changed TLS settings.
@@ -82,7 +91,29 @@ impl Dial {
         Self { tls: Arc::new(tls), ..self.clone() }
     }
 
-    async fn dial(self) -> Result<Link, DialError> {
+    /// A dialer for the same servers that waits longer for a handshake.
+    pub(crate) fn with_handshake_timeout(&self, timeout: Duration) -> Self {
+        Self { handshake_timeout: timeout.max(HANDSHAKE_TIMEOUT), ..self.clone() }
+    }
+
+    /// A dialer for a new pool of connections.
+    pub(crate) fn for_new_pool(self) -> Self {
+        Self { flight: Arc::default(), ..self }
+    }
+
+    /// The pool dials for every request that finds no connection, although one HTTP/2 connection serves them all: a component's
+    /// informers would make dozens of handshakes at once, and on a slow server all of them would time out.
+    async fn dial_once_for_all(self) -> Result<Link, DialError> {
+        let is_shared = |dialed: &Result<Link, DialError>| dialed.as_ref().is_ok_and(|link| link.h2);
+        if let Some(dialed) = self.flight.run(self.dial(), is_shared).await {
+            return dialed;
+        }
+        // The pool gives the request that other connection, unless this dial fails first.
+        tokio::time::sleep(self.handshake_timeout).await;
+        Err(DialError::Timeout { server: "the API server".to_owned() })
+    }
+
+    async fn dial(&self) -> Result<Link, DialError> {
         let count = self.servers.len();
         let first = self.next.load(Ordering::Relaxed);
         let mut failure = DialError::NoServer;
@@ -95,6 +126,8 @@ impl Dial {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "failed to connect to an API server");
+                    // The request may time out before the last server is tried; its retry must not begin here again.
+                    self.next.store(index + 1, Ordering::Relaxed);
                     failure = error;
                 }
             }
@@ -116,7 +149,7 @@ impl Dial {
             return Ok(Link { io: TokioIo::new(Box::new(tcp)), h2: false });
         };
         let shaking = TlsConnector::from(self.tls.clone()).connect(tls_name, tcp);
-        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, shaking)
+        let stream = tokio::time::timeout(self.handshake_timeout, shaking)
             .await
             .map_err(|_| DialError::Timeout { server: name() })?
             .map_err(io)?;
@@ -135,7 +168,7 @@ impl tower::Service<Uri> for Dial {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        Box::pin(self.clone().dial())
+        Box::pin(self.clone().dial_once_for_all())
     }
 }
 

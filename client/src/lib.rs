@@ -24,11 +24,12 @@ mod lease;
 pub mod queue;
 mod reflect;
 mod service_account;
+mod single_flight;
 mod socket;
 
 pub use balancer::BalancerFlags;
 pub use cache::Cache;
-pub use connect::{ConnectError, ConnectOptions, Connection};
+pub use connect::{CONTROL_LOOP_PING_TIMEOUT, ConnectError, ConnectOptions, Connection};
 pub use events::{EventType, Recorder};
 pub use fence::Fence;
 pub use health::Health;

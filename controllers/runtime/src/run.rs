@@ -82,7 +82,8 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         component: "controllers".to_owned(),
         ..ConnectOptions::default()
     })
-    .await?;
+    .await?
+    .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     // Whatever ends first ends everything that was started here.
     let stop = stop.child_token();

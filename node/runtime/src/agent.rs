@@ -85,9 +85,12 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let hollow = flags.hollow.is_some();
-    let client = identity.connection.client()?;
+    // A hung master is left after two heartbeats at most, which leaves two more before the Lease ends.
+    let connection =
+        identity.connection.with_ping_timeout(node_object::heartbeat_period(flags.node_lease_duration_seconds));
+    let client = connection.client()?;
     // Heartbeats have their own connection, so that other traffic cannot delay them.
-    let heartbeat_client = identity.connection.separate().client()?;
+    let heartbeat_client = connection.separate().client()?;
     let machine = Machine::measure(&flags).map_err(|reason| Error::flag("capacity", reason))?;
     let settings = settings(&flags, &name, &machine)?;
     let options = options(&flags, &machine)?;

@@ -88,6 +88,11 @@ pub fn parse_taint(text: &str) -> Result<Taint, String> {
     Ok(Taint { key: key.to_owned(), value, effect: effect.to_owned(), time_added: None })
 }
 
+/// The time between two renewals of a Lease that lasts this long.
+pub(crate) fn heartbeat_period(lease_seconds: u32) -> Duration {
+    Duration::from_secs(lease_seconds.into()) / 4
+}
+
 /// Keeps the Node object and its heartbeat until `stop`.
 pub async fn run(
     config: NodeConfig,
@@ -304,7 +309,7 @@ impl NodeUpdater {
 
     async fn keep_lease(&self, client: kube::Client) {
         let api = Api::<Lease>::namespaced(client, LEASES);
-        let period = Duration::from_millis(u64::from(self.config.lease_seconds) * 1000 / 4);
+        let period = heartbeat_period(self.config.lease_seconds);
         let mut failing = false;
         loop {
             let outcome = self.renew(&api).await;

@@ -66,7 +66,8 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
         component: "scheduler".to_owned(),
         ..ConnectOptions::default()
     })
-    .await?;
+    .await?
+    .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     let stop = stop.child_token();
     let _ends_watches = stop.clone().drop_guard();

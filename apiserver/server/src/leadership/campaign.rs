@@ -3,6 +3,7 @@
 use super::Fence;
 use super::failure_detector::end_with_its_server;
 use super::fence::Holder;
+use super::renewals::Renewals;
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -17,10 +18,11 @@ use tokio_util::task::AbortOnDropHandle;
 pub(super) const LEASE_SECONDS: i64 = 2;
 /// Interval of `alive` lines; clients tolerate three missing ones.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(400);
-/// Age at which a lease is renewed; leaves two attempts before it expires.
+/// Age at which a waiting candidate's lease is renewed. A leader's is renewed at every tick: it has more to lose.
 const RENEW_AFTER: Duration = Duration::from_millis(600);
-/// Time a renewal may take.
-const RENEW_TIMEOUT: Duration = Duration::from_millis(700);
+const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
+/// Time that a read of the candidates may take.
+const LOOK_TIMEOUT: Duration = Duration::from_millis(700);
 /// Interval at which a waiting candidate reads the election itself, in case its watch has stalled.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// Candidates of one election read at once.
@@ -54,12 +56,6 @@ pub struct Candidacy {
     pub server: SocketAddr,
 }
 
-enum Renewal {
-    Alive,
-    Gone,
-    Unknown,
-}
-
 /// Campaigns until leadership is lost or the receiver of `lines` is gone; then the lease is revoked, so that the next
 /// candidate is elected at once.
 pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Sender<Line>, stop: CancellationToken) {
@@ -85,7 +81,7 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         store: &store,
         candidacy: &candidacy,
         lease,
-        renewed: asked,
+        renewals: Renewals::since(asked),
         looked: asked,
         fence: None,
         failure_detector: None,
@@ -116,7 +112,7 @@ struct Candidate<'a> {
     store: &'a Arc<Store>,
     candidacy: &'a Candidacy,
     lease: LeaseHold,
-    renewed: Instant,
+    renewals: Renewals,
     looked: Instant,
     fence: Option<Fence>,
     /// The failure detector for the leader's API server, if that is another one.
@@ -158,7 +154,7 @@ impl Candidate<'_> {
             tokio::select! {
                 () = lines.closed() => return Ok(()),
                 _ = ticks.tick() => {
-                    if !self.tick(lines).await? {
+                    if !self.tick(lines)? {
                         return Ok(());
                     }
                     let was_blind = watch.is_none();
@@ -185,24 +181,16 @@ impl Candidate<'_> {
     }
 
     /// Renews the lease if that is due, and sends a heartbeat; `false` if the client has disconnected.
-    async fn tick(&mut self, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
-        if self.renewed.elapsed() >= RENEW_AFTER {
-            self.renew().await?;
+    fn tick(&mut self, lines: &mpsc::Sender<Line>) -> Result<bool, StoreError> {
+        let age = self.renewals.age()?;
+        if age >= LEASE {
+            return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
+        }
+        if self.fence.is_some() || age >= RENEW_AFTER {
+            let (store, id) = (Arc::clone(self.store), self.lease.id);
+            self.renewals.start(async move { store.lease_renew(id, LEASE).await });
         }
         Ok(lines.try_send(Line::Alive).is_ok())
-    }
-
-    async fn renew(&mut self) -> Result<(), StoreError> {
-        let asked = Instant::now();
-        match renew(self.store, self.lease.id).await {
-            Renewal::Alive => self.renewed = asked,
-            Renewal::Gone => return Err(StoreError::Refused("the lease expired".into())),
-            Renewal::Unknown if self.renewed.elapsed() >= Duration::from_secs(LEASE_SECONDS as u64) => {
-                return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
-            }
-            Renewal::Unknown => {}
-        }
-        Ok(())
     }
 
     /// Reads who leads; `false` if the client has disconnected.
@@ -210,7 +198,7 @@ impl Candidate<'_> {
         let prefix = Fence::prefix(&self.candidacy.name);
         let end = prefix_end(prefix.as_bytes());
         let listed = self.store.list(prefix.as_bytes(), &end, CANDIDATES_MAX, 0);
-        let Ok(Ok(page)) = tokio::time::timeout(RENEW_TIMEOUT, listed).await else { return Ok(true) };
+        let Ok(Ok(page)) = tokio::time::timeout(LOOK_TIMEOUT, listed).await else { return Ok(true) };
         self.looked = Instant::now();
         let Some(leader) = page.kvs.iter().min_by_key(|kv| kv.create_revision) else {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
@@ -239,14 +227,6 @@ impl Candidate<'_> {
         }
         let begin = |holder| tokio::spawn(end_with_its_server(Arc::clone(self.store), holder));
         self.failure_detector = holder.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
-    }
-}
-
-async fn renew(store: &Store, lease: i64) -> Renewal {
-    match store.lease_renew(lease, RENEW_TIMEOUT).await {
-        Ok(true) => Renewal::Alive,
-        Ok(false) => Renewal::Gone,
-        Err(_) => Renewal::Unknown,
     }
 }
 

@@ -3,6 +3,7 @@
 mod campaign;
 mod failure_detector;
 mod fence;
+mod renewals;
 
 #[cfg(test)]
 use campaign::Line;

@@ -9,6 +9,9 @@ use tonic::Status;
 use xebec_proto::etcdserverpb::lease_client::LeaseClient;
 use xebec_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 
+/// A renewal that takes longer sends later requests to the next endpoint, in time for an election's lease of 2 s.
+const RENEWAL_SLOW: Duration = Duration::from_millis(700);
+
 /// A granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseHold {
@@ -57,7 +60,15 @@ impl Store {
             drop(sender);
             Ok::<_, Status>(answer.is_some_and(|answer| answer.ttl > 0))
         };
-        let status = match tokio::time::timeout(timeout, renewal).await {
+        let answer = async {
+            let mut renewal = std::pin::pin!(renewal);
+            if let Ok(answer) = tokio::time::timeout(RENEWAL_SLOW, &mut renewal).await {
+                return answer;
+            }
+            self.turn_from(index);
+            renewal.await
+        };
+        let status = match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(alive)) => return Ok(alive),
             Ok(Err(status)) => status,
             Err(_) => Status::deadline_exceeded("request timed out"),

@@ -31,6 +31,7 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<()> {
     provider::open(&flags)?;
     let (kubeconfig, component) = (Some(flags.kubeconfig.clone()), "cloud-controller".to_owned());
     let connection = Connection::open(ConnectOptions { kubeconfig, component, ..ConnectOptions::default() }).await?;
+    let connection = connection.with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let metrics = Arc::new(Metrics::of(LEADERSHIP));
     xebec_client::health::start(flags.health_address, Arc::new(Health(Arc::clone(&metrics))), stop.clone()).await?;
     let identity = flags.leader_elect_identity.clone().unwrap_or_else(crate::run::default_identity);
