@@ -27,8 +27,8 @@ pub fn run(guest: &Guest) -> Result<()> {
 
     renews_certificates(guest)?;
     guest.run("xebec reset --yes 2>&1")?;
-    let left =
-        guest.run("ls -d /etc/xebec /var/lib/xebec /etc/systemd/system/*/xebec* 2>/dev/null; pgrep -a xebec; true")?;
+    let left = guest
+        .run("set +e; ls -d /etc/xebec /var/lib/xebec /etc/systemd/system/*/xebec* 2>/dev/null; pgrep -a xebec")?;
     ensure!(left.is_empty(), "reset left {left}");
     println!("`xebec reset` left nothing");
     Ok(())
