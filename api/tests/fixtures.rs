@@ -168,3 +168,52 @@ fn protobuf_is_transcoded_to_the_json_that_it_decodes_to() {
         out
     });
 }
+
+/// The paths, as JSON pointers, of all values below `value`.
+fn pointers(value: &Value, at: &str, out: &mut Vec<String>) {
+    let children: Vec<(String, &Value)> = match value {
+        Value::Object(map) => map.iter().map(|(key, child)| (key.replace('/', "~1"), child)).collect(),
+        Value::Array(items) => items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect(),
+        _ => Vec::new(),
+    };
+    for (step, child) in children {
+        out.push(format!("{at}/{step}"));
+        pointers(child, &format!("{at}/{step}"), out);
+    }
+}
+
+/// An object with only the value at `pointer`, so that no other field makes the in-place walk give up.
+fn only(object: &Value, pointer: &str, value: Value) -> Value {
+    let Some((parent, step)) = pointer.rsplit_once('/') else { return value };
+    let is_item = object.pointer(parent).is_some_and(Value::is_array);
+    only(
+        object,
+        parent,
+        if is_item { serde_json::json!([value]) } else { serde_json::json!({step.replace("~1", "/"): value}) },
+    )
+}
+
+#[test]
+fn canonicalizing_in_place_agrees_with_both_codecs_at_every_field() {
+    let others = serde_json::json!([null, "", 0, false, [], {}, 1.5, "0.5", 4_294_967_296_u64]);
+    // Kinds share most of their types.
+    let seen = std::cell::RefCell::new(std::collections::HashSet::new());
+    check_all(|_, gvk, object| {
+        let (mut all, mut out) = (Vec::new(), Vec::new());
+        pointers(object, "", &mut all);
+        all.retain(|pointer| seen.borrow_mut().insert(pointer.rsplit('/').take(3).collect::<Vec<_>>().join("/")));
+        for pointer in all {
+            for value in object.pointer(&pointer).into_iter().chain(others.as_array().unwrap()) {
+                let sent = only(object, &pointer, value.clone());
+                let stored = codec::encode_protobuf(gvk, &sent).and_then(|bytes| codec::decode_protobuf(gvk, &bytes));
+                let mut canonical = sent.clone();
+                if codec::canonicalize(gvk, &mut canonical).map(|()| canonical) != stored
+                    || codec::decode_owned(gvk, sent.clone()) != codec::decode_value(gvk, &sent)
+                {
+                    out.push(sent.to_string());
+                }
+            }
+        }
+        out
+    });
+}

@@ -106,6 +106,7 @@ proptest! {
     #[test]
     fn any_json_is_decoded_or_refused_and_what_is_decoded_is_stable(value in any_json()) {
         for gvk in kinds() {
+            prop_assert_eq!(codec::decode_owned(&gvk, value.clone()), codec::decode_value(&gvk, &value));
             let Ok(decoded) = codec::decode_value(&gvk, &value) else { continue };
             let again = codec::decode_value(&gvk, &decoded.value).unwrap();
             prop_assert_eq!(&again.value, &decoded.value);

@@ -9,7 +9,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::{Map, Number, Value};
 
 use super::protobuf_read::whole_or_float;
-use super::scalar::{complete, zero};
+use super::scalar::{add_absent, complete, is_omitted, zero};
 use super::{Error, StrictError, base64, protobuf_write};
 use crate::gvk::GroupVersionKind;
 use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
@@ -509,7 +509,7 @@ impl Visitor<'_> for Key {
 }
 
 fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, mut map: A) -> Result<Value, A::Error> {
-    let mut object = Map::new();
+    let (mut object, mut has_unset) = (Map::new(), false);
     let outer = std::mem::replace(&mut context.structure, ty.name.rsplit('.').next().unwrap_or(ty.name));
     while let Some(key) = map.next_key_seed(Key(ty))? {
         match key {
@@ -526,12 +526,17 @@ fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, m
                     map.next_value_seed(Node { context, expected: Expected::Field(field) })
                 })?;
                 context.fields.truncate(length);
+                has_unset |= value.is_null() || is_omitted(ty, field, &value);
                 // Null stays for now, so that a second occurrence is noticed.
                 object.insert(field.name.to_owned(), value);
             }
         }
     }
     context.structure = outer;
-    complete(context.schema, ty, &mut object);
+    if has_unset {
+        complete(context.schema, ty, &mut object)
+    } else {
+        add_absent(context.schema, ty, &mut object)
+    }
     Ok(Value::Object(object))
 }

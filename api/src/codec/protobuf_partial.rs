@@ -4,7 +4,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::protobuf_read::{element, entry, field_into, is_varint, message};
-use super::scalar::{absent_value, complete, is_omitted};
+use super::scalar::{absent_value, add_absent, is_omitted};
 use super::wire::{Reader, Wire};
 use super::{DEPTH_MAX, Error, decode_envelope};
 use crate::schema::{Container, Element, Field, Scalar, Schema, Type, built_in_schema};
@@ -25,6 +25,27 @@ pub fn decode_outline(envelope: &[u8], whole: &[&str]) -> Result<Value, Error> {
     outline(built_in_schema(), ty, raw, whole, true)
 }
 
+/// Whether two enveloped objects have the same bytes at a path of field names; `false` if either cannot be read.
+pub fn is_same_at(first: &[u8], second: &[u8], path: &[&str]) -> bool {
+    occurrences(first, path).is_some_and(|found| Some(found) == occurrences(second, path))
+}
+
+fn occurrences<'a>(envelope: &'a [u8], path: &[&str]) -> Option<Vec<Wire<'a>>> {
+    let (ty, raw) = open(envelope).ok()?;
+    let (mut ty, mut found) = (Some(ty), vec![Wire::Bytes(raw)]);
+    for name in path {
+        let field = ty?.fields.iter().find(|field| field.name == *name)?;
+        for parent in std::mem::take(&mut found) {
+            let mut reader = Reader::new(message(parent).ok()?).ok()?;
+            while let Some((number, wire)) = reader.next().ok()? {
+                found.extend((number == field.number).then_some(wire));
+            }
+        }
+        ty = field.element_type();
+    }
+    Some(found)
+}
+
 fn open(envelope: &[u8]) -> Result<(&'static Type, &[u8]), Error> {
     let unknown = decode_envelope(envelope)?;
     if !unknown.content_type.is_empty() {
@@ -40,15 +61,15 @@ fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: boo
         let Some(field) = ty.numbered(number).filter(|field| !field.inline) else { continue };
         let is_single = matches!(field.container, Container::One | Container::Pointer);
         match field.element {
-            _ if whole.contains(&field.name) => field_into(schema, field, wire, &mut map, DEPTH_MAX - 1)?,
-            Element::Scalar(_) if is_single => field_into(schema, field, wire, &mut map, DEPTH_MAX - 1)?,
+            _ if whole.contains(&field.name) => field_into(schema, (ty, field), wire, &mut map, true, DEPTH_MAX - 1)?,
+            Element::Scalar(_) if is_single => field_into(schema, (ty, field), wire, &mut map, true, DEPTH_MAX - 1)?,
             Element::Type(id) if is_single && is_top && schema.get(id).special.is_none() => {
                 map.insert(field.name.to_owned(), outline(schema, schema.get(id), message(wire)?, whole, false)?);
             }
             _ => {}
         }
     }
-    complete(schema, ty, &mut map);
+    add_absent(schema, ty, &mut map);
     Ok(Value::Object(map))
 }
 
@@ -197,6 +218,20 @@ mod tests {
     use super::*;
     use crate::{codec::encode_envelope, gvk::GroupVersionKind};
     use serde_json::json;
+
+    #[test]
+    fn objects_are_compared_at_a_path() {
+        let pod = |name: &str, annotations: Value| {
+            let pod = json!({"metadata": {"name": name, "annotations": annotations}, "spec": {"nodeName": "n"}});
+            encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap()
+        };
+        let (first, second) = (pod("a", json!({"k": "v"})), pod("b", json!({"k": "v", "l": "v"})));
+        assert!(is_same_at(&first, &second, &["spec"]));
+        assert!(is_same_at(&first, &second, &["status", "resourceClaimStatuses"]));
+        assert!(!is_same_at(&first, &second, &["metadata", "annotations"]));
+        assert!(!is_same_at(&first, &first, &["unknown"]));
+        assert!(!is_same_at(b"{}", b"{}", &["spec"]));
+    }
 
     #[test]
     fn an_outline_has_the_upper_scalars_and_the_named_fields() {

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::scalar::{complete, zero};
+use super::scalar::{add_absent, is_omitted, zero};
 use super::wire::{Reader, Wire};
 use super::{DEPTH_MAX, Error};
 use crate::gvk::GroupVersionKind;
@@ -17,7 +17,7 @@ pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Er
     let ty = schema.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
     let mut map = Map::new();
     fields(schema, ty, bytes, &mut map, DEPTH_MAX)?;
-    complete(schema, ty, &mut map);
+    add_absent(schema, ty, &mut map);
     let mut value = Value::Object(map);
     if ty.has_type_meta() {
         meta::set_gvk(&mut value, gvk);
@@ -25,16 +25,20 @@ pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Er
     Ok(value)
 }
 
-/// Reads the fields of a message into `map`; zero values are not yet dealt with.
+/// Reads the fields of a message into `map`, without the zero values that Go leaves out.
 fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
     let mut reader = Reader::new(bytes)?;
+    // Go writes fields in the order of their numbers, which spares looking for an earlier occurrence.
+    let mut highest = if map.is_empty() { 0 } else { u32::MAX };
     while let Some((number, wire)) = reader.next()? {
+        let may_repeat = number <= highest;
+        highest = highest.max(number);
         // Unknown fields are skipped, as gogo's generated code does: they come from newer versions.
         let Some(field) = ty.numbered(number) else { continue };
         match (field.inline, field.element) {
             (true, Element::Type(id)) => fields(schema, schema.get(id), message(wire)?, map, depth)?,
-            _ => field_into(schema, field, wire, map, depth)?,
+            _ => field_into(schema, (ty, field), wire, map, may_repeat, depth)?,
         }
     }
     Ok(())
@@ -49,16 +53,22 @@ pub(super) fn message(wire: Wire<'_>) -> Result<&[u8], Error> {
 
 pub(super) fn field_into(
     schema: &Schema,
-    field: &Field,
+    (ty, field): (&Type, &Field),
     wire: Wire<'_>,
     map: &mut Map<String, Value>,
+    may_repeat: bool,
     depth: usize,
 ) -> Result<(), Error> {
     match field.container {
         Container::One | Container::Pointer => {
-            let value = element(schema, field.element, wire, map.remove(field.name), depth)?;
-            // A nil `interface{}`, raw JSON or zero time behind a pointer stays visible as null would not: drop it.
-            map.insert(field.name.to_owned(), value);
+            let before = if may_repeat { map.remove(field.name) } else { None };
+            let value = element(schema, field.element, wire, before, depth)?;
+            if !value.is_null() && !is_omitted(ty, field, &value) {
+                map.insert(field.name.to_owned(), value);
+            }
+        }
+        // A packed list without items.
+        Container::List if matches!((field.element, wire), (Element::Scalar(of), Wire::Bytes([])) if is_varint(of)) => {
         }
         Container::List => {
             let list = map.entry(field.name).or_insert_with(|| Value::Array(Vec::new()));
@@ -131,7 +141,7 @@ pub(super) fn element(
                 _ => Map::new(),
             };
             fields(schema, ty, bytes, &mut map, depth)?;
-            complete(schema, ty, &mut map);
+            add_absent(schema, ty, &mut map);
             Ok(Value::Object(map))
         }
         Element::Scalar(Scalar::String) => Ok(Value::String(text(message(wire)?))),

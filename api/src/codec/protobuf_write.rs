@@ -13,7 +13,7 @@ use crate::{Quantity, time};
 pub fn encode_protobuf(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>, Error> {
     let schema = built_in_schema();
     let ty = schema.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(4096);
     message(schema, ty, value.as_object().ok_or_else(|| mismatch(value, ty.name))?, &mut out, DEPTH_MAX)?;
     Ok(out)
 }
@@ -32,13 +32,16 @@ fn mismatch(value: &Value, wanted: &str) -> Error {
 
 fn message(schema: &Schema, ty: &Type, map: &Map<String, Value>, out: &mut Vec<u8>, depth: usize) -> Result<(), Error> {
     let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
+    // Most fields are unset: the lengths of the keys rule out most of them without a search.
+    let lengths = map.keys().fold(0_u64, |lengths, key| lengths | 1 << (key.len() % 64));
     for index in &ty.by_number {
         let field = &ty.fields[usize::from(*index)];
         if let (true, Element::Type(id)) = (field.inline, field.element) {
             put_nested(out, field.number, |out| message(schema, schema.get(id), map, out, depth))?;
             continue;
         }
-        write_field(schema, field, map.get(field.name).filter(|value| !value.is_null()), out, depth)?;
+        let value = if lengths >> (field.name.len() % 64) & 1 == 1 { map.get(field.name) } else { None };
+        write_field(schema, field, value.filter(|value| !value.is_null()), out, depth)?;
     }
     Ok(())
 }
@@ -129,7 +132,7 @@ fn write_scalar(number: u32, scalar: Scalar, value: &Value, out: &mut Vec<u8>) -
 }
 
 /// An integer of the scalar's range, sign-extended as protobuf wants it.
-fn integer(scalar: Scalar, value: &Value) -> Option<u64> {
+pub(super) fn integer(scalar: Scalar, value: &Value) -> Option<u64> {
     match scalar {
         Scalar::Int32 => i32::try_from(value.as_i64()?).ok().map(|number| i64::from(number) as u64),
         Scalar::Uint32 => u32::try_from(value.as_u64()?).ok().map(u64::from),
@@ -148,7 +151,9 @@ fn write_special(
 ) -> Result<(), Error> {
     match special {
         Special::Raw if value.is_null() => {}
-        Special::Raw => put_bytes(out, 1, value.to_string().as_bytes()),
+        Special::Raw => {
+            put_nested(out, 1, |out| serde_json::to_writer(out, value).map_err(|error| Error::Type(error.to_string())))?
+        }
         Special::Quantity => put_bytes(out, 1, quantity(value)?.to_string().as_bytes()),
         Special::Items => {
             for item in value.as_array().ok_or_else(|| mismatch(value, ty.name))? {

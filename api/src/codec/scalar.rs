@@ -23,7 +23,7 @@ pub(super) fn zero(schema: &Schema, element: Element) -> Value {
                 Some(_) => Value::Null,
                 None => {
                     let mut map = Map::new();
-                    complete(schema, ty, &mut map);
+                    add_absent(schema, ty, &mut map);
                     Value::Object(map)
                 }
             }
@@ -47,6 +47,19 @@ pub(super) fn complete(schema: &Schema, ty: &Type, map: &mut Map<String, Value>)
                 None if found.is_some() => drop(map.remove(field.name)),
                 None => {}
             },
+        }
+    }
+}
+
+/// [`complete`] for a map without nulls and omitted values, in the time of the few fields that are always printed.
+pub(super) fn add_absent(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
+    for field in ty.printed.iter().map(|index| &ty.fields[usize::from(*index)]) {
+        if let (true, Element::Type(id)) = (field.inline, field.element) {
+            add_absent(schema, schema.get(id), map);
+        } else if !map.contains_key(field.name)
+            && let Some(zero) = absent_value(schema, field)
+        {
+            map.insert(field.name.to_owned(), zero);
         }
     }
 }

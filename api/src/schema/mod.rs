@@ -5,8 +5,9 @@
 
 mod parse;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
+
+use foldhash::HashMap;
 
 use crate::gvk::GroupVersionKind;
 
@@ -154,6 +155,8 @@ pub struct Type {
     pub kinds: Box<[(&'static str, &'static str)]>,
     /// Indexes into `fields`, by protobuf number, without those that have none.
     pub(crate) by_number: Box<[u16]>,
+    /// Indexes of the fields that Go may print though they are unset, and of inlined structs.
+    pub(crate) printed: Box<[u16]>,
 }
 
 /// A package of types.

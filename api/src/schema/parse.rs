@@ -1,6 +1,6 @@
 //! The reader of the schema file.
 
-use std::collections::HashMap;
+use foldhash::{HashMap, HashMapExt as _};
 
 use super::{Container, Element, Field, ListType, Package, Presence, Scalar, Schema, Special, Type, TypeId};
 
@@ -91,7 +91,14 @@ impl Building {
         let mut by_number: Vec<u16> =
             (0..).zip(&self.fields).filter(|(_, field)| field.number != 0).map(|(index, _)| index).collect();
         by_number.sort_by_key(|index| self.fields[usize::from(*index)].number);
+        let is_printed = |field: &Field| {
+            field.presence == Presence::Keep
+                || (field.container == Container::One && matches!(field.element, Element::Type(_)))
+                || field.inline
+        };
+        let printed = (0..).zip(&self.fields).filter(|(_, field)| is_printed(field)).map(|(index, _)| index).collect();
         Type {
+            printed,
             name: self.name,
             special: self.special,
             atomic: self.atomic,

@@ -1,5 +1,6 @@
 //! Objects in the store and in the caches, by resource.
 
+use crate::admission::ParsedObjects;
 use crate::cache::{Cache, Caches, Decode, Entry};
 use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
@@ -57,6 +58,8 @@ pub struct Objects {
     pub own_writes: OwnWrites,
     /// The reads of the revision that admission waits for.
     pub admission_reads: Arc<SharedRead<i64>>,
+    /// The objects that admission looks up again and again.
+    pub admission_objects: ParsedObjects,
 }
 
 impl Objects {
@@ -74,6 +77,7 @@ impl Objects {
             converter: OnceLock::new(),
             own_writes: OwnWrites::default(),
             admission_reads: Arc::default(),
+            admission_objects: ParsedObjects::default(),
         }
     }
 
@@ -213,12 +217,12 @@ impl Objects {
 
     /// Prefix of a resource's keys, ending in a slash.
     pub fn prefix_of(&self, served: &ServedResource) -> String {
-        format!("{}/{}/", self.prefix, served.storage_path)
+        [&self.prefix, "/", &served.storage_path, "/"].concat()
     }
 
     /// Key of an object.
     pub fn key(&self, served: &ServedResource, namespace: &str, name: &str) -> String {
-        format!("{}{}", self.prefix_of(served), served.local_key(namespace, name))
+        self.prefix_of(served) + &served.local_key(namespace, name)
     }
 
     /// Reads an object from the store.

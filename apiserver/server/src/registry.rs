@@ -4,8 +4,9 @@ use crate::api_resource::ApiResource;
 use crate::cache::Entry;
 use crate::http::to_json;
 use bytes::Bytes;
+use foldhash::{HashMap, HashMapExt as _};
 use serde_json::Value;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
@@ -144,6 +145,13 @@ impl ServedResource {
         if is_plain && let Ok(encoded) = codec::encode_envelope(&self.storage, object) {
             return codec::set_resource_version(&encoded, 0).map(Bytes::from).map_err(|error| failed(&error));
         }
+        let is_as_stored = self.descriptor.custom.is_some()
+            && self.descriptor.gvk == self.storage
+            && meta::gvk(object).is_ok_and(|gvk| gvk == self.storage)
+            && ["resourceVersion", "selfLink"].iter().all(|field| object["metadata"].get(field).is_none());
+        if is_as_stored {
+            return Ok(to_json(object).into());
+        }
         let mut stored = self.in_storage_version(object.clone());
         let metadata = meta::metadata_mut(&mut stored);
         metadata.remove("resourceVersion");
@@ -178,7 +186,7 @@ impl ServedResource {
                 map.remove("apiVersion");
                 map.remove("kind");
             }
-            Bytes::from(to_json(&object))
+            Bytes::from(to_json(&object).into_boxed_slice())
         })
     }
 
@@ -246,11 +254,11 @@ impl Registry {
 
     /// The resource of a URL.
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<ServedResource>> {
-        self.by_name.get(&format!("{group}/{version}/{plural}"))
+        self.by_name.get(&[group, "/", version, "/", plural].concat())
     }
 
     /// A resource in the version in which it is stored.
     pub fn preferred(&self, group: &str, plural: &str) -> Option<&Arc<ServedResource>> {
-        self.preferred.get(&format!("{group}/{plural}"))
+        self.preferred.get(&[group, "/", plural].concat())
     }
 }

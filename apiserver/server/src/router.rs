@@ -72,13 +72,13 @@ async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Re
 pub async fn route(exchange: &Exchange, user: User, request: Request<Incoming>) -> Result<Reply, Status> {
     let Exchange { app, info, .. } = exchange;
     if let Some(backend) = app.aggregator.route(app, info).await? {
-        return backend.proxy(exchange, &user, request).await;
+        return Box::pin(backend.proxy(exchange, &user, request)).await;
     }
     if !info.is_resource {
-        return nonresource::serve(app, &request, info).await;
+        return Box::pin(nonresource::serve(app, &request, info)).await;
     }
     if metrics_api::serves(app, info) {
-        return metrics_api::serve(exchange, request.headers()).await;
+        return Box::pin(metrics_api::serve(exchange, request.headers())).await;
     }
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
     handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await

@@ -24,15 +24,17 @@ use tokio::{
     task::yield_now,
 };
 
-/// The buffer size limit.
+/// The default limit of the buffer.
 const BUFFER_BYTES_MAX: usize = 16 << 10;
-/// Writes of this size are not buffered but sent immediately, after the buffered bytes.
+/// By default, writes of this size are not buffered but sent immediately, after the buffered bytes.
 const WRITE_THROUGH_BYTES_MIN: usize = 4 << 10;
 
 /// A stream whose flushes first yield to runnable tasks; see the crate documentation.
 pub struct CoalescingStream<S> {
     stream: S,
     buffer: BytesMut,
+    buffer_bytes_max: usize,
+    write_through_bytes_min: usize,
     /// The tasks that a pending flush waits for.
     ready_tasks: Option<Arc<ReadyTasks>>,
 }
@@ -74,7 +76,12 @@ impl ReadyTasks {
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     /// Coalesces writes to `stream`. Reads pass through.
     pub fn new(stream: S) -> Self {
-        Self { stream, buffer: BytesMut::new(), ready_tasks: None }
+        Self::with_limits(stream, BUFFER_BYTES_MAX, WRITE_THROUGH_BYTES_MIN)
+    }
+
+    /// As [`Self::new`], for larger messages: writes below `write_through_bytes_min` are buffered, up to `buffer_bytes_max`.
+    pub fn with_limits(stream: S, buffer_bytes_max: usize, write_through_bytes_min: usize) -> Self {
+        Self { stream, buffer: BytesMut::new(), buffer_bytes_max, write_through_bytes_min, ready_tasks: None }
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -95,8 +102,8 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if bytes.len() < WRITE_THROUGH_BYTES_MIN {
-            if this.buffer.len() + bytes.len() > BUFFER_BYTES_MAX {
+        if bytes.len() < this.write_through_bytes_min {
+            if this.buffer.len() + bytes.len() > this.buffer_bytes_max {
                 ready!(this.poll_send(cx))?;
             }
             this.buffer.extend_from_slice(bytes);

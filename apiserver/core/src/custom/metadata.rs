@@ -1,7 +1,7 @@
 //! The metadata of custom resources, which is an ObjectMeta whatever the schema says (apiextensions-apiserver
 //! `pkg/apiserver/schema/objectmeta`).
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use xebec_api::codec::{self, StrictError};
 use xebec_api::{GroupVersionKind, field::Path};
 
@@ -13,10 +13,11 @@ use super::schema::Schema;
 /// # Errors
 /// Returns Go's error message if a field has the wrong type.
 pub(super) fn coerce(object: &mut Value, at: &Path, unknown: &mut Vec<StrictError>) -> Result<(), String> {
-    let Some(metadata) = object.get("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
+    let Some(metadata) = object.get_mut("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
     // The one kind that is nothing but metadata.
     let gvk = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
-    let mut decoded = codec::decode_value(&gvk, &json!({ "metadata": metadata })).map_err(|error| error.to_string())?;
+    let partial = Value::from_iter([("metadata", metadata.take())]);
+    let mut decoded = codec::decode_owned(&gvk, partial).map_err(|error| error.to_string())?;
     let placed = |path: String| at.child(&path).as_str().to_owned();
     unknown.extend(decoded.strict.into_iter().take(ERRORS_MAX.saturating_sub(unknown.len())).map(
         |error| match error {

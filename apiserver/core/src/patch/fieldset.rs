@@ -108,9 +108,18 @@ pub(super) fn walk_entry<'s>(shape: Shape<'s>, value: &Value) -> Walk<'s> {
     }
 }
 
+/// The walk below a key of a struct or a free map.
+pub(super) fn walk_key<'s>(walk: Walk<'s>, key: &str, value: &Value) -> Walk<'s> {
+    match walk {
+        Walk::Struct(shape) => walk_field(shape, key, value),
+        Walk::FreeMap(shape) => walk_entry(shape, value),
+        _ => Walk::Leaf,
+    }
+}
+
 /// The path element of a list's item.
 pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
-    let Walk::Keyed(keys, shape) = walk else { return format!("v:{item}") };
+    let Walk::Keyed(keys, shape) = walk else { return prefixed("v:", item) };
     // A key left out has its default: `{containerPort: 80}` and `{containerPort: 80, protocol: TCP}` are one port.
     let default = |key: &str| match shape {
         Shape::Typed(schema) => typed_default(schema?.field(key)?),
@@ -124,7 +133,12 @@ pub(super) fn item_element(walk: Walk<'_>, item: &Value) -> String {
         Keys::Typed(keys) => keys.iter().filter_map(|key| named(key)).collect(),
         Keys::Custom(keys) => keys.iter().filter_map(|key| named(key)).collect(),
     };
-    format!("k:{}", Value::Object(named))
+    prefixed("k:", &Value::Object(named))
+}
+
+/// `Display` takes twice as long.
+fn prefixed(prefix: &str, value: &Value) -> String {
+    [prefix, &serde_json::to_string(value).expect("a Value has only strings as keys")].concat()
 }
 
 /// A field that Go always prints defaults to its zero value.
@@ -164,12 +178,10 @@ pub(super) fn children<'v, 's>(value: &'v Value, walk: Walk<'s>) -> Vec<(String,
     }
 }
 
-/// The children by path element. A stored list may have several items with one key.
-fn grouped<'v, 's>(value: &'v Value, walk: Walk<'s>) -> BTreeMap<String, (Vec<&'v Value>, Walk<'s>)> {
-    let mut groups = BTreeMap::new();
-    for (element, child, below) in children(value, walk) {
-        groups.entry(element).or_insert_with(|| (Vec::new(), below)).0.push(child);
-    }
+/// The items of a list by path element. A stored list may have several with one key.
+fn grouped<'v>(list: &'v Value, walk: Walk<'_>) -> BTreeMap<String, Vec<&'v Value>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    children(list, walk).into_iter().for_each(|(element, item, _)| groups.entry(element).or_default().push(item));
     groups
 }
 
@@ -206,11 +218,9 @@ impl FieldSet {
             return Default::default();
         }
         let (mut changed, mut removed) = (Self::default(), Self::default());
-        let mut before = grouped(old, walk);
-        for (element, (values, below)) in grouped(new, walk) {
-            let old_values = before.remove(&element).map(|(values, _)| values).unwrap_or_default();
-            let node = match (values.as_slice(), old_values.as_slice()) {
-                (new, old) if new == old => continue,
+        let mut compare = |element: String, new: &[&Value], old: &[&Value], below: Walk<'_>| {
+            let node = match (new, old) {
+                ([], _) => return drop(removed.0.insert(element, Node { member: true, below: Self::default() })),
                 ([new], []) => Node { member: true, below: Self::of_changes(new, &Value::Null, below).0 },
                 ([new], [old]) if !matches!(below, Walk::Leaf) => {
                     let (inner, gone) = Self::of_changes(new, old, below);
@@ -225,15 +235,33 @@ impl FieldSet {
             if !node.is_empty() {
                 changed.0.insert(element, node);
             }
+        };
+        if matches!(walk, Walk::Struct(_) | Walk::FreeMap(_)) {
+            for (key, value) in new.as_object().into_iter().flatten() {
+                let before = old.get(key);
+                if before != Some(value) {
+                    compare(["f:", key].concat(), &[value], before.as_slice(), walk_key(walk, key, value));
+                }
+            }
+            let gone = old.as_object().into_iter().flatten().filter(|(key, _)| new.get(key).is_none());
+            gone.for_each(|(key, value)| compare(["f:", key].concat(), &[], &[value], Walk::Leaf));
+        } else {
+            let mut before = grouped(old, walk);
+            for (element, items) in grouped(new, walk) {
+                let old_items = before.remove(&element).unwrap_or_default();
+                if items != old_items {
+                    compare(element, &items, &old_items, walk_item(walk));
+                }
+            }
+            before.into_iter().for_each(|(element, items)| compare(element, &[], &items, Walk::Leaf));
         }
-        removed.0.extend(before.into_keys().map(|element| (element, Node { member: true, below: Self::default() })));
         (changed, removed)
     }
 
     /// Removes the path of these field names, and with `recursive` everything below it.
     pub(super) fn remove(&mut self, fields: &[&str], recursive: bool) {
         let Some((first, rest)) = fields.split_first() else { return };
-        let element = format!("f:{first}");
+        let element = ["f:", first].concat();
         let Some(node) = self.0.get_mut(&element) else { return };
         match rest {
             [] if recursive => *node = Node::default(),

@@ -4,9 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::fieldset::{
-    FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_entry, walk_field, walk_item,
-};
+use super::fieldset::{FieldSet, Keys, Walk, children, is_declared_field, item_element, shown, walk_item, walk_key};
 
 /// Errors reported for one configuration.
 const KEY_ERRORS_MAX: usize = 100;
@@ -14,12 +12,14 @@ const KEY_ERRORS_MAX: usize = 100;
 /// The list items of a configuration that no later apply could address: those without a key, or with another's.
 pub(super) fn key_errors(config: &Value, walk: Walk<'_>) -> Vec<String> {
     let mut errors = Vec::new();
-    check_keys(config, walk, &mut String::new(), &mut errors);
+    check_keys(config, walk, &mut Vec::new(), &mut errors);
     errors
 }
 
-fn check_keys(value: &Value, walk: Walk<'_>, path: &mut String, errors: &mut Vec<String>) {
-    let (mut seen, length) = (HashSet::new(), path.len());
+/// `above` has the path elements that lead to `value`.
+fn check_keys(value: &Value, walk: Walk<'_>, above: &mut Vec<String>, errors: &mut Vec<String>) {
+    let path = |above: &[String]| above.iter().map(|element| shown(element)).collect::<String>();
+    let mut seen = HashSet::new();
     for (index, (element, child, below)) in children(value, walk).into_iter().enumerate() {
         if errors.len() >= KEY_ERRORS_MAX {
             return;
@@ -30,30 +30,25 @@ fn check_keys(value: &Value, walk: Walk<'_>, path: &mut String, errors: &mut Vec
                 Keys::Custom(keys) => keys.join("\" \""),
             };
             errors.push(format!(
-                "{path}: element {index}: associative list with keys has an element that omits all key fields \
-                 [\"{keys}\"] (and doesn't have default values for any key fields)"
+                "{}: element {index}: associative list with keys has an element that omits all key fields \
+                 [\"{keys}\"] (and doesn't have default values for any key fields)",
+                path(above)
             ));
         } else if value.is_array() && !seen.insert(element.clone()) {
-            errors.push(format!("{path}: duplicate entries for key {}", shown(&element)));
+            errors.push(format!("{}: duplicate entries for key {}", path(above), shown(&element)));
         } else if !matches!(below, Walk::Leaf) {
-            path.push_str(&shown(&element));
-            check_keys(child, below, path, errors);
-            path.truncate(length);
+            above.push(element);
+            check_keys(child, below, above, errors);
+            above.pop();
         }
-    }
-}
-
-fn walk_key<'s>(walk: Walk<'s>, key: &str, value: &Value) -> Walk<'s> {
-    match walk {
-        Walk::Struct(shape) => walk_field(shape, key, value),
-        Walk::FreeMap(shape) => walk_entry(shape, value),
-        _ => Walk::Leaf,
     }
 }
 
 /// The configuration laid over the live value: maps by key, keyed lists by item, everything else replaced.
 pub(super) fn merge(live: &Value, config: &Value, walk: Walk<'_>) -> Value {
     match (walk, live, config) {
+        // Most of a configuration is as it was applied before.
+        (Walk::Set | Walk::Keyed(..), ..) if live == config => config.clone(),
         (Walk::Struct(_) | Walk::FreeMap(_), Value::Object(live), Value::Object(config)) => {
             let unstated = live.iter().filter(|(key, _)| !config.contains_key(*key));
             let mut merged: Map<String, Value> = unstated.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -117,7 +112,7 @@ pub(super) fn prune(value: &mut Value, previous: &FieldSet, kept: &FieldSet, wal
     match (value, walk) {
         (Value::Object(map), Walk::Struct(_) | Walk::FreeMap(_)) => map.retain(|key, child| {
             let below = walk_key(walk, key, child);
-            stays(&format!("f:{key}"), child, below)
+            stays(&["f:", key].concat(), child, below)
         }),
         (Value::Array(items), Walk::Set | Walk::Keyed(..)) => {
             items.retain_mut(|item| stays(&item_element(walk, item), item, walk_item(walk)));

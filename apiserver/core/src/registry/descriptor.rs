@@ -74,6 +74,17 @@ impl ResourceDescriptor {
         }
     }
 
+    /// [`Self::decode`] without a copy of the value.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn decode_owned(&self, value: Value) -> Result<Decoded, String> {
+        match &self.custom {
+            Some(kind) => kind.decode(value).map(|(value, strict)| Decoded { value, strict }),
+            None => codec::decode_owned(&self.gvk, value).map_err(|error| error.to_string()),
+        }
+    }
+
     /// The table printer of its objects.
     pub fn printer(&self) -> Printer<'_> {
         match &self.custom {
@@ -139,9 +150,7 @@ impl ResourceDescriptor {
     fn canonicalize(&self, object: &mut Value) -> Result<(), Status> {
         if let Some(ty) = self.built_in_type() {
             let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
-            let stored = codec::encode_protobuf(&self.gvk, object);
-            let read = stored.and_then(|bytes| codec::decode_protobuf(&self.gvk, &bytes));
-            *object = read.map_err(|error| Status::bad_request(error.to_string()))?;
+            codec::canonicalize(&self.gvk, object).map_err(|error| Status::bad_request(error.to_string()))?;
             if let Some(entries) = managed_fields.filter(|entries| entries.get(0).is_some()) {
                 meta::set(object, &["metadata", "managedFields"], entries);
             }

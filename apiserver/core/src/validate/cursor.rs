@@ -38,7 +38,12 @@ pub(super) struct Cursor<'a> {
 
 /// The value at a dotted path; null where there is none.
 pub(super) fn lookup<'a>(value: &'a Value, path: &str) -> &'a Value {
-    path.split('.').fold(value, |value, name| &value[name])
+    // Most paths are one name, and splitting costs more than the lookup.
+    if path.bytes().all(|byte| byte != b'.') {
+        &value[path]
+    } else {
+        path.split('.').fold(value, |value, name| &value[name])
+    }
 }
 
 /// The items of the list at a dotted path.

@@ -2,9 +2,10 @@
 //!
 //! A write loses such a field unless the stored object already uses it, so that what an earlier release stored stays.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use foldhash::{HashMap, HashMapExt as _};
 use serde_json::Value;
 use xebec_api::meta;
 use xebec_api::resource::resources;

@@ -1,8 +1,8 @@
 //! The rules of `api/schema/v1_35.rules`, whose header explains the format.
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use foldhash::{HashMap, HashMapExt as _};
 use xebec_api::schema::{Field, Type, built_in_schema};
 
 use super::{Check, named_check};

@@ -64,7 +64,9 @@ pub async fn with_snapshot<T>(request: &ResourceRequest, decide: impl Fn(&dyn Sn
 impl Snapshot for Lookups<'_> {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let served = self.objects.registry.preferred(group, resource)?;
-        if let Some(found) = self.fetched.get(&(served.storage_path.clone(), namespace.to_owned(), name.to_owned())) {
+        if !self.fetched.is_empty()
+            && let Some(found) = self.fetched.get(&(served.storage_path.clone(), namespace.to_owned(), name.to_owned()))
+        {
             return found.clone();
         }
         let cache = self.objects.cache(served);
@@ -72,7 +74,7 @@ impl Snapshot for Lookups<'_> {
         if cache.has_reached(guaranteed.unwrap_or(1))
             && let Some(entry) = cache.get(&served.local_key(namespace, name))
         {
-            return Some(Arc::new(served.typed(entry.value())));
+            return Some(self.objects.admission_objects.get(served, &entry));
         }
         // Even if the cache is fresh: a stock API server on the same store announces nothing.
         self.misses.lock().push(Miss::Object(Arc::clone(served), namespace.to_owned(), name.to_owned()));
@@ -88,6 +90,6 @@ impl Snapshot for Lookups<'_> {
         }
         let (prefix, (snapshot, _)) = (served.local_prefix(namespace), cache.snapshot());
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
-        range.map(|(_, entry)| Arc::new(served.typed(entry.value()))).collect()
+        range.map(|(_, entry)| self.objects.admission_objects.get(served, entry)).collect()
     }
 }

@@ -10,12 +10,14 @@ mod configuration;
 mod equivalent;
 mod freshness;
 mod lookups;
+mod parsed;
 mod policy;
 mod webhooks;
 
 pub use config_file::read_pod_security;
 pub use configuration::WebhookConfigurations;
 pub use freshness::{Freshness, announce_change};
+pub use parsed::ParsedObjects;
 pub use policy::{Policies, served_kind};
 
 use crate::handlers::ResourceRequest;
@@ -85,7 +87,7 @@ impl<'a> Admission<'a> {
             if self.request.admission != Scope::Full {
                 return Ok(());
             }
-            policy::mutate(self.request, &attributes, object, &mut reinvocation).boxed().await?;
+            policy::mutate(self.request, &attributes, object, &mut reinvocation).await?;
             if !is_exempt(&attributes) {
                 webhooks::mutate(self.request, &attributes, object, &mut reinvocation).await?;
             }
@@ -105,9 +107,10 @@ impl<'a> Admission<'a> {
         if self.request.admission != Scope::Full {
             return Ok(());
         }
-        // Boxed, to keep their state out of the future of every request.
-        policy::authorize_params(self.request, &attributes, object).boxed().await?;
-        policy::validate(self.request, &attributes, object).boxed().await?;
+        if attributes.request.resource.group == "admissionregistration.k8s.io" {
+            policy::authorize_params(self.request, &attributes, object).boxed().await?;
+        }
+        policy::validate(self.request, &attributes, object).await?;
         if !is_exempt(&attributes) {
             webhooks::validate(self.request, &attributes, object).await?;
         }

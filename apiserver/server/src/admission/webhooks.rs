@@ -76,7 +76,8 @@ pub async fn mutate(
         if !reinvocation.is_due(&identity) {
             continue;
         }
-        let invoked = invoke(request, attributes, &equivalents, prepared, object);
+        // Boxed, to keep its state out of the future of every request.
+        let invoked = Box::pin(invoke(request, attributes, &equivalents, prepared, object));
         let Some(invocation) = waiting(attributes.recorder, invoked).await? else { continue };
         let mut is_changed = false;
         if let Some(patch) = &invocation.patch {

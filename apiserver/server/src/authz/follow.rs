@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use xebec_api::codec;
 
 /// The resources that authorization depends on.
 pub(super) const FOLLOWED: [(&str, &str); 8] = [
@@ -19,6 +20,13 @@ pub(super) const FOLLOWED: [(&str, &str); 8] = [
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
+];
+/// What the node authorizer reads of a pod, besides its name.
+const POD_FIELDS: [&[&str]; 4] = [
+    &["metadata", "annotations"],
+    &["spec"],
+    &["status", "resourceClaimStatuses"],
+    &["status", "extendedResourceClaimStatus"],
 ];
 /// Timeout of one wait for a cache to sync; the wait is retried.
 const FILL_WAIT: Duration = Duration::from_secs(5);
@@ -65,8 +73,10 @@ async fn drain(authorizer: &Authorizer, served: &ServedResource, mut cursor: Cur
 fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known: &mut Snapshot) {
     match &event.current {
         Some(entry) => {
-            known.insert(Arc::clone(&event.key), Arc::clone(entry));
-            authorizer.apply(&served.api.plural, &read(served, entry));
+            let applied = known.insert(Arc::clone(&event.key), Arc::clone(entry));
+            if !applied.is_some_and(|applied| served.descriptor.is("", "Pod") && grants_the_same(&applied, entry)) {
+                authorizer.apply(&served.api.plural, &read(served, entry));
+            }
         }
         None => {
             known.remove(&event.key);
@@ -76,12 +86,18 @@ fn change(authorizer: &Authorizer, served: &ServedResource, event: &Event, known
     }
 }
 
+/// Most changes of a pod are of its status alone.
+fn grants_the_same(old: &Entry, new: &Entry) -> bool {
+    let encoded = old.known_protobuf().zip(new.known_protobuf());
+    encoded.is_some_and(|(old, new)| POD_FIELDS.iter().all(|path| codec::is_same_at(old, new, path)))
+}
+
 /// Pods change often, so only what the node authorizer reads of them is decoded.
 fn read(served: &ServedResource, entry: &Entry) -> Value {
     if !served.descriptor.is("", "Pod") {
         served.typed(entry.value())
     } else if entry.fields.contains_key(NODE_NAME) {
-        entry.outline(&["annotations", "spec", "resourceClaimStatuses", "extendedResourceClaimStatus"])
+        entry.outline(&POD_FIELDS.map(|path| path[path.len() - 1]))
     } else {
         entry.outline(&[])
     }

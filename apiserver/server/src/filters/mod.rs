@@ -61,10 +61,10 @@ pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Repl
     let is_below =
         |path: &str| info.path.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     if HEALTH_PATHS.into_iter().any(is_below) {
-        return Ok(nonresource::health(app, &info.path, query).await);
+        return Ok(Box::pin(nonresource::health(app, &info.path, query)).await);
     }
     let mut audit = RequestAudit::default();
-    let result = deadline::enforce(exchange, authenticated(exchange, &mut audit, request)).await;
+    let result = deadline::enforce(exchange, std::pin::pin!(authenticated(exchange, &mut audit, request))).await;
     audit.finish(exchange.is_long_running(), result).await
 }
 
@@ -83,7 +83,7 @@ async fn authenticated(
     let user = impersonated.inspect(|target| audit.impersonates(target)).unwrap_or(user);
     if let Some(election) = nonresource::election_of(&info.path) {
         // An election is authorized as an update of the Lease that mirrors it.
-        return nonresource::leadership(app, &user, request.method(), election, query).await;
+        return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;

@@ -83,7 +83,7 @@ impl Payload {
             return Err(Status::bad_request(format!("Object 'Kind' is missing in '{value}'")));
         }
         expect_kind(&descriptor.gvk, meta::api_version(&value), kind)?;
-        let Decoded { mut value, strict } = descriptor.decode(&value).map_err(|error| refused(&error))?;
+        let Decoded { mut value, strict } = descriptor.decode_owned(value).map_err(|error| refused(&error))?;
         found.extend(strict.iter().map(ToString::to_string));
         let warnings = check_strict(&descriptor.gvk, &found, validation)?;
         meta::set_gvk(&mut value, &descriptor.gvk);

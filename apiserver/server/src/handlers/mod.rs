@@ -270,14 +270,14 @@ impl ResourceRequest {
 pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
     known_verb(&request)?;
     if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
-        return connect::serve(&request, http_request).await;
+        return Box::pin(connect::serve(&request, http_request)).await;
     }
     let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
     let (group, resource) = (&request.info.api_group, &request.info.resource);
     request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
     if reads {
-        read(&request).await
+        Box::pin(read(&request)).await
     } else {
         change(&request, &body::Payload::read(&request, http_request).await?).await
     }
@@ -298,24 +298,25 @@ async fn read(request: &ResourceRequest) -> Result<Reply, Status> {
     }
 }
 
+/// Each handler is boxed, so that a request allocates and moves the state of its own handler only.
 async fn change(request: &ResourceRequest, payload: &body::Payload) -> Result<Reply, Status> {
     let group = request.info.api_group.as_str();
     match (group, request.info.resource.as_str(), request.info.subresource.as_str(), request.info.verb) {
         ("", "pods", "binding", Verb::Create) | ("", "bindings", "", Verb::Create) => {
-            pods::bind(request, payload).await
+            Box::pin(pods::bind(request, payload)).await
         }
-        ("", "pods", "eviction", Verb::Create) => pods::evict(request, payload).await,
-        ("", "serviceaccounts", "token", Verb::Create) => token_request::create(request, payload).await,
+        ("", "pods", "eviction", Verb::Create) => Box::pin(pods::evict(request, payload)).await,
+        ("", "serviceaccounts", "token", Verb::Create) => Box::pin(token_request::create(request, payload)).await,
         ("authentication.k8s.io" | "authorization.k8s.io", _, "", Verb::Create) => {
-            reviews::create(request, payload).await
+            Box::pin(reviews::create(request, payload)).await
         }
-        (_, _, "scale", Verb::Update | Verb::Patch) => scale::change(request, payload).await,
+        (_, _, "scale", Verb::Update | Verb::Patch) => Box::pin(scale::change(request, payload)).await,
         _ if !request.served.is_stored() => Err(Status::method_not_allowed()),
-        (_, _, "", Verb::Create) => update::create(request, payload).await,
-        (_, _, _, Verb::Update) => update::update(request, payload).await,
-        (_, _, _, Verb::Patch) => patch::patch(request, payload).await,
-        (_, _, "", Verb::Delete) => delete::delete(request, payload).await,
-        (_, _, "", Verb::DeleteCollection) => delete::delete_collection(request, payload).await,
+        (_, _, "", Verb::Create) => Box::pin(update::create(request, payload)).await,
+        (_, _, _, Verb::Update) => Box::pin(update::update(request, payload)).await,
+        (_, _, _, Verb::Patch) => Box::pin(patch::patch(request, payload)).await,
+        (_, _, "", Verb::Delete) => Box::pin(delete::delete(request, payload)).await,
+        (_, _, "", Verb::DeleteCollection) => Box::pin(delete::delete_collection(request, payload)).await,
         _ => Err(Status::method_not_allowed()),
     }
 }

@@ -38,7 +38,7 @@ impl Patch<'_> {
         let mut merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
         // They were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
-        let mut new = descriptor.decode(&merged).map_err(Status::bad_request)?.value;
+        let mut new = descriptor.decode_owned(merged).map_err(Status::bad_request)?.value;
         managed_fields.into_iter().for_each(|entries| meta::set(&mut new, &["metadata", "managedFields"], entries));
         meta::set_gvk(&mut new, &descriptor.gvk);
         Ok(new)
@@ -77,15 +77,16 @@ impl Patch<'_> {
         }
         let mut strict = self.body.strict.clone();
         let validation = self.options.field_validation;
-        let decoded = descriptor.decode(&patched).map_err(|error| invalid_patch(&error))?;
+        // Decoding drops an empty list, which here asks to clear the managed fields.
+        let clears_managed_fields = patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty);
+        let decoded = descriptor.decode_owned(patched).map_err(|error| invalid_patch(&error))?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
         self.request
             .recorder
             .warn_all(strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?);
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
-        // Decoding drops an empty list, which here asks to clear the managed fields.
-        if patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
+        if clears_managed_fields {
             meta::set(&mut new, &["metadata", "managedFields"], Value::Array(Vec::new()));
         }
         // Only a PUT's UID is a precondition.

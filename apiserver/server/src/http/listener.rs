@@ -31,6 +31,9 @@ const STREAMS_MAX: u32 = 1000;
 const RESETS_MAX: usize = STREAMS_MAX as usize;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bytes of one system call: three TLS records. A pod's event is buffered for it, a full frame of a list is not.
+const COALESCED_BYTES_MAX: usize = 48 * 1024;
+const WRITE_THROUGH_BYTES_MIN: usize = 12 * 1024;
 /// Connections open at once.
 const CONNECTIONS_MAX: usize = 16_384;
 /// Pause after the system refused to accept a connection (file descriptors used up).
@@ -144,7 +147,11 @@ async fn connection<H, F>(
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
     // Only HTTP/2 has several responses to send with one system call.
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    let stream = if is_http2 { Either::Left(CoalescingStream::new(stream)) } else { Either::Right(stream) };
+    let stream = if is_http2 {
+        Either::Left(CoalescingStream::with_limits(stream, COALESCED_BYTES_MAX, WRITE_THROUGH_BYTES_MIN))
+    } else {
+        Either::Right(stream)
+    };
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     // hyper times HTTP/1 headers only once it knows the protocol, and HTTP/2 headers never.
     let stays_silent = async {

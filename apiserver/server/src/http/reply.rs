@@ -51,7 +51,10 @@ pub fn json_reply(status: StatusCode, value: &serde_json::Value) -> Reply {
 
 /// The JSON text of a value. `to_string` takes longer, through `Display`.
 pub fn to_json(value: &serde_json::Value) -> Vec<u8> {
-    serde_json::to_vec(value).expect("a Value has only strings as keys")
+    // Most objects fit, and growing a buffer copies it.
+    let mut json = Vec::with_capacity(4096);
+    serde_json::to_writer(&mut json, value).expect("a Value has only strings as keys");
+    json
 }
 
 /// A reply in plain text.

@@ -64,7 +64,7 @@ pub async fn update_object(
             return match change.absent()? {
                 Some(object) => {
                     request.authorize_create().await?;
-                    create_object(request, object, options).await
+                    Box::pin(create_object(request, object, options)).await
                 }
                 None => Err(Status::not_found(&descriptor.resource, name)),
             };

@@ -8,6 +8,7 @@ use crate::cache::{Cursor, Entry, Event};
 use crate::http::{Body, coalesce, fallible_body, paced};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,8 @@ pub struct WatchPlan {
 struct Watcher {
     plan: WatchPlan,
     bookmarks: Interval,
-    deadline: Instant,
+    /// Completes when the server ends the watch. Made once: a waiter and a timer cost more to register than an event to send.
+    end: BoxFuture<'static, ()>,
     /// When the last bookmark is due; `None` once it is sent.
     last_bookmark: Option<Instant>,
     bookmarked: i64,
@@ -74,11 +76,18 @@ pub fn body(mut plan: WatchPlan) -> Body {
 
     let mut bookmarks = tokio::time::interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let deadline = Instant::now() + plan.lifetime;
+    let (stop, retired, deadline) = (plan.stop.clone(), plan.served.retired.clone(), Instant::now() + plan.lifetime);
+    let end = Box::pin(async move {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = retired.cancelled() => {}
+            () = tokio::time::sleep_until(deadline) => {}
+        }
+    });
     let last_bookmark =
         plan.lifetime.checked_sub(LAST_BOOKMARK).filter(|_| plan.bookmarks).map(|at| Instant::now() + at);
-    let watcher = Watcher { plan, bookmarks, deadline, last_bookmark, bookmarked: 0, ended: false };
-    let changes = stream::unfold(watcher, |mut watcher| async move {
+    let watcher = Watcher { plan, bookmarks, end, last_bookmark, bookmarked: 0, ended: false };
+    let changes = stream::unfold(Box::new(watcher), |mut watcher| async move {
         let frames = watcher.next_frames().await?;
         let chunks: Vec<_> = coalesce(frames.into_iter().flatten()).map(Ok).collect();
         Some((stream::iter(chunks), watcher))
@@ -92,9 +101,7 @@ impl Watcher {
         while !self.ended {
             let frames = tokio::select! {
                 biased;
-                () = self.plan.stop.cancelled() => return None,
-                () = self.plan.served.retired.cancelled() => return None,
-                () = tokio::time::sleep_until(self.deadline) => return None,
+                () = &mut self.end => return None,
                 batch = self.plan.cursor.next() => match batch {
                     Ok(batch) => self.frames(batch.events).await,
                     Err(lost) => {
@@ -117,17 +124,17 @@ impl Watcher {
         None
     }
 
-    async fn frames(&self, mut events: Vec<Arc<Event>>) -> Result<Vec<Frame>, Status> {
+    async fn frames(&mut self, mut events: Vec<Arc<Event>>) -> Result<Vec<Frame>, Status> {
         events.retain(|event| (self.plan.scope)(&event.key));
         if self.plan.served.conversion_webhook().is_some() {
-            events = self.converted(&events).await?;
+            events = Box::pin(self.converted(&events)).await?;
         }
         let seen = events.iter().filter_map(|event| seen(event, &self.plan.filter));
         Ok(seen.map(|(kind, entry)| self.plan.encoder.event(kind, &entry)).collect())
     }
 
     /// The events with their objects in the version served; selectors apply to that version.
-    async fn converted(&self, events: &[Arc<Event>]) -> Result<Vec<Arc<Event>>, Status> {
+    async fn converted(&mut self, events: &[Arc<Event>]) -> Result<Vec<Arc<Event>>, Status> {
         let mut entries = Vec::new();
         for event in events {
             entries.extend(event.current.iter().chain(&event.previous).cloned());

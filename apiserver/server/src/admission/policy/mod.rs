@@ -12,8 +12,10 @@ use super::equivalent::Equivalents;
 use super::lookups::with_snapshot;
 use super::webhooks::Reinvocation;
 use crate::handlers::ResourceRequest;
+use futures::FutureExt as _;
 use invocations::{Bound, Matched, matching};
 use serde_json::Value;
+use source::BoundPolicy;
 use xebec_api::{GroupResource, Status, meta};
 use xebec_apiserver_core::admission::policy::{Inputs, Mutation, Policy, Report};
 use xebec_apiserver_core::admission::{Attributes, Target};
@@ -105,8 +107,19 @@ pub async fn mutate(
     if policies.is_empty() {
         return Ok(());
     }
+    // Boxed, to keep its state out of the future of every request.
+    run_mutating(request, attributes, &policies, object, reinvocation).boxed().await
+}
+
+async fn run_mutating(
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    policies: &[BoundPolicy],
+    object: &mut Value,
+    reinvocation: &mut Reinvocation,
+) -> Result<(), Status> {
     let (equivalents, mut decisions) = (Equivalents::of(request), AccessDecisions::new());
-    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, &policies, object).await? {
+    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, policies, object).await? {
         let (seen_as, bindings) = match outcome {
             Ok(matched) => matched,
             Err(error) => {
@@ -146,9 +159,18 @@ pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, ob
     if policies.is_empty() {
         return Ok(());
     }
+    run_validating(request, attributes, &policies, object).boxed().await
+}
+
+async fn run_validating(
+    request: &ResourceRequest,
+    attributes: &Attributes<'_>,
+    policies: &[BoundPolicy],
+    object: &Value,
+) -> Result<(), Status> {
     let (equivalents, mut decisions, mut report) =
         (Equivalents::of(request), AccessDecisions::new(), Report::default());
-    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, &policies, object).await? {
+    for Matched { policy, outcome } in matching(request, attributes, &equivalents.targets, policies, object).await? {
         let (seen_as, bindings) = match outcome {
             Ok(matched) => matched,
             Err(error) => {

@@ -76,7 +76,7 @@ async fn select(
 }
 
 /// Rejects a policy or binding that refers to params which its author may not read: a message expression could
-/// reveal them.
+/// reveal them. For writes to `admissionregistration.k8s.io`.
 ///
 /// # Errors
 /// 422, as upstream.
@@ -86,7 +86,7 @@ pub async fn authorize_params(
     object: &Value,
 ) -> Result<(), Status> {
     let resource = attributes.request.resource;
-    if resource.group != "admissionregistration.k8s.io" || !attributes.request.subresource.is_empty() {
+    if !attributes.request.subresource.is_empty() {
         return Ok(());
     }
     let spec = &object["spec"];
