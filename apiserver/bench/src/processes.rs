@@ -5,11 +5,18 @@ use std::{
     fs::OpenOptions,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use xebec_machine::usage;
+
+/// Time a process may take to exit after SIGTERM.
+const STOP_GRACE: Duration = Duration::from_secs(5);
 
 /// A process that is killed when this is dropped.
 pub struct Process {
@@ -24,6 +31,16 @@ impl Process {
         let output = OpenOptions::new().create(true).append(true).open(&log)?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
         Ok(Self { child: child.with_context(|| format!("failed to start {name}"))?, log })
+    }
+
+    /// Lets the process exit by itself, which is when an instrumented build writes its PGO profile.
+    pub async fn stop(mut self) -> Result<()> {
+        kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM)?;
+        let started = Instant::now();
+        while self.child.try_wait()?.is_none() && started.elapsed() < STOP_GRACE {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
     }
 
     pub fn resident_mib(&self) -> Result<f64> {

@@ -1,6 +1,6 @@
 //! The API server and the scheduler against stock ones, and a whole cluster at scale.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use anyhow::Result;
 
@@ -11,19 +11,23 @@ use crate::{
 
 /// Installs the stock programs, runs both sides, and prints the table.
 pub fn apiserver(options: &[String]) -> Result<()> {
-    let mut command = load_generator("apiserver")?;
+    let mut command = of_dist_build("apiserver")?;
     command.arg("--etcd").arg(build::etcd()?.join("etcd")).arg("--kubernetes").arg(programs::kubernetes_server()?);
     build::run_visibly(command.args(options))
 }
 
 /// Runs three masters with hollow nodes, and prints the table.
 pub fn scale(options: &[String]) -> Result<()> {
-    build::run_visibly(load_generator("scale")?.args(options))
+    build::run_visibly(of_dist_build("scale")?.args(options))
 }
 
-fn load_generator(benchmark: &str) -> Result<Command> {
+fn of_dist_build(benchmark: &str) -> Result<Command> {
     build::install_missing(Need::Build)?;
-    let xebec = build::xebec(Profile::Dist)?;
+    load(&build::xebec(Profile::Dist)?, benchmark)
+}
+
+/// The load generator's command for one benchmark of this `xebec`.
+pub fn load(xebec: &Path, benchmark: &str) -> Result<Command> {
     // Not `dist`: the generator waits for the servers, and a second link-time optimisation would take many minutes.
     let mut command =
         build::cargo(&["run", "--quiet", "--release", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;

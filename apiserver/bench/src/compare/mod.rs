@@ -88,10 +88,12 @@ async fn measure(programs: Programs<'_>, dir: &Path, credentials: &Credentials, 
     if flags.groups.contains(&Group::Watches) {
         figures.push(watches::fan_out(&side, time).await?);
     }
-    drop(side);
+    side.stop().await?;
     if flags.groups.contains(&Group::Scheduling) {
         for constraint in [Constraint::None, Constraint::ZoneSpread, Constraint::HostAntiAffinity] {
-            figures.push(scheduling::run(Side::start(programs, dir, credentials).await?, constraint).await?);
+            let mut side = Side::start(programs, dir, credentials).await?;
+            figures.push(scheduling::run(&mut side, constraint).await?);
+            side.stop().await?;
         }
     }
     Ok(figures)

@@ -24,7 +24,7 @@ const POD_COUNT: usize = 3000;
 const GROUP_PODS: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(mut side: Side<'_>, constraint: Constraint) -> Result<Figure> {
+pub async fn run(side: &mut Side<'_>, constraint: Constraint) -> Result<Figure> {
     let add_node = async |client, number| {
         side.api(client).create("/api/v1/nodes", objects::node(number)).await?;
         // Admission taints a new Node as not ready, and no controller runs here.

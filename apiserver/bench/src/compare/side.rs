@@ -144,6 +144,14 @@ impl<'a> Side<'a> {
         self.spawn("scheduler", &flags)
     }
 
+    /// Stops the processes, clients before their servers.
+    pub async fn stop(mut self) -> Result<()> {
+        while let Some(process) = self.processes.pop() {
+            process.stop().await?;
+        }
+        Ok(())
+    }
+
     pub fn api(&self, client: usize) -> &Api {
         &self.apis[client % self.apis.len()]
     }
