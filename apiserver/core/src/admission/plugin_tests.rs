@@ -126,3 +126,27 @@ fn no_client_certificate_is_requested_for_the_masters_group() {
     assert!(request(MASTERS).unwrap_err().contains("system:masters group is not allowed"));
     assert!(request(DEVELOPERS).is_ok());
 }
+
+#[test]
+fn the_changes_of_an_update_do_not_depend_on_lookups() {
+    let limits = json!({"spec": {"limits": [{"type": "Container", "default": {"cpu": "1"}}]}});
+    let full = world()
+        .with("/limitranges/ns/l", limits)
+        .with("scheduling.k8s.io/priorityclasses//a", json!({"globalDefault": true, "value": 7}))
+        .with("node.k8s.io/runtimeclasses//r", json!({"overhead": {"podFixed": {"cpu": "1"}}}))
+        .with("/nodes//n", json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "z"}}}));
+    let pod = json!({"spec": {"nodeName": "n", "runtimeClassName": "r", "containers": [{"name": "c"}]}});
+    let (resource, ctx, old) =
+        (GroupResource::new("", "pods"), test_context(User::default()), json!({"spec": {"priority": 3}}));
+    for subresource in ["", "status", "resize", "ephemeralcontainers"] {
+        let (operation, old) = (Operation::Update, Some(&old));
+        let request =
+            Request { operation, resource: &resource, subresource, namespace: "ns", name: "x", old, ctx: &ctx };
+        let [with, without] = [&full, &world()].map(|world| {
+            let mut pod = pod.clone();
+            mutate(world, &request, &mut pod).unwrap();
+            pod
+        });
+        assert_eq!((&with, &with["spec"]["priority"]), (&without, &json!(3)), "{subresource}");
+    }
+}

@@ -101,12 +101,12 @@ pub(super) fn topology_labels(snapshot: &dyn Snapshot, request: &Request<'_>, ob
         _ if request.creates("", "pods") => meta::str_at(object, &["spec", "nodeName"]),
         _ => "",
     };
-    let Some(node) = Some(name).filter(|name| !name.is_empty()).and_then(|name| snapshot.get("", "nodes", "", name))
-    else {
+    if name.is_empty() {
         return;
-    };
+    }
+    let labels = snapshot.labels("", "nodes", name);
     for key in ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"] {
-        meta::label(&node, key).into_iter().for_each(|value| meta::set_label(object, key, value));
+        labels.get(key).and_then(Value::as_str).into_iter().for_each(|value| meta::set_label(object, key, value));
     }
 }
 

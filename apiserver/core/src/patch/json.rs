@@ -93,12 +93,19 @@ fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut Extent)
 /// # Errors
 /// When the patch is not an object.
 pub fn merge_patch(object: &Value, patch: &Value) -> Result<Value, PatchError> {
+    merge_patch_owned(object.clone(), patch)
+}
+
+/// [`merge_patch`] without a copy of the object.
+///
+/// # Errors
+/// The same.
+pub fn merge_patch_owned(mut object: Value, patch: &Value) -> Result<Value, PatchError> {
     if !patch.is_object() {
         return Err(PatchError::Malformed("error decoding patch: a merge patch must be an object".into()));
     }
-    let mut patched = object.clone();
-    merge(&mut patched, patch);
-    Ok(patched)
+    merge(&mut object, patch);
+    Ok(object)
 }
 
 fn merge(target: &mut Value, patch: &Value) {

@@ -66,13 +66,22 @@ impl Entry {
 
 /// A copy of an object without its managed fields, which are half of what copying it would cost.
 pub fn without_managed_fields(object: &Value) -> Value {
+    without_managed_fields_reusing(object, Value::Null)
+}
+
+/// [`without_managed_fields`], which takes the top-level fields that `similar` has in common with `object` from there:
+/// comparing is several times cheaper than copying and dropping.
+pub(crate) fn without_managed_fields_reusing(object: &Value, mut similar: Value) -> Value {
     let Some(map) = object.as_object() else { return object.clone() };
     let copy = |(key, value): (&String, &Value)| match value.as_object().filter(|_| key == PATH[0]) {
         Some(metadata) => {
             let kept = metadata.iter().filter(|(key, _)| *key != PATH[1]);
             (key.clone(), kept.map(|(key, value)| (key.clone(), value.clone())).collect())
         }
-        None => (key.clone(), value.clone()),
+        None => {
+            let same = similar.get_mut(key).filter(|other| *other == value);
+            (key.clone(), same.map_or_else(|| value.clone(), Value::take))
+        }
     };
     map.iter().map(copy).collect()
 }

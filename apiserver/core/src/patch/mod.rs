@@ -8,10 +8,10 @@ mod strategic;
 mod structured_merge;
 
 pub use fieldset::FieldSet;
-pub use json::{json_patch, merge_patch};
-pub(crate) use managed_fields::keep_times_if_unchanged;
+pub use json::{json_patch, merge_patch, merge_patch_owned};
 pub use managed_fields::without_managed_fields;
-pub use strategic::strategic_merge_patch;
+pub(crate) use managed_fields::{keep_times_if_unchanged, without_managed_fields_reusing};
+pub use strategic::{strategic_merge_patch, strategic_merge_patch_owned};
 
 use xebec_api::Status;
 

@@ -22,10 +22,18 @@ type Object = Map<String, Value>;
 /// # Errors
 /// When the patch is not an object, uses a directive wrongly or lacks a merge key.
 pub fn strategic_merge_patch(gvk: &GroupVersionKind, object: &Value, patch: &Value) -> Result<Value, PatchError> {
-    let (Some(object), Some(patch)) = (object.as_object(), patch.as_object()) else {
+    strategic_merge_patch_owned(gvk, object.clone(), patch)
+}
+
+/// [`strategic_merge_patch`] without a copy of the object.
+///
+/// # Errors
+/// The same.
+pub fn strategic_merge_patch_owned(gvk: &GroupVersionKind, object: Value, patch: &Value) -> Result<Value, PatchError> {
+    let (Value::Object(object), Some(patch)) = (object, patch.as_object()) else {
         return Err(PatchError::Malformed("error decoding patch: a strategic merge patch must be an object".into()));
     };
-    merge_map(object.clone(), patch, built_in_schema().kind(gvk)).map(Value::Object)
+    merge_map(object, patch, built_in_schema().kind(gvk)).map(Value::Object)
 }
 
 fn malformed<T>(message: String) -> Result<T, PatchError> {

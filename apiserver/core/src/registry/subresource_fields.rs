@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use xebec_api::meta;
 
 use super::{ResourceDescriptor, StatusRule};
-use crate::patch::without_managed_fields;
+use crate::patch::without_managed_fields_reusing;
 
 /// Metadata that every write carries: its preconditions and its field ownership.
 const BOOKKEEPING: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
@@ -38,15 +38,18 @@ impl ResourceDescriptor {
             }
             return sent;
         }
-        let mut new = without_managed_fields(stored);
         let bookkeeping = BOOKKEEPING.map(|field| vec!["metadata", field]);
-        for path in bookkeeping.into_iter().chain(self.writable_paths(subresource)) {
-            match meta::remove(&mut sent, &path) {
+        let paths = bookkeeping.into_iter().chain(self.writable_paths(subresource));
+        let written: Vec<_> = paths.map(|path| (meta::remove(&mut sent, &path), path)).collect();
+        let resized = (subresource == "resize").then(|| sent.take());
+        let mut new = without_managed_fields_reusing(stored, sent);
+        for (value, path) in written {
+            match value {
                 Some(value) if !value.is_null() => meta::set(&mut new, &path, value),
                 _ => drop(meta::remove(&mut new, &path)),
             }
         }
-        if subresource == "resize" {
+        if let Some(sent) = resized {
             resize(&sent, &mut new);
         }
         new

@@ -1,18 +1,24 @@
 //! Runs the built-in plugins, and the checks of permissions that depend on the object.
 
 use super::lookups::with_snapshot;
+use super::webhooks::Reinvocation;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
 use xebec_apiserver_core::rbac;
 
-/// The mutating phase; returns whether it changed the object.
+/// The mutating phase.
 pub async fn mutate(
     request: &ResourceRequest,
     attributes: &Attributes<'_>,
     object: &mut Value,
-) -> Result<bool, Status> {
+    reinvocation: &mut Reinvocation,
+) -> Result<(), Status> {
+    // A copy serves to undo changes that rest on an unanswered lookup, and to tell whether there were any.
+    if attributes.request.operation != Operation::Create && !reinvocation.depends_on_changes() {
+        return with_snapshot(request, |snapshot| admission::run_mutating(snapshot, attributes, object)).await?;
+    }
     // No plugin reads them, and they would be half of the copy.
     let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
     let mutated = with_snapshot(request, |snapshot| {
@@ -20,10 +26,12 @@ pub async fn mutate(
         admission::run_mutating(snapshot, attributes, &mut mutated).map(|()| mutated)
     });
     let mutated = mutated.await??;
-    let is_changed = mutated != *object;
+    if reinvocation.depends_on_changes() && mutated != *object {
+        reinvocation.object_changed();
+    }
     *object = mutated;
     managed_fields.into_iter().for_each(|entries| meta::set(object, &["metadata", "managedFields"], entries));
-    Ok(is_changed)
+    Ok(())
 }
 
 /// The validating phase.

@@ -8,11 +8,11 @@ use crate::handlers::ResourceRequest;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 use xebec_api::Status;
-use xebec_apiserver_core::admission::Snapshot;
+use xebec_apiserver_core::admission::{Snapshot, labels_of};
 
 /// Runs of the code for one result. Each follows one more reference: pod, claim, volume, CSI driver.
 const ROUNDS_MAX: usize = 8;
@@ -35,7 +35,10 @@ struct Lookups<'a> {
 }
 
 /// The result of `decide`, from the first run in which every lookup was answered.
-pub async fn with_snapshot<T>(request: &ResourceRequest, decide: impl Fn(&dyn Snapshot) -> T) -> Result<T, Status> {
+pub async fn with_snapshot<T>(
+    request: &ResourceRequest,
+    mut decide: impl FnMut(&dyn Snapshot) -> T,
+) -> Result<T, Status> {
     let objects = &*request.app.objects;
     let announced = request.freshness.revision(objects).await?;
     let mut lookups = Lookups { objects, announced, fetched: HashMap::new(), misses: Mutex::default() };
@@ -91,5 +94,15 @@ impl Snapshot for Lookups<'_> {
         let (prefix, (snapshot, _)) = (served.local_prefix(namespace), cache.snapshot());
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
         range.map(|(_, entry)| self.objects.admission_objects.get(served, entry)).collect()
+    }
+
+    fn labels(&self, group: &str, resource: &str, name: &str) -> Map<String, Value> {
+        let Some(served) = self.objects.registry.preferred(group, resource) else { return Map::new() };
+        let cache = self.objects.cache(served);
+        match cache.get(name) {
+            Some(entry) if cache.has_reached(1) => entry.labels.clone(),
+            None if cache.has_reached(self.objects.own_writes.last(&self.objects.key(served, "", name))) => Map::new(),
+            _ => labels_of(self.get(group, resource, "", name).as_deref()),
+        }
     }
 }

@@ -81,9 +81,7 @@ impl<'a> Admission<'a> {
         loop {
             let name = self.name(object).to_owned();
             let attributes = self.attributes(&name);
-            if built_in::mutate(self.request, &attributes, object).await? {
-                reinvocation.object_changed();
-            }
+            built_in::mutate(self.request, &attributes, object, &mut reinvocation).await?;
             if self.request.admission != Scope::Full {
                 return Ok(());
             }

@@ -31,6 +31,11 @@ impl Reinvocation {
         !self.is_second_round || self.due.contains(mutator)
     }
 
+    /// Whether a change of the object would make a mutator due.
+    pub fn depends_on_changes(&self) -> bool {
+        !self.invoked.is_empty()
+    }
+
     /// Notes that a built-in plugin or a mutator changed the object.
     pub fn object_changed(&mut self) {
         self.due.extend(self.invoked.drain(..));

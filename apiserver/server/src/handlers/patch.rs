@@ -7,11 +7,10 @@ use super::{ResourceRequest, respond};
 use crate::http::Reply;
 use crate::storage::{ObjectUpdater, update_object};
 use serde_json::Value;
-use std::borrow::Cow;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::patch::apply::apply;
 use xebec_apiserver_core::patch::{
-    PatchError, PatchType, json_patch, merge_patch, strategic_merge_patch, without_managed_fields,
+    PatchError, PatchType, json_patch, merge_patch_owned, strategic_merge_patch_owned, without_managed_fields,
 };
 use xebec_apiserver_core::request::WriteOptions;
 
@@ -51,13 +50,13 @@ impl Patch<'_> {
         let document = &self.body.value;
         // Where a result has no managed fields, `track` takes the stored ones.
         let base = || match document["metadata"].get("managedFields") {
-            Some(_) => Cow::Borrowed(stored),
-            None => Cow::Owned(without_managed_fields(stored)),
+            Some(_) => stored.clone(),
+            None => without_managed_fields(stored),
         };
         let patched = match self.body.kind {
             PatchType::Json => json_patch(stored, document),
-            PatchType::Merge => merge_patch(&base(), document),
-            PatchType::Strategic => strategic_merge_patch(gvk, &base(), document),
+            PatchType::Merge => merge_patch_owned(base(), document),
+            PatchType::Strategic => strategic_merge_patch_owned(gvk, base(), document),
             PatchType::Apply => {
                 let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
                 return of_subresource(

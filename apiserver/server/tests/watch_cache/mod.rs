@@ -65,3 +65,22 @@ async fn an_update_sees_what_was_just_written_through_another_server() {
         assert_eq!(one.get(&path).await.1, object);
     }
 }
+
+#[tokio::test]
+async fn a_pod_gets_the_zone_of_a_node_that_was_just_created() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    world.with_account(&api).await;
+    let zone_of_pod = async |name: &str, node: &str| {
+        let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+        let created = api.create("/api/v1/namespaces/default/pods", &pod).await;
+        created["metadata"]["labels"]["topology.kubernetes.io/zone"].clone()
+    };
+    assert_eq!(zone_of_pod("early", "n0").await, Value::Null);
+    for name in (0..20).map(|number| format!("n{number}")) {
+        let metadata = json!({"name": name, "labels": {"topology.kubernetes.io/zone": name}});
+        api.create("/api/v1/nodes", &json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})).await;
+        assert_eq!(zone_of_pod(&name, &name).await, name);
+    }
+}
