@@ -99,7 +99,7 @@ impl Profile {
         let (mut fitting, enough) = (Vec::new(), self.feasible_nodes_max(nodes.len()));
         let mut unfit = Unfit { nodes: nodes.len(), ..Unfit::default() };
         // Nodes are ordered by name, which often groups them by zone: a stride samples all zones.
-        let start = tie_break(&pod.uid, "") >> 1;
+        let start = tie_break(&pod.uid)("") >> 1;
         for step in 0..nodes.len() as u64 {
             let node = nodes[((start + step * NODE_STRIDE) % nodes.len() as u64) as usize];
             let refusals = filters.refusals(node);
@@ -136,8 +136,10 @@ impl Profile {
         if fitting.len() < 2 {
             return fitting.first().copied();
         }
-        let ranked = fitting.iter().zip(scores(self, snapshot, pod, fitting));
-        ranked.max_by_key(|(node, score)| (*score, tie_break(&pod.uid, &node.name))).map(|(node, _)| *node)
+        let scores = scores(self, snapshot, pod, fitting);
+        let (highest, rank) = (scores.iter().max()?, tie_break(&pod.uid));
+        let tied = fitting.iter().zip(&scores).filter(|(_, score)| *score == highest);
+        tied.map(|(node, _)| *node).max_by_key(|node| rank(&node.name))
     }
 }
 
@@ -198,10 +200,12 @@ impl<'a> Pass<'a> {
 
 /// Spreads ties over the nodes by a rule instead of chance: FNV-1a (64 bits) of pod uid and node name, mixed at the end
 /// because neighbouring names differ in their last byte only.
-fn tie_break(uid: &str, node: &str) -> u64 {
-    let bytes = uid.bytes().chain([0]).chain(node.bytes());
-    let hash = bytes
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));
-    let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    mixed ^ (mixed >> 33)
+fn tie_break(uid: &str) -> impl Fn(&str) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    let of_pod = uid.bytes().chain([0]).fold(0xcbf2_9ce4_8422_2325_u64, step);
+    move |node| {
+        let hash = node.bytes().fold(of_pod, step);
+        let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
+        mixed ^ (mixed >> 33)
+    }
 }

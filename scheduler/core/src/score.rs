@@ -86,7 +86,9 @@ fn balanced(pod: &PodInfo, node: &NodeInfo) -> i64 {
 }
 
 fn percent(part: i64, whole: i64) -> i64 {
-    i64::try_from(i128::from(part) * i128::from(MAX) / i128::from(whole)).unwrap_or(MAX)
+    // A division of 128 bits is a library call, and this runs four times for each node.
+    let wide = || i64::try_from(i128::from(part) * i128::from(MAX) / i128::from(whole)).unwrap_or(MAX);
+    part.checked_mul(MAX).and_then(|scaled| scaled.checked_div(whole)).unwrap_or_else(wide)
 }
 
 /// The size of the pod's images on the node. Each counts by the fraction of nodes that have it, so that the first node
