@@ -63,6 +63,7 @@ pub fn check_kernel() -> Result<()> {
             entrance()
         );
     }
+    check_probe_packages(&missing_packages())?;
     let probe = format!("xebec-probe-{}", std::process::id());
     if !shell::succeeds("ip", &["netns", "add", &probe]) {
         bail!("this kernel (or sandbox) does not allow network namespaces: `ip netns add` failed");
@@ -79,6 +80,14 @@ pub fn check_kernel() -> Result<()> {
     let filesystems = std::fs::read_to_string("/proc/filesystems")?;
     if !filesystems.contains("overlay") && !shell::succeeds("modprobe", &["overlay"]) {
         bail!("this kernel has no overlay file system (module overlay), which containers' images need");
+    }
+    Ok(())
+}
+
+/// Without `ip` or `nft` the probes would fail, and the kernel would get the blame.
+fn check_probe_packages(missing: &[&str]) -> Result<()> {
+    if missing.iter().any(|package| ["iproute2", "nftables"].contains(package)) {
+        bail!("missing Debian packages: apt-get install {}", missing.join(" "));
     }
     Ok(())
 }
@@ -105,6 +114,13 @@ pub fn check_port_free(address: SocketAddr) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_probe_program_is_reported_with_all_missing_packages() {
+        let refusal = check_probe_packages(&["nftables", "runc"]).unwrap_err();
+        assert_eq!(refusal.to_string(), "missing Debian packages: apt-get install nftables runc");
+        check_probe_packages(&["runc"]).unwrap();
+    }
 
     #[test]
     fn an_address_to_come_is_in_use_by_who_listens_on_all() {
