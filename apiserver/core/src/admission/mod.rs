@@ -26,8 +26,8 @@ pub mod webhook;
 
 use std::sync::Arc;
 
-use serde_json::{Map, Value};
-use xebec_api::{GroupResource, Status, meta};
+use serde_json::Value;
+use xebec_api::{GroupResource, Status};
 
 #[allow(deprecated)]
 pub use crate::deprecated::{Right, required_rights};
@@ -61,16 +61,6 @@ pub trait Snapshot {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>>;
     /// All objects of a namespace, or all of a cluster-scoped resource.
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Value>>;
-    /// The labels of a cluster-scoped object. As with upstream's listers, one that was just created through another API
-    /// server may still have none.
-    fn labels(&self, group: &str, resource: &str, name: &str) -> Map<String, Value> {
-        labels_of(self.get(group, resource, "", name).as_deref())
-    }
-}
-
-/// The labels of an object, if there is one.
-pub fn labels_of(object: Option<&Value>) -> Map<String, Value> {
-    object.and_then(meta::labels).cloned().unwrap_or_default()
 }
 
 /// One request before admission.

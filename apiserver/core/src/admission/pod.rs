@@ -101,12 +101,12 @@ pub(super) fn topology_labels(snapshot: &dyn Snapshot, request: &Request<'_>, ob
         _ if request.creates("", "pods") => meta::str_at(object, &["spec", "nodeName"]),
         _ => "",
     };
-    if name.is_empty() {
+    let Some(node) = Some(name).filter(|name| !name.is_empty()).and_then(|name| snapshot.get("", "nodes", "", name))
+    else {
         return;
-    }
-    let labels = snapshot.labels("", "nodes", name);
+    };
     for key in ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"] {
-        labels.get(key).and_then(Value::as_str).into_iter().for_each(|value| meta::set_label(object, key, value));
+        meta::label(&node, key).into_iter().for_each(|value| meta::set_label(object, key, value));
     }
 }
 

@@ -8,11 +8,11 @@ use crate::handlers::ResourceRequest;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::Arc;
 use xebec_api::Status;
-use xebec_apiserver_core::admission::{Snapshot, labels_of};
+use xebec_apiserver_core::admission::Snapshot;
 
 /// Runs of the code for one result. Each follows one more reference: pod, claim, volume, CSI driver.
 const ROUNDS_MAX: usize = 8;
@@ -94,15 +94,5 @@ impl Snapshot for Lookups<'_> {
         let (prefix, (snapshot, _)) = (served.local_prefix(namespace), cache.snapshot());
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
         range.map(|(_, entry)| self.objects.admission_objects.get(served, entry)).collect()
-    }
-
-    fn labels(&self, group: &str, resource: &str, name: &str) -> Map<String, Value> {
-        let Some(served) = self.objects.registry.preferred(group, resource) else { return Map::new() };
-        let cache = self.objects.cache(served);
-        match cache.get(name) {
-            Some(entry) if cache.has_reached(1) => entry.labels.clone(),
-            None if cache.has_reached(self.objects.own_writes.last(&self.objects.key(served, "", name))) => Map::new(),
-            _ => labels_of(self.get(group, resource, "", name).as_deref()),
-        }
     }
 }
