@@ -41,9 +41,8 @@ fn check(cluster: &Cluster) -> Result<()> {
     if spec.has_hosts() {
         preflight::check_kernel()?;
     }
-    let missing = preflight::missing_packages();
-    if spec.has_containers() && !missing.is_empty() {
-        bail!("missing Debian packages: apt-get install {}", missing.join(" "));
+    if spec.has_containers() {
+        preflight::check_none_missing(&preflight::missing_packages())?;
     }
     if cluster.balancer().pid().is_none() {
         preflight::check_port_free(spec.balancer())?;

@@ -86,7 +86,16 @@ pub fn check_kernel() -> Result<()> {
 
 /// Without `ip` or `nft` the probes would fail, and the kernel would get the blame.
 fn check_probe_packages(missing: &[&str]) -> Result<()> {
-    if missing.iter().any(|package| ["iproute2", "nftables"].contains(package)) {
+    let lacks_probe = missing.iter().any(|package| ["iproute2", "nftables"].contains(package));
+    if lacks_probe { check_none_missing(missing) } else { Ok(()) }
+}
+
+/// Checks that a list of [`missing_packages`] is empty.
+///
+/// # Errors
+/// Gives the command that installs them.
+pub fn check_none_missing(missing: &[&str]) -> Result<()> {
+    if !missing.is_empty() {
         bail!("missing Debian packages: apt-get install {}", missing.join(" "));
     }
     Ok(())
