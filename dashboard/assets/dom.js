@@ -37,6 +37,20 @@ export function valueOf(control) {
 }
 
 /**
+ * Whether a control's value differs from the one in the page's HTML.
+ * @param {Element} control
+ * @returns {boolean}
+ */
+export function isEdited(control) {
+  if (control instanceof HTMLSelectElement) {
+    const initial = [...control.options].find((option) => option.defaultSelected) ?? control.options[0];
+    return initial?.selected === false;
+  }
+  if (!(control instanceof HTMLInputElement)) return false;
+  return control.type === "checkbox" ? control.checked !== control.defaultChecked : control.value !== control.defaultValue;
+}
+
+/**
  * Makes an element's content match HTML from the server. Nodes are kept where they can be, and with them the focus, the
  * selection, typed text and what is unfolded. An element with `data-keep` belongs to a script, and is left alone.
  * @param {Element} element

@@ -1,7 +1,7 @@
 // Starts a page: its live updates, its controls, and the scripts of its parts.
 
 import { startActions } from "./actions.js";
-import { find, setParameters, valueOf } from "./dom.js";
+import { find, isEdited, setParameters, valueOf } from "./dom.js";
 import { startEditor } from "./editor.js";
 import { followPage } from "./live.js";
 import { startLogs } from "./logs.js";
@@ -30,7 +30,11 @@ startActions();
 startParts();
 const stream = followPage(startParts);
 
-document.addEventListener("input", ({ target }) => {
+/**
+ * @param {EventTarget | null} target
+ * @returns {void}
+ */
+function applyControl(target) {
   if (!(target instanceof HTMLInputElement || target instanceof HTMLSelectElement)) return;
   if (target.closest("#filter")) {
     setParameters({ [target.name]: valueOf(target), page: "" });
@@ -41,7 +45,11 @@ document.addEventListener("input", ({ target }) => {
   } else if (target.id === "namespace") {
     target.form?.requestSubmit();
   }
-});
+}
+
+document.addEventListener("input", ({ target }) => applyControl(target));
+// The page takes input before its scripts have loaded.
+[...document.querySelectorAll("input, select")].filter(isEdited).forEach(applyControl);
 document.addEventListener("submit", (event) => {
   if (event.target === document.getElementById("filter")) event.preventDefault();
 });

@@ -42,6 +42,25 @@ test("a lost connection to the API server is shown, and heals", async (t) => {
   dashboard.child.kill();
 });
 
+test("input made before the scripts have loaded is applied", async (t) => {
+  const page = await open(t, "/resources/pods");
+  const beforeScripts = async (path, act) => {
+    let release;
+    const released = new Promise((resolve) => (release = resolve));
+    await page.route(/main\.js/, (route) => released.then(() => route.continue()), { times: 1 });
+    await page.goto(path, { waitUntil: "commit" });
+    await act();
+    release();
+  };
+  await beforeScripts("/resources/configmaps?namespace=shop", () => page.getByLabel("Filter").fill("no-such-name"));
+  await sees(page, "None matches the filter.");
+  await beforeScripts("/resources/services?namespace=shop", () => page.getByLabel("Namespace").selectOption("default"));
+  await page.waitForURL(/namespace=default/);
+  await page.goBack();
+  await page.locator("body[data-live]").waitFor();
+  assert.equal(await page.getByLabel("Namespace").inputValue(), "shop");
+});
+
 test("a long list is paged, sorted and filtered", async (t) => {
   kubectl(["create", "namespace", "many"]);
   await eventually("the ServiceAccount exists", () => kubectl(["get", "serviceaccounts", "-n", "many", "-o", "name"]));

@@ -121,7 +121,8 @@ async fn picker(view: &View) -> Markup {
         form.picker action=(action) {
             @if view.query.has("q") { input type="hidden" name="q" value=(view.query.get("q")); }
             @match namespaces.filter(|all| all.len() <= PICKER_OPTIONS_MAX) {
-                Some(all) => select #namespace name="namespace" aria-label="Namespace" {
+                // A choice that the browser restored on "Back" would be applied again.
+                Some(all) => select #namespace name="namespace" autocomplete="off" aria-label="Namespace" {
                     option value="" { "All namespaces" }
                     @for row in all.iter() { option selected[row.name == view.namespace] { (row.name) } }
                     @if !view.namespace.is_empty() && !is_known(&all) { option selected { (view.namespace) } }
