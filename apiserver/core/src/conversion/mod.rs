@@ -113,6 +113,10 @@ fn fits_autoscaler(path: &str, value: &Value) -> bool {
 }
 
 fn serve_autoscaler(object: &mut Value) {
+    // v2 omits a count of zero; v1 requires it.
+    if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
+        status.entry("currentReplicas").or_insert(0.into());
+    }
     let target = "/resource/target/averageUtilization";
     if let Some(percent) = take_cpu(object, "/spec/metrics", target) {
         set(object, "/spec/targetCPUUtilizationPercentage", percent);
@@ -212,7 +216,7 @@ mod tests {
             "metadata": {"name": "a"},
             "spec": {"maxReplicas": 5, "behavior": {"scaleDown": {"stabilizationWindowSeconds": 3}},
                 "metrics": [{"type": "Resource", "resource": {"name": "memory", "target": {"type": "AverageValue", "averageValue": "1Gi"}}}]},
-            "status": {"desiredReplicas": 1, "conditions": [{"type": "AbleToScale", "status": "True"}]},
+            "status": {"currentReplicas": 1, "desiredReplicas": 1, "conditions": [{"type": "AbleToScale", "status": "True"}]},
         });
         let mut object = stored.clone();
         Conversion::AutoscalerV1.serve(&mut object);
