@@ -62,6 +62,14 @@ pub fn set(object: &mut Value, path: &[&str], value: Value) {
     *place = value;
 }
 
+/// Appends to the list at a path; anything else there is replaced by a new list.
+pub fn push(object: &mut Value, path: &[&str], item: Value) {
+    match get_mut(object, path) {
+        Some(Value::Array(items)) => items.push(item),
+        _ => set(object, path, Value::Array(vec![item])),
+    }
+}
+
 /// Removes and returns the value at `path`.
 pub fn remove(object: &mut Value, path: &[&str]) -> Option<Value> {
     let (last, parents) = path.split_last()?;

@@ -61,6 +61,11 @@ pub trait Snapshot {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>>;
     /// All objects of a namespace, or all of a cluster-scoped resource.
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Value>>;
+    /// Whether every lookup so far was answered. If not, an object that seemed absent may exist, and the plugins will
+    /// run again.
+    fn is_complete(&self) -> bool {
+        true
+    }
 }
 
 /// One request before admission.
@@ -112,8 +117,8 @@ pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, obje
     validate(snapshot, &attributes.request, object)
 }
 
-/// Runs the plugins that may change the object (`Null` for deletes). Only in a create may a change depend on `snapshot`:
-/// the server undoes no other when it runs the plugins again.
+/// Runs the plugins that may change the object (`Null` for deletes). The server undoes nothing when it runs them again,
+/// so a plugin that acts on an object's absence must first check [`Snapshot::is_complete`].
 ///
 /// # Errors
 /// The Status that rejects the request.

@@ -1,5 +1,7 @@
 //! The built-in plugins together, through both phases.
 
+use std::cell::Cell;
+
 use serde_json::json;
 
 use super::test_world::World;
@@ -148,5 +150,60 @@ fn the_changes_of_an_update_do_not_depend_on_lookups() {
             pod
         });
         assert_eq!((&with, &with["spec"]["priority"]), (&without, &json!(3)), "{subresource}");
+    }
+}
+
+/// A world in which the objects of one resource cannot be looked up yet.
+struct Lagging<'a> {
+    world: &'a World,
+    resource: &'a str,
+    missed: Cell<bool>,
+}
+
+impl Lagging<'_> {
+    fn answers(&self, resource: &str) -> bool {
+        self.missed.set(self.missed.get() || resource == self.resource);
+        resource != self.resource
+    }
+}
+
+impl Snapshot for Lagging<'_> {
+    fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
+        self.answers(resource).then(|| self.world.get(group, resource, namespace, name)).flatten()
+    }
+
+    fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Value>> {
+        if self.answers(resource) { self.world.list(group, resource, namespace) } else { Vec::new() }
+    }
+
+    fn is_complete(&self) -> bool {
+        !self.missed.get()
+    }
+}
+
+#[test]
+fn a_run_with_an_unanswered_lookup_does_not_change_the_result_of_the_next() {
+    let class = json!({"metadata": {"name": "a"}, "globalDefault": true, "value": 7, "preemptionPolicy": "Never"});
+    let runtime =
+        json!({"overhead": {"podFixed": {"cpu": "1"}}, "scheduling": {"tolerations": [{"operator": "Exists"}]}});
+    let world = world()
+        .with("/serviceaccounts/ns/default", json!({"imagePullSecrets": [{"name": "s"}]}))
+        .with("/limitranges/ns/l", json!({"spec": {"limits": [{"type": "Container", "default": {"cpu": "1"}}]}}))
+        .with("scheduling.k8s.io/priorityclasses//a", class)
+        .with("node.k8s.io/runtimeclasses//r", runtime)
+        .with("/nodes//n", json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "z"}}}));
+    let sent = json!({"spec": {"nodeName": "n", "runtimeClassName": "r", "containers": [{"name": "c"}]}});
+    let (pods, ctx, operation) = (GroupResource::new("", "pods"), test_context(User::default()), Operation::Create);
+    let request =
+        Request { operation, resource: &pods, subresource: "", namespace: "ns", name: "x", old: None, ctx: &ctx };
+    let mut expected = sent.clone();
+    mutate(&world, &request, &mut expected).unwrap();
+    assert_eq!(expected["spec"]["priority"], 7);
+    for resource in ["namespaces", "limitranges", "serviceaccounts", "priorityclasses", "runtimeclasses", "nodes"] {
+        let (lagging, mut pod) = (Lagging { world: &world, resource, missed: Cell::default() }, sent.clone());
+        let _discarded = mutate(&lagging, &request, &mut pod);
+        assert!(!lagging.is_complete(), "{resource} are looked up");
+        mutate(&world, &request, &mut pod).unwrap();
+        assert_eq!(pod, expected, "{resource}");
     }
 }

@@ -37,6 +37,10 @@ pub(super) fn priority(snapshot: &dyn Snapshot, request: &Request<'_>, pod: &mut
             (None, None) => return Err(request.forbidden(format!("no PriorityClass with name {name} was found"))),
         }
     };
+    // The default class, or the stored form of a built-in one, may be among the unanswered lookups.
+    if !snapshot.is_complete() {
+        return Ok(());
+    }
     let given = meta::i64_at(pod, &["spec", "priority"]);
     if let Some(given) = given.filter(|given| *given != value) {
         return Err(request.forbidden(format!(
@@ -79,17 +83,16 @@ pub(super) fn toleration_seconds(request: &Request<'_>, pod: &mut Value) {
     if !writes || !request.is("", "pods") {
         return;
     }
-    let mut tolerations = meta::list_at(pod, &["spec", "tolerations"]).to_vec();
     for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
-        let tolerated = tolerations.iter().any(|toleration| {
+        let tolerated = meta::list_at(pod, &["spec", "tolerations"]).iter().any(|toleration| {
             let (own, effect) = (meta::str_at(toleration, &["key"]), meta::str_at(toleration, &["effect"]));
             (own == key || own.is_empty()) && matches!(effect, "NoExecute" | "")
         });
         if !tolerated {
-            tolerations.push(json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS}));
+            let toleration = json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS});
+            meta::push(pod, &["spec", "tolerations"], toleration);
         }
     }
-    meta::set(pod, &["spec", "tolerations"], tolerations.into());
 }
 
 /// PodTopologyLabels (KEP-4742): a pod gets the zone and region of its node, for the downward API to read. The labels

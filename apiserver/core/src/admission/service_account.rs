@@ -135,22 +135,23 @@ fn mount_token(request: &Request<'_>, pod: &mut Value) {
             if mounts.iter().any(|mount| meta::str_at(mount, &["mountPath"]) == MOUNT_PATH) {
                 continue;
             }
-            let mut mounts = mounts.to_vec();
-            mounts.push(json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH}));
-            container["volumeMounts"] = mounts.into();
+            meta::push(
+                container,
+                &["volumeMounts"],
+                json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH}),
+            );
             mounted = true;
         }
     }
     if !mounted || existing.is_some() {
         return;
     }
-    let mut volumes = meta::list_at(pod, &["spec", "volumes"]).to_vec();
-    volumes.push(json!({"name": volume, "projected": {"defaultMode": 0o644, "sources": [
+    let volume = json!({"name": volume, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": TOKEN_SECONDS, "path": "token"}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
-    ]}}));
-    meta::set(pod, &["spec", "volumes"], volumes.into());
+    ]}});
+    meta::push(pod, &["spec", "volumes"], volume);
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::lookups::with_snapshot;
 use super::webhooks::Reinvocation;
 use crate::handlers::ResourceRequest;
 use serde_json::Value;
-use xebec_api::{Status, meta};
+use xebec_api::Status;
 use xebec_apiserver_core::admission::{self, Attributes, Operation, required_permissions};
 use xebec_apiserver_core::rbac;
 
@@ -15,22 +15,11 @@ pub async fn mutate(
     object: &mut Value,
     reinvocation: &mut Reinvocation,
 ) -> Result<(), Status> {
-    // A copy serves to undo changes that rest on an unanswered lookup, and to tell whether there were any.
-    if attributes.request.operation != Operation::Create && !reinvocation.depends_on_changes() {
-        return with_snapshot(request, |snapshot| admission::run_mutating(snapshot, attributes, object)).await?;
-    }
-    // No plugin reads them, and they would be half of the copy.
-    let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
-    let mutated = with_snapshot(request, |snapshot| {
-        let mut mutated = object.clone();
-        admission::run_mutating(snapshot, attributes, &mut mutated).map(|()| mutated)
-    });
-    let mutated = mutated.await??;
-    if reinvocation.depends_on_changes() && mutated != *object {
+    let before = reinvocation.depends_on_changes().then(|| object.clone());
+    with_snapshot(request, |snapshot| admission::run_mutating(snapshot, attributes, object)).await??;
+    if before.is_some_and(|before| before != *object) {
         reinvocation.object_changed();
     }
-    *object = mutated;
-    managed_fields.into_iter().for_each(|entries| meta::set(object, &["metadata", "managedFields"], entries));
     Ok(())
 }
 

@@ -95,4 +95,8 @@ impl Snapshot for Lookups<'_> {
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
         range.map(|(_, entry)| self.objects.admission_objects.get(served, entry)).collect()
     }
+
+    fn is_complete(&self) -> bool {
+        self.misses.lock().is_empty()
+    }
 }
