@@ -31,7 +31,7 @@ pub use error::{Error, StrictError};
 pub use json::{
     Decoded, decode_json, decode_untyped, decode_value, peek_type, strict_decoding_message, validate_fields,
 };
-pub use protobuf_partial::{decode_outline, is_same_at, protobuf_to_json};
+pub use protobuf_partial::{decode_outline, decode_without, is_same_at, protobuf_to_json};
 pub use protobuf_read::decode_protobuf;
 pub use protobuf_write::encode_protobuf;
 pub use stored_json::decode_stored_json;

@@ -1,4 +1,4 @@
-//! Reading stored protobuf without building the whole `Value`: straight to JSON text, or only an outline.
+//! Reading stored protobuf without building the whole `Value`: straight to JSON text, or only some fields.
 
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -23,6 +23,14 @@ pub fn protobuf_to_json(envelope: &[u8]) -> Option<Vec<u8>> {
 pub fn decode_outline(envelope: &[u8], whole: &[&str]) -> Result<Value, Error> {
     let (ty, raw) = open(envelope)?;
     outline(built_in_schema(), ty, raw, whole, true)
+}
+
+/// An enveloped object without the fields, at any depth, that have one of the `skipped` names. It also lacks
+/// `apiVersion`, `kind` and the zero values that Go prints for unset fields.
+pub fn decode_without(envelope: &[u8], skipped: &[&str]) -> Result<Value, Error> {
+    let ((ty, raw), mut map) = (open(envelope)?, Map::new());
+    fields_without(ty, raw, skipped, &mut map, DEPTH_MAX)?;
+    Ok(Value::Object(map))
 }
 
 /// Whether two enveloped objects have the same bytes at a path of field names; `false` if either cannot be read.
@@ -71,6 +79,40 @@ fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: boo
     }
     add_absent(schema, ty, &mut map);
     Ok(Value::Object(map))
+}
+
+fn fields_without(
+    ty: &Type,
+    bytes: &[u8],
+    skipped: &[&str],
+    map: &mut Map<String, Value>,
+    depth: usize,
+) -> Result<(), Error> {
+    let (depth, mut reader) = (depth.checked_sub(1).ok_or(Error::TooDeep)?, Reader::new(bytes)?);
+    while let Some((number, wire)) = reader.next()? {
+        let Some(field) = ty.numbered(number).filter(|field| !skipped.contains(&field.name)) else { continue };
+        let below = field.element_type().filter(|below| below.special.is_none() && field.container != Container::Map);
+        let Some(below) = below else {
+            field_into(built_in_schema(), (ty, field), wire, map, true, depth)?;
+            continue;
+        };
+        let read_into = |map: &mut _| fields_without(below, message(wire)?, skipped, map, depth);
+        if field.inline {
+            read_into(map)?;
+            continue;
+        }
+        let empty = || if field.container == Container::List { Vec::<Value>::new().into() } else { Map::new().into() };
+        match map.entry(field.name).or_insert_with(empty) {
+            Value::Array(items) => {
+                let mut item = Map::new();
+                read_into(&mut item)?;
+                items.push(item.into());
+            }
+            Value::Object(inner) => read_into(inner)?,
+            _ => return Err(Error::Protobuf("wrong wireType")),
+        }
+    }
+    Ok(())
 }
 
 struct Writer<'a> {
@@ -231,6 +273,19 @@ mod tests {
         assert!(!is_same_at(&first, &second, &["metadata", "annotations"]));
         assert!(!is_same_at(&first, &first, &["unknown"]));
         assert!(!is_same_at(b"{}", b"{}", &["spec"]));
+    }
+
+    #[test]
+    fn skipped_fields_are_left_out_at_any_depth() {
+        let pod = json!({"metadata": {"name": "a", "annotations": {"k": "v"}},
+            "spec": {"securityContext": {"runAsUser": 1}, "volumes": [{"name": "v", "configMap": {"name": "m"}}],
+                "containers": [{"name": "c", "securityContext": {"runAsUser": 2}}, {"name": "d", "args": ["x"]}]}});
+        let stored = encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
+        assert_eq!(
+            decode_without(&stored, &["securityContext", "resources", "status"]).unwrap(),
+            json!({"metadata": pod["metadata"], "spec": {"volumes": pod["spec"]["volumes"],
+                "containers": [{"name": "c"}, {"name": "d", "args": ["x"]}]}})
+        );
     }
 
     #[test]

@@ -28,6 +28,31 @@ const POD_FIELDS: [&[&str]; 4] = [
     &["status", "resourceClaimStatuses"],
     &["status", "extendedResourceClaimStatus"],
 ];
+/// The bulk of a pod. None of these fields, at any depth, holds a reference to another object.
+const POD_FIELDS_UNREAD: [&str; 22] = [
+    "managedFields",
+    "labels",
+    "ownerReferences",
+    "affinity",
+    "tolerations",
+    "topologySpreadConstraints",
+    "securityContext",
+    "command",
+    "args",
+    "ports",
+    "resources",
+    "volumeMounts",
+    "livenessProbe",
+    "readinessProbe",
+    "startupProbe",
+    "lifecycle",
+    "fieldRef",
+    "downwardAPI",
+    "items",
+    "conditions",
+    "containerStatuses",
+    "initContainerStatuses",
+];
 /// Timeout of one wait for a cache to sync; the wait is retried.
 const FILL_WAIT: Duration = Duration::from_secs(5);
 
@@ -97,7 +122,8 @@ fn read(served: &ServedResource, entry: &Entry) -> Value {
     if !served.descriptor.is("", "Pod") {
         served.typed(entry.value())
     } else if entry.fields.contains_key(NODE_NAME) {
-        entry.outline(&POD_FIELDS.map(|path| path[path.len() - 1]))
+        let partial = entry.known_protobuf().and_then(|bytes| codec::decode_without(bytes, &POD_FIELDS_UNREAD).ok());
+        partial.unwrap_or_else(|| entry.value())
     } else {
         entry.outline(&[])
     }
@@ -105,4 +131,43 @@ fn read(served: &ServedResource, entry: &Entry) -> Value {
 
 fn split(key: &str) -> (&str, &str) {
     key.split_once('/').unwrap_or(("", key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use xebec_api::GroupVersionKind;
+    use xebec_apiserver_core::rbac::NodeGraph;
+
+    #[test]
+    fn no_reference_of_a_pod_is_in_an_unread_field() {
+        let container = |name: &str| {
+            let named = |suffix: &str| json!({"name": format!("{name}-{suffix}")});
+            json!([{"name": name, "envFrom": [{"secretRef": named("all")}, {"configMapRef": named("all")}],
+                "env": [{"valueFrom": {"secretKeyRef": named("key")}}, {"valueFrom": {"configMapKeyRef": named("key")}}]}])
+        };
+        let volumes = json!([{"secret": {"secretName": "volume"}}, {"configMap": {"name": "volume"}},
+            {"projected": {"sources": [{"secret": {"name": "projected"}}, {"configMap": {"name": "projected"}}]}},
+            {"csi": {"nodePublishSecretRef": {"name": "csi"}}}, {"rbd": {"secretRef": {"name": "rbd"}}},
+            {"persistentVolumeClaim": {"claimName": "claim"}}, {"name": "v", "ephemeral": {}}]);
+        let pod = json!({"metadata": {"name": "p", "namespace": "ns"},
+            "spec": {"nodeName": "n", "serviceAccountName": "account", "imagePullSecrets": [{"name": "pull"}],
+                "containers": container("c"), "initContainers": container("i"), "ephemeralContainers": container("e"),
+                "volumes": volumes, "resourceClaims": [{"resourceClaimName": "spec"}]},
+            "status": {"resourceClaimStatuses": [{"resourceClaimName": "status"}],
+                "extendedResourceClaimStatus": {"resourceClaimName": "extended"}}});
+        let stored = codec::encode_envelope(&GroupVersionKind::new("", "v1", "Pod"), &pod).unwrap();
+        let mut graph = NodeGraph::default();
+        graph.apply_pod(&codec::decode_without(&stored, &POD_FIELDS_UNREAD).unwrap());
+        for (resource, names) in [
+            ("secrets", "c-all c-key i-all i-key e-all e-key volume projected csi rbd pull"),
+            ("configmaps", "c-all c-key i-all i-key e-all e-key volume projected"),
+            ("persistentvolumeclaims", "claim p-v"),
+            ("resourceclaims", "spec status extended"),
+            ("serviceaccounts", "account"),
+        ] {
+            names.split(' ').for_each(|name| assert!(graph.needs("n", resource, "ns", name), "{resource}/{name}"));
+        }
+    }
 }
