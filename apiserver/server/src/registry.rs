@@ -100,7 +100,7 @@ impl ServedResource {
 
     /// The same as [`Self::entry`] from an envelope, several times faster; `None` where that is needed after all.
     pub fn transcoded_entry(&self, protobuf: &[u8], revision: i64) -> Option<Entry> {
-        if !self.has_protobuf || self.descriptor.is("apps", "StatefulSet") {
+        if !self.is_transcodable() {
             return None;
         }
         let json = codec::protobuf_to_json(protobuf)?.into_boxed_slice();
@@ -109,6 +109,16 @@ impl ServedResource {
         let labels =
             meta::metadata_mut(&mut outline).get_mut("labels").and_then(Value::as_object_mut).map(std::mem::take);
         Some(Entry::new(revision, labels.unwrap_or_default(), fields, json.into()))
+    }
+
+    /// Whether the stored protobuf alone gives the JSON of the stored version.
+    fn is_transcodable(&self) -> bool {
+        self.has_protobuf && !self.descriptor.is("apps", "StatefulSet")
+    }
+
+    /// Whether a response can be made from the stored protobuf without decoding it.
+    pub fn is_served_as_stored(&self) -> bool {
+        self.is_transcodable() && !self.converts() && self.descriptor.gvk == self.storage
     }
 
     /// Whether its objects are stored.

@@ -151,10 +151,10 @@ impl ResourceDescriptor {
         if let Some(ty) = self.built_in_type() {
             let managed_fields = meta::remove(object, &["metadata", "managedFields"]);
             codec::canonicalize(&self.gvk, object).map_err(|error| Status::bad_request(error.to_string()))?;
+            defaults::round_resource_lists(ty, object);
             if let Some(entries) = managed_fields.filter(|entries| entries.get(0).is_some()) {
                 meta::set(object, &["metadata", "managedFields"], entries);
             }
-            defaults::round_resource_lists(ty, object);
         }
         self.default(object);
         if self.is("autoscaling", "HorizontalPodAutoscaler") && self.gvk.version == "v1" {

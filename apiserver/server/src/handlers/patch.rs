@@ -5,7 +5,7 @@ use super::patch_body::PatchBody;
 use super::update::{of_subresource, track, writer};
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, update_object};
+use crate::storage::{ObjectUpdater, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::patch::apply::apply;
@@ -17,11 +17,12 @@ use xebec_apiserver_core::request::WriteOptions;
 /// PATCH of an object or of a subresource that has the object's shape.
 pub async fn patch(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("PatchOptions")?;
+    prefetch(request).await?;
     let mut body = PatchBody::read(request, &request.served.descriptor.gvk, payload, &options)?;
     request.recorder.warn_all(std::mem::take(&mut body.warnings));
     let mut patch = Patch { request, body, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut patch).await?;
-    respond::written(request, &written)
+    respond::written(request, written)
 }
 
 struct Patch<'a> {

@@ -107,7 +107,8 @@ async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptio
         pods.info.subresource = "status".into();
         let mut mark = Mark { request, uid: meta::uid(pod), version: options.resource_version.take() };
         let marked = update_object(&pods, name, &WriteOptions::default(), &mut mark).await?;
-        options.resource_version = mark.version.map(|_| meta::resource_version(&marked.object).to_owned());
+        let marked = marked.object.into_value()?;
+        options.resource_version = mark.version.map(|_| meta::resource_version(&marked).to_owned());
     }
     options.uid = Some(meta::uid(pod).to_owned());
     let pods = request.of_other("", "pods", Verb::Delete, name)?;

@@ -4,7 +4,7 @@ use super::{ResourceRequest, tables};
 use crate::cache::Entry;
 use crate::http::{Reply, bytes_reply, chunked_reply, json_reply, status_reply, stream_body};
 use crate::registry::ServedResource;
-use crate::storage::Written;
+use crate::storage::{Written, WrittenObject};
 use crate::watch::{FrameEncoder, Framing};
 use bytes::Bytes;
 use http::StatusCode;
@@ -37,8 +37,22 @@ pub fn object(request: &ResourceRequest, code: StatusCode, object: &Value) -> Re
 }
 
 /// The response to a write.
-pub fn written(request: &ResourceRequest, written: &Written) -> Result<Reply, Status> {
-    object(request, if written.created { StatusCode::CREATED } else { StatusCode::OK }, &written.object)
+pub fn written(request: &ResourceRequest, written: Written) -> Result<Reply, Status> {
+    let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
+    if let (WrittenObject::Encoded(envelope), Wanted { transform: Transform::None, pretty: false, media, .. }) =
+        (&written.object, &request.wanted)
+    {
+        let typed = |json: Vec<u8>| Bytes::from(typed_json(&request.served.descriptor.gvk)(json.into()).concat());
+        let body = match media {
+            MediaType::Protobuf => Some(envelope.clone()),
+            MediaType::Json => codec::protobuf_to_json(envelope).map(typed),
+            MediaType::Yaml => None,
+        };
+        if let Some(body) = body {
+            return Ok(bytes_reply(code, media.as_str(), body));
+        }
+    }
+    object(request, code, &written.object.into_value()?)
 }
 
 /// A value of whatever kind in the wanted encoding.

@@ -48,7 +48,7 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     };
     let mut change = Scale { request, sent, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut change).await?;
-    reply(request, &written.object)
+    reply(request, &written.object.into_value()?)
 }
 
 fn reply(request: &ResourceRequest, object: &Value) -> Result<Reply, Status> {

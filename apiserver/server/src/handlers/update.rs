@@ -3,7 +3,7 @@
 use super::body::Payload;
 use super::{ResourceRequest, respond};
 use crate::http::Reply;
-use crate::storage::{ObjectUpdater, check_name, create_object, update_object};
+use crate::storage::{ObjectUpdater, WrittenObject, check_name, create_object, prefetch, update_object};
 use serde_json::Value;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
@@ -17,6 +17,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         return Err(Status::method_not_allowed());
     }
     let options = request.write_options("CreateOptions")?;
+    prefetch(request).await?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
     let has_labels = meta::labels(&object).is_some_and(|labels| !labels.is_empty());
@@ -34,14 +35,17 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         return Err(Status::failure(500, "", "resourceVersion should not be set on objects to be created"));
     }
     if options.dry_run && !version.is_empty() {
-        meta::set(&mut written.object, &["metadata", "resourceVersion"], version.into());
+        let mut object = written.object.into_value()?;
+        meta::set(&mut object, &["metadata", "resourceVersion"], version.into());
+        written.object = WrittenObject::Decoded(object);
     }
-    respond::written(request, &written)
+    respond::written(request, written)
 }
 
 /// PUT of an object or of a subresource that has the object's shape.
 pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("UpdateOptions")?;
+    prefetch(request).await?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
     // Upstream parses the version, and takes 0 for none.
@@ -52,7 +56,7 @@ pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     check_name(&object, name)?;
     let mut change = Replace { request, object };
     let written = update_object(request, name, &options, &mut change).await?;
-    respond::written(request, &written)
+    respond::written(request, written)
 }
 
 /// The field manager of a request.

@@ -1,8 +1,8 @@
 //! Create: default, mutating admission, validate, validating admission, commit if the key does not exist.
 
-use super::Written;
 use super::commit::{Commit, commit};
 use super::quota::Charges;
+use super::{Written, WrittenObject};
 use crate::admission::{Admission, announce_change};
 use crate::handlers::ResourceRequest;
 use crate::services::Allocations;
@@ -43,37 +43,38 @@ pub async fn create_object(
         }
         request.recorder.warn_all((descriptor.strategy.warnings)(&new, None));
         admission.validate(&new).await?;
-        if insert(request, &admission, &mut new, options, crd_exists.as_ref()).await? {
-            return Ok(Written { object: new, created: true });
+        let name = meta::name(&new).to_owned();
+        if let Some(object) = insert(request, &admission, new, options, crd_exists.as_ref()).await? {
+            return Ok(Written { object, created: true });
         } else if !generates_name {
-            return Err(name_taken(request, &new).await);
+            return Err(name_taken(request, &name).await);
         }
     }
     Err(Status::generate_name_conflict(&descriptor.resource, meta::generate_name(&object), 1))
 }
 
-/// Commits an admitted object with its allocations and quota charges; `false` if its name is taken.
+/// Commits an admitted object with its allocations and quota charges; `None` if its name is taken.
 async fn insert(
     request: &ResourceRequest,
     admission: &Admission<'_>,
-    new: &mut Value,
+    mut new: Value,
     options: &WriteOptions,
     crd_exists: Option<&Compare>,
-) -> Result<bool, Status> {
+) -> Result<Option<WrittenObject>, Status> {
     let (objects, served) = (&request.app.objects, &request.served);
-    let (namespace, name) = (&meta::namespace(new).to_owned(), &meta::name(new).to_owned());
+    let (namespace, name) = (&meta::namespace(&new).to_owned(), &meta::name(&new).to_owned());
     let unallocated = Allocations::apply_to(request).then(|| new.clone());
     for _ in 0..COMMIT_ATTEMPTS_MAX {
-        unallocated.iter().for_each(|admitted| new.clone_from(admitted));
-        let charges = Charges::of(request, &admission.attributes(name), new).await?;
-        let allocations = Allocations::for_create(request, new).await?;
+        let charges = Charges::of(request, &admission.attributes(name), &new).await?;
+        let allocations = Allocations::for_create(request, &mut new).await?;
         if options.dry_run {
-            return Ok(objects.get(served, namespace, name).await?.is_none());
+            return Ok(objects.get(served, namespace, name).await?.is_none().then_some(WrittenObject::Decoded(new)));
         }
-        let key = objects.key(served, namespace, name);
+        let (key, encoded) = (objects.key(served, namespace, name), objects.encode(served, &new).await?);
+        let object = WrittenObject::new(served, new, &encoded);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
-            puts: vec![(key, objects.encode(served, new).await?)],
+            puts: vec![(key, encoded)],
             ..Txn::default()
         };
         allocations.join(&mut txn)?;
@@ -82,15 +83,13 @@ async fn insert(
         txn.checks.extend(crd_exists.cloned());
         let last = txn.checks.len() - 1;
         match commit(&request.app, txn, request.fence.as_ref()).await? {
-            Commit::Done(revision) => {
-                meta::set_resource_version(new, revision.unsigned_abs());
-                return Ok(true);
-            }
+            Commit::Done(revision) => return object.committed_at(revision).map(Some),
             Commit::Refused(index) if crd_exists.is_some() && index == last => return Err(Status::path_not_found()),
-            Commit::Refused(0) => return Ok(false),
+            Commit::Refused(0) => return Ok(None),
             // The next attempt reads the allocations and quotas again.
             Commit::Refused(index) => allocations.refused(request, name, index)?,
         }
+        new = unallocated.clone().map_or_else(|| object.into_value(), Ok)?;
     }
     Err(Status::server_timeout(&served.descriptor.resource, "create", 1))
 }
@@ -124,9 +123,11 @@ pub fn check_name(object: &Value, in_url: &str) -> Result<(), Status> {
 }
 
 /// The 409 for a name that is taken; it says so if the holder of the name is being deleted.
-async fn name_taken(request: &ResourceRequest, new: &Value) -> Status {
-    let (resource, name) = (&request.served.descriptor.resource, meta::name(new));
-    match request.app.objects.get(&request.served, meta::namespace(new), name).await {
+async fn name_taken(request: &ResourceRequest, name: &str) -> Status {
+    let descriptor = &request.served.descriptor;
+    let (resource, namespace) =
+        (&descriptor.resource, if descriptor.namespaced { &request.info.namespace } else { "" });
+    match request.app.objects.get(&request.served, namespace, name).await {
         Ok(Some(stored)) if meta::deletion_timestamp(&stored.object).is_some() => Status::being_deleted(resource, name),
         _ => Status::already_exists(resource, name),
     }

@@ -6,15 +6,28 @@ mod delete;
 mod own_writes;
 mod quota;
 mod update;
+mod written;
 
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use own_writes::OwnWrites;
-pub use update::{ObjectUpdater, Written, update_object};
+pub use update::{ObjectUpdater, update_object};
+pub use written::{Written, WrittenObject};
 
 use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
 use xebec_api::Status;
+use xebec_apiserver_core::request::Verb;
+
+/// Reads what admission needs from the store before the request's body is decoded, so that the object goes from there
+/// to its commit without a wait, in the CPU's cache. An update that must read its object does both in one round trip.
+pub async fn prefetch(request: &ResourceRequest) -> Result<(), Status> {
+    let objects = &request.app.objects;
+    if request.info.verb == Verb::Create || objects.caches.running(&objects.prefix_of(&request.served)).is_some() {
+        request.freshness.revision(objects).await?;
+    }
+    Ok(())
+}
 
 /// Reads the object that a request changes, and in the same round trip what its admission needs from the store.
 async fn read_for_write(request: &ResourceRequest, name: &str) -> Result<Option<Stored>, Status> {

@@ -1,8 +1,8 @@
 //! Update: compute the new object from the stored one, admit and validate it, commit by compare-and-set.
 
 use super::commit::{Commit, commit};
-use super::create_object;
 use super::quota::Charges;
+use super::{Written, WrittenObject, create_object};
 use crate::admission::{Admission, announce_change};
 use crate::handlers::ResourceRequest;
 use crate::objects::Stored;
@@ -20,15 +20,6 @@ use xebec_failpoints::{Failpoint, is_enabled};
 const CONFLICT_ATTEMPTS_MAX: usize = 16;
 /// What a write's nonce, or the watch cache's resourceVersion, adds to a stored object.
 const ADDED_BYTES_MAX: usize = 24;
-
-/// The outcome of a write.
-#[derive(Debug)]
-pub struct Written {
-    /// The object as stored, with its resourceVersion.
-    pub object: Value,
-    /// Whether it is new.
-    pub created: bool,
-}
 
 /// How an update makes the new object from the stored one; called again after a conflict.
 pub trait ObjectUpdater: Send {
@@ -82,9 +73,9 @@ pub async fn update_object(
 
 /// The result of one attempt.
 enum Attempt {
-    Committed(Value),
+    Committed(WrittenObject),
     /// Nothing changes, or it is a dry run.
-    NotStored(Value),
+    NotStored(WrittenObject),
     /// A compare failed. A write that is bound to a resourceVersion fails at its next attempt.
     Conflict,
 }
@@ -121,7 +112,7 @@ async fn attempt(
         && (ResourceDescriptor::is_unchanged(&new, old)
             || (may_be_equal && encoded == objects.encode(served, old).await?));
     if is_unchanged || options.dry_run {
-        return Ok(Attempt::NotStored(new));
+        return Ok(Attempt::NotStored(WrittenObject::Decoded(new)));
     }
     let key = stored.key.clone();
     let mut txn =
@@ -138,13 +129,11 @@ async fn attempt(
     allocations.join(&mut txn)?;
     charges.join(&mut txn);
     announce_change(&request.served, &mut txn);
+    let new = WrittenObject::new(served, new, &encoded);
     match commit(&request.app, txn, request.fence.as_ref()).await? {
-        Commit::Done(revision) => {
-            meta::set_resource_version(&mut new, revision.unsigned_abs());
-            Ok(Attempt::Committed(new))
-        }
+        Commit::Done(revision) => Ok(Attempt::Committed(new.committed_at(revision)?)),
         Commit::Refused(index) => {
-            allocations.refused(request, meta::name(&new), index)?;
+            allocations.refused(request, meta::name(old), index)?;
             Ok(Attempt::Conflict)
         }
     }

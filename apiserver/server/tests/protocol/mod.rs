@@ -3,7 +3,9 @@
 use super::world::World;
 use super::{MAPS, map};
 use http::Method;
+use http_body_util::BodyExt as _;
 use serde_json::json;
+use xebec_api::codec;
 
 #[tokio::test]
 async fn requests_that_upstream_rejects_are_rejected_with_its_code() {
@@ -63,4 +65,40 @@ async fn a_put_with_the_resource_version_0_is_unconditional() {
     api.create(MAPS, &map("a")).await;
     let changed = json!({"metadata": {"name": "a", "resourceVersion": "0"}, "data": {"k": "new"}});
     assert_eq!(api.put(&format!("{MAPS}/a"), &changed).await.1["data"], changed["data"]);
+}
+
+#[tokio::test]
+async fn a_write_responds_with_what_a_read_returns() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    world.with_account(&api).await;
+    let spec = json!({"containers": [{"name": "c", "image": "i", "resources": {"limits": {"cpu": "0.5"}}}]});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let set = json!({"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": spec},
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]});
+    let scaled =
+        json!({"maxReplicas": 2, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}});
+    for (path, spec) in [
+        ("/api/v1/namespaces/default/pods", spec),
+        ("/api/v1/namespaces/default/services", json!({"type": "NodePort", "ports": [{"port": 80}]})),
+        ("/apis/apps/v1/namespaces/default/statefulsets", set),
+        ("/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", scaled),
+    ] {
+        for (name, media) in [("json", "application/json"), ("protobuf", codec::CONTENT_TYPE_PROTOBUF)] {
+            let (api, one) = (api.with("accept", media), format!("{path}/{name}"));
+            let send = async |method: Method, path: &str, content_type: &str, body: String| {
+                let response = api.send(method, path, content_type, body.into()).await;
+                assert!(response.status().is_success(), "{path}: {}", response.status());
+                assert_eq!(response.headers()["content-type"], media);
+                codec::decode_any(&response.into_body().collect().await.unwrap().to_bytes()).unwrap()
+            };
+            let object = json!({"metadata": {"name": name}, "spec": spec});
+            let created = send(Method::POST, path, "application/json", object.to_string()).await;
+            assert_eq!(created, send(Method::GET, &one, "", String::new()).await);
+            let patch = json!({"metadata": {"annotations": {"k": "\"\n"}}});
+            let patched = send(Method::PATCH, &one, "application/merge-patch+json", patch.to_string()).await;
+            assert_eq!(patched["metadata"]["annotations"]["k"], "\"\n");
+            assert_eq!(patched, send(Method::GET, &one, "", String::new()).await);
+        }
+    }
 }
