@@ -43,11 +43,12 @@ pub async fn update_object(
     // A commit proves the watch cache right, and saves a read. Any other result counts only once the store agrees.
     let mut guessed = None;
     if let Some(guess) = request.app.objects.guess(&request.served, &request.info.namespace, name).await {
-        match attempt(request, &guess, options, change).await {
+        let revision = guess.revision;
+        match attempt(request, guess, options, change).await {
             Ok(Attempt::Committed(object)) => return Ok(Written { object, created: false }),
             Err(status) if status.code == 504 => return Err(status),
             Ok(Attempt::Conflict) => {}
-            result => guessed = Some((guess.revision, result)),
+            result => guessed = Some((revision, result)),
         }
     }
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
@@ -62,7 +63,7 @@ pub async fn update_object(
         };
         let result = match guessed.take().filter(|(revision, _)| *revision == stored.revision && !stored.is_stale) {
             Some((_, result)) => result,
-            None => attempt(request, &stored, options, change).await,
+            None => attempt(request, stored, options, change).await,
         };
         if let Attempt::Committed(object) | Attempt::NotStored(object) = result? {
             return Ok(Written { object, created: false });
@@ -82,7 +83,7 @@ enum Attempt {
 
 async fn attempt(
     request: &ResourceRequest,
-    stored: &Stored,
+    stored: Stored,
     options: &WriteOptions,
     change: &mut dyn ObjectUpdater,
 ) -> Result<Attempt, Status> {
@@ -129,11 +130,13 @@ async fn attempt(
     allocations.join(&mut txn)?;
     charges.join(&mut txn);
     announce_change(&request.served, &mut txn);
-    let new = WrittenObject::new(served, new, &encoded);
+    let (name, new) = (meta::name(old).to_owned(), WrittenObject::new(served, new, &encoded));
+    // Freed while it is still in the CPU's cache.
+    drop(stored);
     match commit(&request.app, txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => Ok(Attempt::Committed(new.committed_at(revision)?)),
         Commit::Refused(index) => {
-            allocations.refused(request, meta::name(old), index)?;
+            allocations.refused(request, &name, index)?;
             Ok(Attempt::Conflict)
         }
     }
