@@ -6,7 +6,7 @@ use crate::conversion::Converter;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::{Registry, ServedResource};
 use crate::storage::OwnWrites;
-use crate::store::{Kv, SharedRead, Store, prefix_end};
+use crate::store::{BatchedReads, Kv, Store, prefix_end};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -56,8 +56,8 @@ pub struct Objects {
     converter: OnceLock<Weak<Converter>>,
     /// What this server has written.
     pub own_writes: OwnWrites,
-    /// The reads of the revision that admission waits for.
-    pub admission_reads: Arc<SharedRead<i64>>,
+    /// What admission reads from the store: its revision, and objects that a cache lacks.
+    pub admission_reads: Arc<BatchedReads>,
     /// The objects that admission looks up again and again.
     pub admission_objects: ParsedObjects,
 }
@@ -68,6 +68,7 @@ impl Objects {
         let prefix = format!("/{}", prefix.trim_matches('/'));
         let (crd_registry, crd_registry_lock) = (ArcSwap::default(), Mutex::default());
         Self {
+            admission_reads: BatchedReads::new(Arc::clone(&store)),
             store,
             caches,
             registry,
@@ -76,7 +77,6 @@ impl Objects {
             prefix,
             converter: OnceLock::new(),
             own_writes: OwnWrites::default(),
-            admission_reads: Arc::default(),
             admission_objects: ParsedObjects::default(),
         }
     }
@@ -230,6 +230,18 @@ impl Objects {
         let key = self.key(served, namespace, name);
         let (found, _) = self.store.get(&key).await?;
         let Some(kv) = found else { return Ok(None) };
+        self.decode(served, key, &kv).await.map(Some)
+    }
+
+    /// [`Self::get`] in a round trip that it shares with the admission of other requests.
+    pub async fn get_for_admission(
+        &self,
+        served: &ServedResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Stored>, Status> {
+        let key = self.key(served, namespace, name);
+        let Some(kv) = self.admission_reads.get(&key).await? else { return Ok(None) };
         self.decode(served, key, &kv).await.map(Some)
     }
 

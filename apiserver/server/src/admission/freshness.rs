@@ -46,10 +46,7 @@ pub struct Freshness(OnceCell<i64>);
 impl Freshness {
     /// Reads the revision.
     pub async fn revision(&self, objects: &Objects) -> Result<i64, Status> {
-        let read = || {
-            let store = Arc::clone(&objects.store);
-            objects.admission_reads.join(async move { Ok(store.get(KEY).await?.0.map_or(1, |kv| kv.mod_revision)) })
-        };
+        let read = async || Ok(objects.admission_reads.get(KEY).await?.map_or(1, |kv| kv.mod_revision));
         self.0.get_or_try_init(read).await.copied()
     }
 

@@ -54,7 +54,7 @@ pub async fn with_snapshot<T>(
             match miss {
                 Miss::Cache(served) => drop(request.freshness.cache(objects, &served).await?),
                 Miss::Object(served, namespace, name) => {
-                    let found = objects.get(&served, &namespace, &name).await?;
+                    let found = objects.get_for_admission(&served, &namespace, &name).await?;
                     let key = (served.storage_path.clone(), namespace, name);
                     lookups.fetched.insert(key, found.map(|stored| Arc::new(stored.object)));
                 }

@@ -2,6 +2,7 @@
 
 use super::StoreError;
 use super::epoch::Epoch;
+use super::txn::{found, op};
 use crate::encryption::Encryption;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
@@ -17,7 +18,8 @@ use tower::ServiceExt as _;
 use xebec_pki::TlsConnector;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, StatusRequest};
+use xebec_proto::etcdserverpb::request_op::Request as Op;
+use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, StatusRequest, TxnRequest};
 use xebec_store_write_coalescing::CoalescingStream;
 
 /// Largest message accepted from the store, in bytes; a page of 500 objects of 1.5 MiB would be more, so pages are small.
@@ -167,6 +169,22 @@ impl Store {
         Ok((page.kvs.into_iter().next(), page.revision))
     }
 
+    /// Reads several keys, linearizably: one result for each, not yet decrypted.
+    pub(super) async fn get_encrypted(&self, keys: &[&str]) -> Result<Vec<Option<Kv>>, StoreError> {
+        let range = |key: &str| RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..Default::default() };
+        // A Range costs the store less than a transaction.
+        if let [key] = keys {
+            return Ok(vec![self.range_encrypted(range(key)).await?.kvs.pop()]);
+        }
+        let success = keys.iter().map(|key| op(Op::RequestRange(range(key)))).collect();
+        let (request, deadline) = (TxnRequest { success, ..Default::default() }, Instant::now() + REQUEST_TIMEOUT);
+        let answer =
+            self.ask(&request, deadline, |mut client, request| async move { client.txn(request).await }).await?;
+        self.saw(answer.header.as_ref().map_or(0, |header| header.revision));
+        let values = Some(found(answer)?).filter(|values| values.len() == keys.len());
+        values.ok_or_else(|| StoreError::Refused("a transaction's response lacks a result".into()))
+    }
+
     /// Reads `[start, end)`, at `revision` or now (0), at most `limit` keys (0: all).
     pub async fn list(&self, start: &[u8], end: &[u8], limit: i64, revision: i64) -> Result<Page, StoreError> {
         self.range(RangeRequest {
@@ -229,14 +247,19 @@ impl Store {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<Page, StoreError> {
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
-        let answer =
-            self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await?;
-        let mut page = page(answer);
-        self.saw(page.revision);
+        let mut page = self.range_encrypted(request).await?;
         for kv in &mut page.kvs {
             kv.decrypt(&self.encryption).await?;
         }
+        Ok(page)
+    }
+
+    async fn range_encrypted(&self, request: RangeRequest) -> Result<Page, StoreError> {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let answer =
+            self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await?;
+        let page = page(answer);
+        self.saw(page.revision);
         Ok(page)
     }
 

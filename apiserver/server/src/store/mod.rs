@@ -1,17 +1,17 @@
 //! The client of the store: etcd v3 gRPC with fail-over among endpoints, compare-and-set transactions, watches, leases.
 
+mod batched_reads;
 mod client;
 mod commit;
 mod epoch;
 mod lease;
-mod shared_read;
 mod txn;
 mod watch;
 mod write_outcome;
 
+pub use batched_reads::BatchedReads;
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use lease::LeaseHold;
-pub use shared_read::SharedRead;
 pub use txn::{Compare, Outcome, Txn};
 pub use watch::{StoreEvent, StoreWatch, WatchItem};
 

@@ -214,7 +214,7 @@ pub(super) fn reading(key: &str) -> RangeRequest {
     RangeRequest { key: bytes_of(key), ..Default::default() }
 }
 
-fn op(request: Op) -> RequestOp {
+pub(super) fn op(request: Op) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
