@@ -28,7 +28,7 @@ const POD_FIELDS: [&[&str]; 4] = [
     &["status", "resourceClaimStatuses"],
     &["status", "extendedResourceClaimStatus"],
 ];
-/// The bulk of a pod. None of these fields, at any depth, holds a reference to another object.
+/// The bulk of a pod. None of these fields, at any depth, names an object that the pod lets its node read.
 const POD_FIELDS_UNREAD: [&str; 22] = [
     "managedFields",
     "labels",
@@ -122,10 +122,9 @@ fn read(served: &ServedResource, entry: &Entry) -> Value {
     if !served.descriptor.is("", "Pod") {
         served.typed(entry.value())
     } else if entry.fields.contains_key(NODE_NAME) {
-        let partial = entry.known_protobuf().and_then(|bytes| codec::decode_without(bytes, &POD_FIELDS_UNREAD).ok());
-        partial.unwrap_or_else(|| entry.value())
+        entry.partial_value(|bytes| codec::decode_without(bytes, &POD_FIELDS_UNREAD))
     } else {
-        entry.outline(&[])
+        entry.partial_value(|bytes| codec::decode_outline(bytes, &[]))
     }
 }
 

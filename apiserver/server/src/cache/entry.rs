@@ -77,10 +77,9 @@ impl Entry {
         serde_json::from_slice::<Object<'_>>(&self.json).map_or("{}", |object| object.metadata.get())
     }
 
-    /// The object with at least its upper scalars and the fields named in `whole`; see [`codec::decode_outline`].
-    pub fn outline(&self, whole: &[&str]) -> Value {
-        let outline = self.known_protobuf().and_then(|bytes| codec::decode_outline(bytes, whole).ok());
-        outline.unwrap_or_else(|| self.value())
+    /// What `decode` reads of the object's protobuf; the whole object if it has none, or if that fails.
+    pub fn partial_value(&self, decode: impl FnOnce(&[u8]) -> Result<Value, codec::Error>) -> Value {
+        self.known_protobuf().and_then(|bytes| decode(bytes).ok()).unwrap_or_else(|| self.value())
     }
 
     /// The size that it counts for: protobuf, where there is any, is a little smaller than JSON.
