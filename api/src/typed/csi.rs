@@ -17,6 +17,12 @@ pub fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
     format!("csi-{}", digest(&[handle, driver, node]))
 }
 
+/// Whether a name has the form that [`attachment_name`] gives.
+pub fn is_attachment_name(name: &str) -> bool {
+    name.strip_prefix("csi-")
+        .is_some_and(|hex| hex.len() == 2 * Sha256::output_size() && hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// The volume's name in a Node's `volumesInUse` and `volumesAttached`.
 pub fn unique_name(driver: &str, handle: &str) -> String {
     format!("kubernetes.io/csi/{driver}^{handle}")

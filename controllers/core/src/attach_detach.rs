@@ -67,11 +67,18 @@ fn unique_name(volume: &PersistentVolume) -> Option<String> {
     volume.spec.as_ref()?.csi.as_ref().map(|source| csi::unique_name(&source.driver, &source.volume_handle))
 }
 
+/// VolumeAttachments have no owner, so only the name tells the controller's from another client's. Its form decides, because
+/// the volume from which it was computed may be deleted.
+fn is_own(attachment: &VolumeAttachment) -> bool {
+    csi::is_attachment_name(meta::name(attachment))
+}
+
 /// The Node stops reporting a volume as attached before its attachment is deleted.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let (mut reported, mut actions) = (Vec::new(), Vec::new());
-    for attached in observed.attached.iter().filter(|attached| !meta::is_deleting(&*attached.attachment)) {
+    let own = observed.attached.iter().filter(|attached| is_own(&attached.attachment));
+    for attached in own.filter(|attached| !meta::is_deleting(&*attached.attachment)) {
         let attachment = &*attached.attachment;
         let users = observed.needed.iter().filter(|needed| {
             attachment_name(&needed.volume, &observed.name).as_deref() == Some(meta::name(attachment))
@@ -156,6 +163,11 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": spec})).unwrap()
     }
 
+    fn attachment(name: &str) -> Arc<VolumeAttachment> {
+        let spec = json!({"attacher": "d", "nodeName": "n", "source": {"persistentVolumeName": "v"}});
+        serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec, "status": {"attached": true}})).unwrap()
+    }
+
     fn verbs(node: serde_json::Value, needed: Vec<Needed>, attached: Vec<Attached>) -> Vec<String> {
         let actions =
             reconcile(&Observed { name: "n".into(), node: serde_json::from_value(node).unwrap(), needed, attached });
@@ -170,6 +182,21 @@ mod tests {
     }
 
     #[test]
+    fn an_attachment_of_another_client_is_neither_deleted_nor_reported() {
+        let unneeded = |name: &str, volume| {
+            let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
+            let attached = Attached { attachment: attachment(name), volume, unneeded_for: UNMOUNT_WAIT_MAX };
+            verbs(json!({"metadata": {"annotations": annotations}}), Vec::new(), vec![attached])
+        };
+        for volume in [Some(volume()), None] {
+            assert_eq!(unneeded(&csi::attachment_name("d", "h", "n"), volume.clone()), ["delete"]);
+            for name in ["backup", "csi-backup", "csi-0a", &format!("csi-{}", "z".repeat(64))] {
+                assert_eq!(unneeded(name, volume.clone()), Vec::<String>::new(), "{name}");
+            }
+        }
+    }
+
+    #[test]
     fn a_mounted_volume_is_detached_only_from_a_node_that_has_been_lost_for_long() {
         let detach = |ready: &str, in_use: &[&str], seconds| {
             let node = json!({"status": {"conditions": [{"type": "Ready", "status": ready}], "volumesInUse": in_use}});
@@ -177,7 +204,7 @@ mod tests {
                 node,
                 Vec::new(),
                 vec![Attached {
-                    attachment: Arc::default(),
+                    attachment: attachment(&csi::attachment_name("d", "h", "n")),
                     volume: Some(volume()),
                     unneeded_for: Duration::from_secs(seconds),
                 }],

@@ -196,7 +196,7 @@ fn populate(fake: &Fake) {
         ("networkpolicies", "a/deny", json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } })),
         (
             "volumeattachments",
-            "left",
+            &xebec_api::typed::csi::attachment_name("disk", "gone", "gone"),
             json!({ "spec": { "attacher": "disk", "nodeName": "gone", "source": { "persistentVolumeName": "gone" } } }),
         ),
         ("clusterroles", "part", json!({ "rules": [{ "verbs": ["get"] }] })),
