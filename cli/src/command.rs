@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use xebec_cluster::{
+use xebec_installer::{
     commands,
     machine::config::{Config, LogFormat},
 };

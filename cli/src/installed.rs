@@ -5,7 +5,7 @@ use std::{env, net::Ipv4Addr, os::unix::process::CommandExt as _, process};
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use tokio_util::sync::CancellationToken;
-use xebec_cluster::{
+use xebec_installer::{
     commands::Location,
     machine::{
         Machine, NODE_BALANCER_PORT_BESIDE_MASTER,

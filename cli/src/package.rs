@@ -5,7 +5,7 @@ use std::{fs, io::Write as _, path::Path};
 use anyhow::{Context as _, Result};
 use clap::Command;
 use clap_complete::Shell;
-use xebec_cluster::machine::packaged_units;
+use xebec_installer::machine::packaged_units;
 
 const COMPLETIONS: [(Shell, &str); 3] = [
     (Shell::Bash, "share/bash-completion/completions/xebec"),

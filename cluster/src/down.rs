@@ -1,14 +1,10 @@
 //! Teardown of a cluster: processes, containers, mounts, cgroups, namespaces and data.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
-use xebec_machine::shell;
+use xebec_machine::{cgroups, mounts, shell};
 
 use crate::{
     Cluster, Host, State, network,
@@ -92,25 +88,25 @@ fn stop_worker(cluster: &Cluster, host: &Host) -> Result<()> {
 fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
     let socket = host.dir.join("containerd.sock");
     cluster.runtime(host).stop()?;
-    let cgroups = cgroups(&cluster.cgroup_root(host));
+    let cgroups = cgroups::find(&cluster.cgroup_root(host));
     wait_for(CONTAINERS_GONE_LIMIT, &format!("the containers of {} to end", host.name), || {
         let mut pids = shims(&socket);
         for cgroup in &cgroups {
-            collect_pids(cgroup, &mut pids);
+            cgroups::collect_pids(cgroup, &mut pids);
         }
         for pid in &pids {
             send(*pid, Signal::SIGKILL)?;
         }
         Ok(pids.is_empty().then_some(()))
     })?;
-    for mount in mounts_under(&host.dir)? {
+    for mount in mounts::under(&host.dir)? {
         shell::run("umount", &["--lazy", &mount])?;
     }
     for cgroup in &cgroups {
-        remove_cgroup(cgroup);
+        cgroups::remove(cgroup);
         // The parent cgroup is shared by all clusters; removing it fails harmlessly while another one uses it.
         if let Some(shared) = cgroup.parent() {
-            remove_empty(shared);
+            cgroups::remove_empty(shared);
         }
     }
     let secrets = cluster.memory_dir(host);
@@ -118,44 +114,6 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
         fs::remove_dir_all(&secrets).with_context(|| format!("cannot remove {}", secrets.display()))?;
     }
     Ok(())
-}
-
-/// The cgroup of a host's pods in every hierarchy (version 1, 2 or hybrid).
-pub(crate) fn cgroups(cgroup_root: &str) -> Vec<PathBuf> {
-    let hierarchies = Path::new("/sys/fs/cgroup");
-    let relative = cgroup_root.trim_start_matches('/');
-    let mut candidates = vec![hierarchies.join(relative)];
-    if let Ok(entries) = fs::read_dir(hierarchies) {
-        candidates.extend(entries.flatten().map(|entry| entry.path().join(relative)));
-    }
-    candidates.retain(|path| path.is_dir());
-    candidates
-}
-
-fn collect_pids(cgroup: &Path, pids: &mut Vec<i32>) {
-    let procs = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
-    pids.extend(procs.lines().filter_map(|line| line.parse::<i32>().ok()));
-    for child in subdirectories(cgroup) {
-        collect_pids(&child, pids);
-    }
-}
-
-pub(crate) fn remove_cgroup(cgroup: &Path) {
-    for child in subdirectories(cgroup) {
-        remove_cgroup(&child);
-    }
-    remove_empty(cgroup);
-}
-
-fn remove_empty(cgroup: &Path) {
-    if let Err(error) = fs::remove_dir(cgroup) {
-        tracing::debug!(cgroup = %cgroup.display(), %error, "failed to remove the cgroup");
-    }
-}
-
-fn subdirectories(dir: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
-    entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
 }
 
 /// containerd's shims outlive it by design; each names the socket of its containerd.
@@ -171,18 +129,4 @@ fn shims(socket: &Path) -> Vec<i32> {
             words.first().is_some_and(|program| program.contains("containerd-shim")) && words.contains(&socket)
         })
         .collect()
-}
-
-/// Mount points under a directory, the innermost first.
-pub(crate) fn mounts_under(dir: &Path) -> Result<Vec<String>> {
-    let prefix = format!("{}/", dir.display());
-    let mounts = fs::read_to_string("/proc/self/mounts")?;
-    let mut found: Vec<_> = mounts
-        .lines()
-        .filter_map(|line| line.split_whitespace().nth(1))
-        .map(|point| point.replace("\\040", " "))
-        .filter(|point| point.starts_with(&prefix))
-        .collect();
-    found.sort_unstable_by_key(|point| std::cmp::Reverse(point.len()));
-    Ok(found)
 }

@@ -4,17 +4,13 @@
 use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use anyhow::{Context as _, Result};
+use xebec_installer::{
+    machine::config::{CloudProvider, Config},
+    provision::{self, Provisioner},
+};
 use xebec_pki::Keyring;
 
-use crate::{
-    Cluster, Host, State,
-    machine::{
-        INSTALLATION_FILE, Installation, Machine, MasterInstallation,
-        config::{CloudProvider, Config},
-        keys::{Keys, SharedKeys},
-    },
-    master::NODE_MONITOR_GRACE_PERIOD,
-};
+use crate::{Cluster, Host, State, master::NODE_MONITOR_GRACE_PERIOD};
 
 /// Makes the masters of a new cluster installed machines; call it before [`crate::up()`]. It leaves alone a cluster that
 /// has run before, and one on the loopback address, whose masters cannot all have the standard ports.
@@ -27,24 +23,24 @@ pub fn install(cluster: &Cluster) -> Result<()> {
     if !spec.has_hosts() || has_run || masters.iter().all(|host| host.config_dir().is_some()) {
         return Ok(());
     }
-    let shared = SharedKeys { generation: 1, rotation: None, keyring: Keyring::load_or_create(&spec.dir.join("pki"))? };
-    let keys = Keys { sealing_key: xebec_pki::random_key()?, shared };
+
+    let keyring = Keyring::load_or_create(&spec.dir.join("pki"))?;
+    let provisioner = Provisioner::new(keyring, cluster.initial_cluster(), spec.name.clone())?;
     for host in &masters {
-        let machine = machine(cluster, host)?;
-        keys.save(&machine)?;
-        keys.write_files(&machine)?;
+        let config = config(cluster, host)?;
+        let machine = provisioner.master(host.dir.join("etc"), config, host.name.clone(), host.address.into())?;
+
         // Where a master that is not installed has its certificates.
         let certificates = host.dir.join("certs");
         if fs::symlink_metadata(&certificates).is_err() {
             symlink(machine.cert_dir(), &certificates)
                 .with_context(|| format!("failed to create {}", certificates.display()))?;
         }
-        machine.save()?;
     }
     Ok(())
 }
 
-fn machine(cluster: &Cluster, host: &Host) -> Result<Machine> {
+fn config(cluster: &Cluster, host: &Host) -> Result<Config> {
     let mut config = Config { data_dir: host.dir.join("data"), ..Config::default() };
     config.cluster.tls_sans = vec![cluster.spec.balancer().ip().to_string()];
     config.cluster.cloud_provider = Some(CloudProvider::Metal);
@@ -57,21 +53,12 @@ fn machine(cluster: &Cluster, host: &Host) -> Result<Machine> {
     }
     config.backup.directory = host.dir.join("backups");
     config.args.controllers = vec![format!("node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}")];
-    let master = MasterInstallation {
-        initial_cluster: cluster.initial_cluster(),
-        cluster_token: cluster.spec.name.clone(),
-        joined: false,
-        has_data: false,
-        force_new_cluster: false,
-    };
-    let (name, address, join_id) = (host.name.clone(), host.address.into(), xebec_pki::random_key()?);
-    let installation = Installation { name, address, join_id, master: Some(master), node: None };
-    Ok(Machine { dir: host.dir.join("etc"), config, installation })
+    Ok(config)
 }
 
 impl Host {
     /// The `--config-dir` of a master that [`install`] has set up.
     pub(crate) fn config_dir(&self) -> Option<PathBuf> {
-        Some(self.dir.join("etc")).filter(|dir| dir.join(INSTALLATION_FILE).exists())
+        Some(self.dir.join("etc")).filter(|dir| provision::is_installed(dir))
     }
 }

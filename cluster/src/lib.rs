@@ -1,6 +1,4 @@
-//! Setting a cluster up and keeping it. [`commands`], [`machine`] and [`maintenance`] serve real machines.
-//!
-//! The rest is the reference cluster: three masters and their nodes on one machine, with its certificates, network and processes.
+//! The reference cluster: three masters and their nodes on one machine, with its certificates, network and processes.
 //!
 //! A cluster's files are under its directory: `pki/`, `images/`, `kubeconfig`, `cluster.json` and a directory per host with
 //! its data and logs. Every step of [`up()`] is idempotent, so one path serves the first start, a start after a crash, and a
@@ -11,18 +9,13 @@
 mod clocks;
 mod cluster;
 mod command;
-pub mod commands;
 mod down;
 pub mod images;
 mod installed;
-mod kubeconfig;
 pub mod kubectl;
 mod leaders;
-pub mod machine;
-pub mod maintenance;
 mod master;
 pub mod network;
-pub mod process;
 pub mod progress;
 mod spec;
 mod state;
@@ -33,7 +26,10 @@ pub use cluster::Cluster;
 pub use command::{Command, CommandLine};
 pub use down::{down, kill_worker_host};
 pub use installed::install;
-pub use spec::{ClusterSpec, Host, Placement, Role};
+pub use spec::{ClusterSpec, Host, Placement};
 pub use state::State;
 pub use up::{create_token, join, join_routed, start_host, up};
 pub use worker::Worker;
+// These were released under this crate's name.
+pub use xebec_installer::{Role, commands, machine, maintenance};
+pub use xebec_machine::process;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use xebec_installer::Role;
 use xebec_pki::ClientTls;
 
 /// Masters of the reference cluster.
@@ -51,25 +52,6 @@ pub struct ClusterSpec {
     pub workers: u8,
     /// Hollow nodes per worker host; `None`: each worker is one node that runs containers.
     pub hollow: Option<u8>,
-}
-
-/// The role of a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Role {
-    /// Store, API server, scheduler, controllers.
-    Master,
-    /// Containers.
-    Worker,
-}
-
-impl Role {
-    /// The name of the host's process.
-    pub fn component(self) -> &'static str {
-        match self {
-            Self::Master => "master",
-            Self::Worker => "node",
-        }
-    }
 }
 
 /// One host.

@@ -3,11 +3,12 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use xebec_installer::kubeconfig;
 use xebec_machine::{entrance, preflight, shell};
 use xebec_pki::ClusterAuthorities;
 
 use crate::{
-    Cluster, Host, Role, State, Worker, images, kubeconfig,
+    Cluster, Host, Role, State, Worker, images,
     kubectl::Kubectl,
     network,
     process::{Launch, wait_for},

@@ -13,7 +13,10 @@ use serde_json::json;
 use xebec_pki::Issued;
 
 /// Writes a kubeconfig with embedded credentials, mode 0600. The file is JSON, which is valid YAML.
-pub(crate) fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
     let config = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": cluster,
         "clusters": [{"name": cluster, "cluster": {

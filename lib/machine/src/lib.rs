@@ -1,11 +1,14 @@
-//! Access to the machine for clusters, tests and benchmarks: commands, prerequisites, free ports, skipped tests.
+//! Host utilities: commands, processes, files, mounts, cgroups, prerequisites, free ports, skipped tests.
 //!
 //! Kept small, because `cargo xtask` depends on it and is compiled before anything else.
 
 #![forbid(unsafe_code)]
 
+pub mod cgroups;
+pub mod mounts;
 mod ports;
 pub mod preflight;
+pub mod process;
 mod processors;
 pub mod shell;
 pub mod skip;

@@ -6,13 +6,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use xebec_machine::shell;
+use xebec_machine::{
+    process::{Launch, Slot},
+    shell,
+};
 
 use super::Machine;
-use crate::{
-    Role,
-    process::{Launch, Slot},
-};
+use crate::Role;
 
 const LOCAL_UNITS: &str = "/etc/systemd/system";
 const PACKAGED_UNITS: &str = "/usr/lib/systemd/system";

@@ -4,12 +4,13 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use xebec_machine::{cgroups, mounts};
 use xebec_machine::{preflight::is_root, shell};
 use xebec_proto::runtime::v1::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 
 use super::{Location, member};
 use crate::{
-    Role, down,
+    Role,
     machine::{
         INSTALLATION_FILE, Machine, config, preflight,
         service::{Service, remove_file},
@@ -93,7 +94,7 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
     let (config, name) = (&machine.config, &machine.installation.name);
     for dir in [machine.node_dir(), Path::new("/run/xebec").join(name)] {
         // Unmounted first: a subPath mount leads into a volume, whose data is not ours to delete.
-        for mount in down::mounts_under(&dir)? {
+        for mount in mounts::under(&dir)? {
             shell::run("umount", &["--lazy", &mount])?;
         }
         remove_dir(&dir)?;
@@ -108,7 +109,7 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
     }
     let cgroup_root = config.node_arg("cgroup-root").map_or_else(|| format!("/xebec/{name}"), str::to_owned);
     if cgroup_root != "/" {
-        down::cgroups(&cgroup_root).iter().for_each(|cgroup| down::remove_cgroup(cgroup));
+        cgroups::find(&cgroup_root).iter().for_each(|cgroup| cgroups::remove(cgroup));
     }
     remove_file(&Path::new(config.node_arg("cni-conf-dir").unwrap_or("/etc/cni/net.d")).join("10-xebec.conflist"))
 }
