@@ -1,0 +1,4 @@
+//! Tests that make hosts and containers on this machine. They need root, and run one at a time.
+
+mod chaos_run;
+mod reference_cluster;

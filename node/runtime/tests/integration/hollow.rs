@@ -1,0 +1,141 @@
+//! The real kubelet on a hollow runtime: no root, no containers, no API server.
+
+use std::{sync::Arc, time::Duration};
+
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+use xebec_node::{
+    hollow::HollowRuntime,
+    kubelet::{Kubelet, Parts, PodUpdate, Settings, SystemClock},
+    objects::NoObjects,
+    volumes::HollowVolumes,
+};
+
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+fn kubelet(stop: &CancellationToken) -> Arc<Kubelet> {
+    let runtime = HollowRuntime::default();
+    runtime.set_pod_cidr("10.244.9.0/24".parse().unwrap());
+    let settings = Settings {
+        node_name: "h".into(),
+        node_ip: "127.0.0.1".parse().unwrap(),
+        data_dir: "/nonexistent".into(),
+        cgroup_root: "/h".into(),
+        cluster_dns: vec![],
+        cluster_domain: "cluster.local".into(),
+        host_resolv: Default::default(),
+        cpu_milli: 1000,
+        memory_bytes: 1 << 30,
+    };
+    let parts = Parts {
+        settings,
+        runtime: Arc::new(runtime),
+        volumes: Arc::new(HollowVolumes),
+        objects: Arc::new(NoObjects),
+        importer: None,
+        services: None,
+        client: None,
+        recorder: None,
+        clock: Arc::new(SystemClock),
+    };
+    Kubelet::new(parts, stop.clone())
+}
+
+fn pod(index: usize) -> Pod {
+    serde_json::from_value(json!({
+        "metadata": {"name": format!("p{index}"), "namespace": "d", "uid": format!("u{index}")},
+        "spec": {"containers": [{"name": "c", "image": "any:1", "readinessProbe": {"httpGet": {"port": 80}}}],
+            "volumes": [{"name": "v", "configMap": {"name": "none"}}]},
+    }))
+    .unwrap()
+}
+
+async fn wait(what: &str, holds: impl Fn() -> bool) {
+    let found = tokio::time::timeout(WAIT_MAX, async {
+        let mut tick = tokio::time::interval(Duration::from_millis(10));
+        while !holds() {
+            tick.tick().await;
+        }
+    });
+    assert!(found.await.is_ok(), "never: {what}");
+}
+
+#[tokio::test]
+async fn hollow_pods_become_ready_with_addresses_of_their_own_and_go_when_deleted() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    for index in 0..20 {
+        kubelet.update(PodUpdate { pod: Arc::new(pod(index)), gone: false });
+    }
+    let ready = |pod: &Pod| {
+        let status = pod.status.clone().unwrap_or_default();
+        status.phase.as_deref() == Some("Running")
+            && status.conditions.iter().flatten().any(|found| found.type_ == "Ready" && found.status == "True")
+    };
+    wait("all pods ready", || kubelet.pods().iter().all(|pod| ready(pod)) && kubelet.pods().len() == 20).await;
+    let ips: std::collections::BTreeSet<_> =
+        kubelet.pods().iter().filter_map(|pod| pod.status.as_ref()?.pod_ip.clone()).collect();
+    assert_eq!(ips.len(), 20, "{ips:?}");
+    for index in 0..20 {
+        kubelet.update(PodUpdate { pod: Arc::new(pod(index)), gone: true });
+    }
+    wait("all pods gone", || kubelet.pods().is_empty()).await;
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_running_pod_takes_new_resources_and_visitors() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    let send = |cpu: &str, ephemeral: serde_json::Value| {
+        let resources = json!({"requests": {"cpu": cpu}});
+        let ports = json!([{"containerPort": 80, "hostPort": 8080}]);
+        let pod = json!({
+            "metadata": {"name": "p", "namespace": "d", "uid": "u"},
+            "spec": {
+                "containers": [{"name": "c", "image": "any:1", "resources": resources, "ports": ports}],
+                "ephemeralContainers": ephemeral,
+            },
+        });
+        kubelet.update(PodUpdate { pod: Arc::new(serde_json::from_value(pod).unwrap()), gone: false });
+    };
+    // What the status says of a place in it.
+    let told = |uid: &str, path: &str| {
+        let pods = kubelet.pods();
+        let found = pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid));
+        let status = serde_json::to_value(found.and_then(|pod| pod.status.as_ref())).unwrap();
+        status.pointer(path).and_then(|value| value.as_str()).unwrap_or_default().to_owned()
+    };
+    let cpu = "/containerStatuses/0/resources/requests/cpu";
+    send("100m", json!([]));
+    wait("the pod runs", || told("u", cpu) == "100m").await;
+    let id = told("u", "/containerStatuses/0/containerID");
+    send("200m", json!([{"name": "debugger", "image": "any:1", "targetContainerName": "c"}]));
+    wait("more processor", || told("u", cpu) == "200m").await;
+    wait("a visitor", || !told("u", "/ephemeralContainerStatuses/0/state/running/startedAt").is_empty()).await;
+    assert_eq!(told("u", "/containerStatuses/0/containerID"), id, "the container was not replaced");
+    send("2", json!([]));
+    wait("too much is refused", || told("u", "/conditions/5/reason") == "Infeasible").await;
+    assert_eq!(told("u", cpu), "200m");
+    let rival = json!({
+        "metadata": {"name": "r", "namespace": "d", "uid": "r"},
+        "spec": {"containers": [{"name": "c", "image": "any:1", "ports": [{"containerPort": 1, "hostPort": 8080}]}]},
+    });
+    kubelet.update(PodUpdate { pod: Arc::new(serde_json::from_value(rival).unwrap()), gone: false });
+    wait("a taken port is refused", || told("r", "/reason") == "NodePorts").await;
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_pod_with_a_field_that_is_not_enforced_fails_with_its_name() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    let mut pod = pod(0);
+    pod.spec.as_mut().unwrap().host_users = Some(false);
+    kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
+    let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
+    wait("the pod fails", || status().phase.as_deref() == Some("Failed")).await;
+    assert!(status().message.unwrap().contains("spec.hostUsers"));
+    stop.cancel();
+}

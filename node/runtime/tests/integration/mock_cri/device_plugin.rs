@@ -1,0 +1,110 @@
+//! A device plugin that registers with the kubelet and gives its devices to containers.
+
+use std::{pin::Pin, sync::Arc};
+
+use futures::{Stream, StreamExt, stream};
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+use tokio::net::{UnixListener, UnixStream};
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::{Request, Response, Result, Status, transport};
+use xebec_node::{DevicePlugins, kubelet::Options};
+use xebec_proto::v1beta1::{
+    self as api, Empty,
+    device_plugin_server::{DevicePlugin, DevicePluginServer},
+    registration_client::RegistrationClient,
+};
+
+use crate::mock_cri::{Agent, Machine, pod, wait};
+
+const RESOURCE: &str = "example.com/gpu";
+
+struct TwoDevices;
+
+#[tonic::async_trait]
+impl DevicePlugin for TwoDevices {
+    type ListAndWatchStream = Pin<Box<dyn Stream<Item = Result<api::ListAndWatchResponse>> + Send>>;
+
+    async fn get_device_plugin_options(&self, _: Request<Empty>) -> Result<Response<api::DevicePluginOptions>> {
+        Ok(api::DevicePluginOptions { pre_start_required: false, get_preferred_allocation_available: true }.into())
+    }
+
+    async fn list_and_watch(&self, _: Request<Empty>) -> Result<Response<Self::ListAndWatchStream>> {
+        let devices = ["a", "b"].map(|id| api::Device { id: id.into(), health: "Healthy".into() }).into();
+        Ok(Response::new(stream::iter([Ok(api::ListAndWatchResponse { devices })]).chain(stream::pending()).boxed()))
+    }
+
+    async fn get_preferred_allocation(
+        &self,
+        _: Request<api::PreferredAllocationRequest>,
+    ) -> Result<Response<api::PreferredAllocationResponse>> {
+        let container_responses = vec![api::ContainerPreferredAllocationResponse { device_ids: vec!["b".into()] }];
+        Ok(api::PreferredAllocationResponse { container_responses }.into())
+    }
+
+    async fn allocate(&self, request: Request<api::AllocateRequest>) -> Result<Response<api::AllocateResponse>> {
+        let device = |id: &String| api::DeviceSpec { host_path: format!("/dev/{id}"), ..Default::default() };
+        let devices = request.get_ref().container_requests[0].devices_ids.iter().map(device).collect();
+        Ok(api::AllocateResponse {
+            container_responses: vec![api::ContainerAllocateResponse { devices, ..Default::default() }],
+        }
+        .into())
+    }
+
+    async fn pre_start_container(
+        &self,
+        _: Request<api::PreStartContainerRequest>,
+    ) -> Result<Response<api::PreStartContainerResponse>> {
+        Err(Status::unimplemented("not asked for"))
+    }
+}
+
+/// Starts a kubelet and then the plugin, and waits until its devices are allocatable.
+async fn start(machine: &Machine) -> Agent {
+    let (dir, socket) = (machine.path("plugins"), machine.path("plugins/kubelet.sock"));
+    std::fs::remove_file(&socket).ok();
+    let devices = Arc::new(DevicePlugins::open(&dir, machine.dir.path()).unwrap());
+    let agent = machine.start(Options { device_plugins: Some(devices), ..Options::default() });
+    wait("the kubelet listens", || socket.exists()).await;
+    let incoming = UnixListenerStream::new(UnixListener::bind(dir.join("gpu.sock")).unwrap());
+    tokio::spawn(
+        transport::Server::builder().add_service(DevicePluginServer::new(TwoDevices)).serve_with_incoming(incoming),
+    );
+    let dial =
+        tower::service_fn(move |_| futures::TryFutureExt::map_ok(UnixStream::connect(socket.clone()), TokioIo::new));
+    let mut kubelet =
+        RegistrationClient::new(transport::Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial));
+    let request = |resource: &str, endpoint: &str| api::RegisterRequest {
+        version: "v1beta1".into(),
+        endpoint: endpoint.into(),
+        resource_name: resource.into(),
+        options: None,
+    };
+    for invalid in [request("cpu", "gpu.sock"), request(RESOURCE, "../cri.sock")] {
+        assert_eq!(kubelet.register(invalid).await.unwrap_err().code(), tonic::Code::InvalidArgument);
+    }
+    kubelet.register(request(RESOURCE, "gpu.sock")).await.unwrap();
+    let state = agent.kubelet.node_state();
+    wait("the devices are listed", || state.borrow().devices.get(RESOURCE) == Some(&(2, 2))).await;
+    agent
+}
+
+#[tokio::test]
+async fn a_device_has_one_container_even_across_a_restart_of_the_agent() {
+    let machine = Machine::new();
+    let pod = |name| {
+        pod(name, json!({"containers": [{"name": "c", "image": "app:1", "resources": {"limits": {RESOURCE: "1"}}}]}))
+    };
+    let device = |id: &str| machine.state.lock().containers[id].0.config.as_ref().unwrap().devices[0].host_path.clone();
+    start(&machine).await.run(&pod("first")).await;
+
+    let agent = start(&machine).await;
+    agent.run(&pod("second")).await;
+    assert_eq!([device("c1"), device("c2")], ["/dev/b", "/dev/a"]);
+    agent.send(&pod("third"));
+    let message = format!("requested number of devices unavailable for {RESOURCE}. Requested: 1, Available: 0");
+    agent.expect("third", "/containerStatuses/0/state/waiting/message", message).await;
+    agent.delete(&pod("second")).await;
+    agent.expect("third", "/phase", "Running").await;
+    assert_eq!(device("c3"), "/dev/a");
+}

@@ -1,0 +1,102 @@
+//! Eviction under pressure, static pods, shutdown and readiness during termination.
+
+use std::{fs, time::Duration};
+
+use serde_json::json;
+use xebec_node::{
+    ShutdownGrace,
+    kubelet::{Options, PodUpdate, evict_under_pressure},
+};
+use xebec_node_core::eviction::{Policy, Signal, Threshold};
+
+use crate::mock_cri::{Machine, pod, wait};
+
+const CRITICAL: i32 = 2_000_000_000;
+
+#[tokio::test]
+async fn pressure_evicts_by_priority_spares_critical_pods_and_rejects_new_ones() {
+    let machine = Machine::new();
+    let agent = machine.start(Options::default());
+    for (name, priority) in [("high", 5), ("critical", CRITICAL), ("low", 1)] {
+        agent.run(&pod(name, json!({"priority": priority, "containers": [{"name": name, "image": "app:1"}]}))).await;
+    }
+    let always = Policy { hard: [(Signal::Memory, Threshold::Bytes(1e18))].into(), ..Policy::default() };
+    tokio::spawn(evict_under_pressure(agent.kubelet.clone(), always));
+    agent.expect("high", "/phase", "Failed").await;
+    assert_eq!(machine.state.lock().stops, [("low".to_owned(), 1), ("high".to_owned(), 1)]);
+    assert_eq!([agent.status("low", "/reason"), agent.status("critical", "/phase")], ["Evicted", "Running"]);
+    assert!(agent.status("low", "/conditions").to_string().contains("TerminationByKubelet"));
+    agent.send(&pod("new", json!({})));
+    agent.expect("new", "/message", "Pod was rejected: The node had condition: [MemoryPressure]. ").await;
+}
+
+#[tokio::test]
+async fn a_shutdown_stops_critical_pods_last_each_within_its_period() {
+    let machine = Machine::new();
+    let agent = machine.start(Options::default());
+    for (name, priority) in [("critical", CRITICAL), ("ordinary", 0)] {
+        let containers = json!([{"name": name, "image": "app:1"}]);
+        agent
+            .run(&pod(
+                name,
+                json!({"priority": priority, "terminationGracePeriodSeconds": 900, "containers": containers}),
+            ))
+            .await;
+    }
+    agent
+        .kubelet
+        .shut_down(ShutdownGrace { total: Duration::from_secs(500), critical: Duration::from_secs(100) })
+        .await;
+    assert_eq!(machine.state.lock().stops, [("ordinary".to_owned(), 400), ("critical".to_owned(), 100)]);
+    assert_eq!([agent.status("critical", "/phase"), agent.status("critical", "/reason")], ["Failed", "Terminated"]);
+    agent.send(&pod("new", json!({})));
+    agent.expect("new", "/reason", "NodeShutdown").await;
+}
+
+#[tokio::test]
+async fn a_static_pod_follows_its_manifest_and_outlives_a_mistake_and_a_restart() {
+    let machine = Machine::new();
+    let dir = machine.path("manifests");
+    fs::create_dir(&dir).unwrap();
+    let write = |name: &str, image: &str| {
+        let spec = format!("spec: {{containers: [{{name: c, image: '{image}'}}]}}");
+        fs::write(
+            dir.join(name),
+            format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: d}}\n{spec}"),
+        )
+        .unwrap();
+    };
+    let options = || Options { static_pod_path: Some(dir.clone()), ..Options::default() };
+    write("web", "app:1");
+    machine.start(options()).expect("web-n", "/phase", "Running").await;
+
+    let agent = machine.start(options());
+    agent.expect("web-n", "/phase", "Running").await;
+    fs::write(dir.join("web"), "kind: [").unwrap();
+    write("worker", "app:1");
+    agent.expect("worker-n", "/phase", "Running").await;
+    assert_eq!((machine.state.lock().created, agent.status("web-n", "/phase")), (2, json!("Running")));
+
+    write("web", "app:2");
+    agent.expect("web-n", "/containerStatuses/0/containerID", "mock://c3").await;
+    assert_eq!(machine.state.lock().sandboxes.len(), 2, "the old pod is gone before the new one starts");
+    fs::remove_dir_all(&dir).unwrap();
+    wait("the pods are removed", || machine.state.lock().sandboxes.is_empty()).await;
+}
+
+#[tokio::test]
+async fn readiness_is_probed_while_a_pod_terminates() {
+    let machine = Machine::new();
+    let agent = machine.start(Options::default());
+    let probe = json!({"exec": {"command": ["check"]}, "periodSeconds": 1, "failureThreshold": 1});
+    let mut pod = pod("p", json!({"containers": [{"name": "c", "image": "app:1", "readinessProbe": probe}]}));
+    agent.send(&pod);
+    agent.expect("p", "/containerStatuses/0/ready", true).await;
+    machine.state.lock().stalled.push("StopContainer");
+    pod.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    agent.kubelet.update(PodUpdate { pod: pod.into(), gone: false });
+    wait("the container is being stopped", || !machine.state.lock().waiting.is_empty()).await;
+    machine.state.lock().exec_result = Some(Ok(1));
+    agent.expect("p", "/containerStatuses/0/ready", false).await;
+    assert_eq!(agent.status("p", "/phase"), "Running");
+}
