@@ -21,6 +21,7 @@ mod jitter;
 pub mod key;
 pub mod leadership;
 mod lease;
+pub mod panics;
 pub mod queue;
 mod reflect;
 mod service_account;

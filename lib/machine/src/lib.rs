@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cgroups;
+pub mod files;
 pub mod mounts;
 mod ports;
 pub mod preflight;
@@ -12,7 +13,9 @@ pub mod process;
 mod processors;
 pub mod shell;
 pub mod skip;
+pub mod supervision;
 pub mod usage;
+pub mod version;
 
 use std::{env, fs, thread};
 
