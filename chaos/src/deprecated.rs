@@ -61,3 +61,10 @@ pub const FAULTS: [crate::faults::Fault; 47] = *crate::faults::ALL_FAULTS.first_
 
 #[deprecated(note = "lacks newer kinds; use `WATCHED_KINDS`")]
 pub const KINDS: [crate::plane::Kind; 7] = *crate::plane::WATCHED_KINDS.first_chunk().expect("kinds are only added");
+
+impl crate::stores::Member {
+    #[deprecated(note = "renamed to `remove_delay`")]
+    pub fn hear_in_time(&self) {
+        self.remove_delay();
+    }
+}

@@ -16,7 +16,7 @@ use crate::{installed, log, master, package};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
-#[command(name = "xebec", version)]
+#[command(name = "xebec", version = xebec_machine::version::describe())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -74,6 +74,7 @@ enum Task {
 
 /// Runs the subcommand; exits with code 1 if it fails.
 pub fn main() {
+    xebec_machine::version::set_commit(env!("BUILT_COMMIT"));
     let arguments = Arguments::parse_from(xebec_store::command_line(env::args_os(), env::vars_os()));
     let store = match &arguments.command {
         Command::Task(Task::Store(command)) => command.log(),

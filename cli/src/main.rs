@@ -11,8 +11,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_OPTIONS: &[u8; 93] =
     b"dirty_decay_ms:200,muzzy_decay_ms:0,background_thread:true,narenas_ratio:0.5,tcache_max:4096\0";
 
-/// Failpoints are in no binary that people run.
-const _: () = assert!(!xebec_failpoints::ARE_COMPILED_IN, "built with the feature failpoints");
+/// Failpoints are in no optimised binary. A development build shares its crates with the tests, and never enables one.
+const _: () =
+    assert!(cfg!(debug_assertions) || !xebec_failpoints::ARE_COMPILED_IN, "built with the feature failpoints");
 
 fn main() {
     xebec_cli::main();

@@ -9,15 +9,27 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use nix::fcntl::{Flock, FlockArg};
-use xebec_machine::{entrance, preflight};
+use xebec_machine::{entrance, kubectl, preflight};
 
-use crate::{Cluster, ClusterSpec, Host, Placement, Role, State, create_token, kill_worker_host, start_host};
+use crate::{
+    Cluster, ClusterSpec, Host, Placement, Role, State, create_token, example, kill_worker_host, progress::Progress,
+    start_host,
+};
 
 /// The command line of `xebec cluster`.
 #[derive(Debug, clap::Args)]
 pub struct CommandLine {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    options: UpOptions,
+}
+
+#[derive(Debug, Default, clap::Args)]
+struct UpOptions {
+    /// With `up`: also apply the guestbook, wait until it answers, and print its address
+    #[arg(long, global = true)]
+    example: bool,
     /// With `up`: give hosts, pods and Services IPv6 addresses too
     #[arg(long, global = true)]
     dual_stack: bool,
@@ -30,9 +42,10 @@ impl CommandLine {
     /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
         match self.command {
-            command if !self.dual_stack => command.run(),
-            Command::Up { hollow: None } => up(None, true),
-            _ => bail!("--dual-stack is for `up` without --hollow"),
+            Command::Up { hollow: None } => up(None, &self.options),
+            _ if self.options.dual_stack => bail!("--dual-stack is for `up` without --hollow"),
+            _ if self.options.example => bail!("--example is for `up` without --hollow"),
+            command => command.run(),
         }
     }
 }
@@ -86,7 +99,7 @@ impl Command {
     /// A prerequisite is missing, or a step failed.
     pub fn run(self) -> Result<()> {
         match self {
-            Self::Up { hollow } => up(hollow, false),
+            Self::Up { hollow } => up(hollow, &UpOptions::default()),
             Self::Down => down(),
             Self::Join { token } => join(&token),
             Self::Host(HostCommand::List) => list(),
@@ -136,7 +149,7 @@ fn this_program() -> Result<PathBuf> {
     env::current_exe().context("cannot find this program")
 }
 
-fn up(hollow_nodes: Option<u8>, is_dual_stack: bool) -> Result<()> {
+fn up(hollow_nodes: Option<u8>, options: &UpOptions) -> Result<()> {
     let spec = match hollow_nodes {
         Some(nodes) if !(1..=HOLLOW_NODES_MAX).contains(&nodes) => {
             bail!("--hollow takes 1 to {HOLLOW_NODES_MAX} nodes")
@@ -151,15 +164,25 @@ fn up(hollow_nodes: Option<u8>, is_dual_stack: bool) -> Result<()> {
         None => reference(this_program()?),
     };
     let _lock = lock(&spec)?;
-    if is_dual_stack {
+    if options.dual_stack {
         spec.enable_dual_stack()?;
     }
     let cluster = Cluster::new(spec);
     let started = Instant::now();
     crate::install(&cluster)?;
     crate::up(&cluster)?;
+    let run_example = || Progress::new(1).step("the guestbook", |_| example::run(&cluster));
+    let guestbook = options.example.then(run_example).transpose()?;
+
     eprintln!("ready after {:.1} s\n", started.elapsed().as_secs_f64());
-    print_usage(&cluster)
+    print_usage(&cluster)?;
+    if let Some(url) = guestbook {
+        println!("# the guestbook is at {url}");
+    }
+    if let Err(advice) = kubectl::check() {
+        eprintln!("\n{advice}");
+    }
+    Ok(())
 }
 
 fn print_usage(cluster: &Cluster) -> Result<()> {

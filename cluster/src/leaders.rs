@@ -7,7 +7,7 @@ use tonic::transport::Endpoint;
 use xebec_pki::{TlsConnector, client_config};
 use xebec_proto::etcdserverpb::{StatusRequest, StatusResponse, maintenance_client::MaintenanceClient};
 
-use crate::{Cluster, Host};
+use crate::{Cluster, Host, admin::Admin};
 
 /// Timeout of a Status RPC.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,7 +64,8 @@ impl Cluster {
     }
 
     fn lease_holder(&self, lease: &str) -> Result<Host> {
-        let lease = self.kubectl().get(&["lease", "-n", "kube-system", lease])?;
+        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{lease}");
+        let lease = Admin::new(self, None).get(&path)?;
         let holder = lease["spec"]["holderIdentity"].as_str().context("the Lease has no holder")?.to_owned();
         let masters = self.spec.masters();
         masters

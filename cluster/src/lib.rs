@@ -6,10 +6,12 @@
 
 #![forbid(unsafe_code)]
 
+mod admin;
 mod clocks;
 mod cluster;
 mod command;
 mod down;
+mod example;
 pub mod images;
 mod installed;
 pub mod kubectl;

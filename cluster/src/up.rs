@@ -8,9 +8,9 @@ use xebec_machine::{entrance, preflight, shell};
 use xebec_pki::ClusterAuthorities;
 
 use crate::{
-    Cluster, Host, Role, State, Worker, images,
-    kubectl::Kubectl,
-    network,
+    Cluster, Host, Role, State, Worker,
+    admin::Admin,
+    images, network,
     process::{Launch, wait_for},
     progress::{Progress, Step},
     spec::{ROUTED_WORKER, WORKERS_MAX},
@@ -210,19 +210,18 @@ pub fn create_token(cluster: &Cluster) -> Result<String> {
 fn wait_master_ready(cluster: &Cluster, host: &Host, step: &Step) -> Result<()> {
     step.note(&host.name);
     let slot = cluster.component(host);
-    let server = format!("--server={}", host.api_url());
-    let kubectl = Kubectl::new(&cluster.kubeconfig());
+    let admin = Admin::new(cluster, Some(host));
     wait_for(MASTERS_READY_LIMIT, &format!("{} to be ready (log: {})", host.name, slot.log().display()), || {
         slot.ensure_running()?;
-        Ok(kubectl.run(&[&server, "--request-timeout=3s", "get", "--raw=/readyz"]).ok().map(drop))
+        Ok(admin.get_text("/readyz").ok().map(drop))
     })
 }
 
 fn wait_nodes_ready(cluster: &Cluster, expected: usize, started: &[Host], step: &Step) -> Result<()> {
-    let kubectl = cluster.kubectl();
+    let admin = Admin::new(cluster, None);
     wait_for(NODE_READY_LIMIT, &format!("{expected} nodes to be ready"), || {
         started.iter().try_for_each(|host| cluster.component(host).ensure_running())?;
-        let Ok(nodes) = kubectl.get(&["nodes", "--request-timeout=5s"]) else { return Ok(None) };
+        let Ok(nodes) = admin.get("/api/v1/nodes") else { return Ok(None) };
         let items = nodes["items"].as_array().cloned().unwrap_or_default();
         let ready = items.iter().filter(|node| is_ready(node)).count();
         step.note(&format!("{ready} of {expected}"));

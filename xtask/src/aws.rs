@@ -7,8 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use xebec_cluster::process::wait_for;
-use xebec_machine::shell;
+use xebec_machine::{process::wait_for, shell};
 
 use crate::build::{self, cargo, run_visibly};
 
@@ -27,7 +26,8 @@ pub fn test() -> Result<()> {
     moto.args(["--host", "127.0.0.1", "--port", &address.port().to_string()]).stderr(Stdio::null());
     let mut moto = moto.env("AWS_EC2_METADATA_DISABLED", "true").spawn().context("failed to start moto")?;
     let result = wait_for(START_LIMIT, "moto to listen", || Ok(TcpStream::connect(address).ok())).and_then(|_| {
-        let mut test = cargo(&["test", "-p", "xebec-controllers", "--features", "moto", "--lib", "moto_tests"])?;
+        let mut test =
+            cargo(&["test", "-p", "xebec-controllers", "--features", "xebec-controllers/moto", "--lib", "moto_tests"])?;
         run_visibly(test.env("MOTO_URL", format!("http://{address}")))
     });
     moto.kill()?;

@@ -9,14 +9,14 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use xebec_machine::{preflight, shell};
 
-use crate::{profile, rocksdb};
+use crate::{first_build, profile, rocksdb};
 
 /// Cargo profiles that commands here use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// For tests: quick to build.
+    /// For the reference cluster and tests: quick to build.
     Dev,
-    /// For the reference cluster and chaos runs: optimised, and rebuilt incrementally.
+    /// For chaos and conformance runs: optimised, and rebuilt incrementally.
     Release,
     /// For packages and published benchmarks: link-time and profile-guided optimisation, which takes minutes after
     /// every change.
@@ -48,22 +48,14 @@ pub enum Need {
     Build,
     /// Hosts and containers.
     Cluster,
-    /// Hosts, containers, and the programs that tests compare with.
-    Tests,
 }
 
-/// Programs that tests compare with, and the Debian package of each.
-const REFERENCE_PROGRAMS: [(&str, &str); 2] = [("etcd", "etcd-server"), ("etcdctl", "etcd-client")];
 /// The etcd release that the store is compatible with. Debian's 3.4 lacks some RPCs and permission checks.
 pub const ETCD_VERSION: &str = "3.7.4";
 
 /// Installs what is missing on a Debian or Ubuntu machine.
 pub fn install_missing(need: Need) -> Result<()> {
     let mut missing = if need == Need::Build { Vec::new() } else { preflight::missing_packages() };
-    if need == Need::Tests {
-        let absent = REFERENCE_PROGRAMS.iter().filter(|(program, _)| !installed(program));
-        missing.extend(absent.map(|(_, package)| *package));
-    }
     // bindgen reads RocksDB's header with libclang.
     if libclang().is_none() {
         missing.extend(["clang", "libclang-dev"]);
@@ -76,6 +68,15 @@ pub fn install_missing(need: Need) -> Result<()> {
         missing.push("make");
     }
     install(&missing)
+}
+
+/// Installs the packages of programs that a command can do without, as far as this user and this distribution can.
+pub fn install_optional(programs: &[(&str, &str)]) {
+    for (program, package) in programs {
+        if !installed(program) && install(&[package]).is_err() {
+            eprintln!("going on without {program}: the package {package} cannot be installed");
+        }
+    }
 }
 
 /// Installs Debian packages, if there are any to install.
@@ -154,20 +155,62 @@ fn libclang() -> Option<PathBuf> {
     })
 }
 
-/// A cargo command that finds the RocksDB built once.
-pub fn cargo(args: &[&str]) -> Result<Command> {
-    let rocksdb = rocksdb::ensure()?;
-    let mut command = plain_cargo(args);
-    command.env("ROCKSDB_LIB_DIR", rocksdb).env("ROCKSDB_STATIC", "1");
-    Ok(command)
+/// What every development build selects, so that all of them compile each crate with the same features.
+const ONE_FEATURE_SET: [&str; 2] = ["--package=xebec-features", "--features=xebec-features/failpoints"];
+
+impl Profile {
+    /// A cargo command with this profile. `args` begin with cargo's subcommand. RocksDB is built first if it is missing.
+    pub fn cargo(self, args: &[&str]) -> Result<Command> {
+        let rocksdb = rocksdb::Library::of(self)?;
+        if !rocksdb.exists() {
+            first_build::run(&rocksdb, self.cargo_without_linking(&["build", "--package=xebec-cli", "--lib"])?)?;
+        }
+        self.cargo_without_linking(args)
+    }
+
+    /// As [`Self::cargo`], for a command that links no program, and so does not wait for RocksDB.
+    pub fn cargo_without_linking(self, args: &[&str]) -> Result<Command> {
+        let (subcommand, rest) = args.split_first().context("name a cargo subcommand, such as `test`")?;
+        let mut command = plain_cargo(&[subcommand]);
+        match self {
+            Self::Dev => command.args(ONE_FEATURE_SET),
+            Self::Release => command.arg("--release"),
+            Self::Dist => command.arg("--profile=dist").args(profile::options()?),
+        };
+
+        // Without ROCKSDB_STATIC the archive is read when a program is linked, not when its bindings are compiled.
+        command.args(rest).env("ROCKSDB_LIB_DIR", rocksdb::Library::of(self)?.dir).env_remove("ROCKSDB_STATIC");
+        Ok(command)
+    }
+
+    fn directory(self) -> PathBuf {
+        target_dir().join(match self {
+            Self::Dev => "debug",
+            Self::Release => "release",
+            Self::Dist => "dist",
+        })
+    }
 }
 
-/// Like [`cargo`], with the profile `dist` and the PGO profile. `args` begin with cargo's subcommand.
-pub fn dist(args: &[&str]) -> Result<Command> {
-    let options = profile::options()?;
-    let mut all: Vec<_> = options.iter().map(String::as_str).chain(args.iter().copied()).collect();
-    all.insert(options.len() + 1, "--profile=dist");
-    cargo(&all)
+/// A cargo command with the development profile.
+pub fn cargo(args: &[&str]) -> Result<Command> {
+    Profile::Dev.cargo(args)
+}
+
+/// `cargo xtask cargo`.
+pub fn forward(words: &[String]) -> Result<()> {
+    install_missing(Need::Build)?;
+    let mut args: Vec<_> = words.iter().map(String::as_str).collect();
+
+    // The package that unifies features would otherwise be the only one selected.
+    let mut own = args.iter().take_while(|word| **word != "--");
+    if !args.is_empty() && !own.any(|word| ["-p", "--package", "--workspace"].iter().any(|flag| word.starts_with(flag)))
+    {
+        args.insert(1, "--workspace");
+    }
+
+    let links = !matches!(args.first(), None | Some(&("check" | "clippy" | "doc")));
+    run_visibly(&mut if links { cargo(&args)? } else { Profile::Dev.cargo_without_linking(&args)? })
 }
 
 /// A cargo command that compiles nothing.
@@ -198,14 +241,8 @@ pub fn xebec(profile: Profile) -> Result<PathBuf> {
     if let Some(binary) = env::var_os("XEBEC_BINARY") {
         return Ok(binary.into());
     }
-    let (mut command, folder) = match profile {
-        // Chosen together with the workspace's tests, dependencies get the same features as for those, and are built once.
-        Profile::Dev => (cargo(&["build", "--workspace", "--tests", "--bin", "xebec"])?, "debug"),
-        Profile::Release => (cargo(&["build", "--package", "xebec-cli", "--release"])?, "release"),
-        Profile::Dist => (dist(&["build", "--package", "xebec-cli"])?, "dist"),
-    };
-    run_visibly(&mut command)?;
-    Ok(target_dir().join(folder).join("xebec"))
+    run_visibly(&mut profile.cargo(&["build", "--package=xebec-cli", "--bin=xebec"])?)?;
+    Ok(profile.directory().join("xebec"))
 }
 
 /// Where cargo puts what it makes.

@@ -29,8 +29,11 @@ const UNCOUNTED: [&str; 2] = ["build_script_build", "xebec_store_fuzz"];
 pub fn run(arguments: &[String]) -> Result<()> {
     install_missing(Need::Build)?;
     let this = env::current_exe().context("this program's path")?;
-    let mut command = cargo(&["run", "--quiet", "--package", "xebec-store-fuzz", "--"])?;
-    command.env("RUSTC_WORKSPACE_WRAPPER", this).env(WRAPPER_VARIABLE, "1").args(arguments);
+    let mut instrumented = cargo(&["build", "--package=xebec-store-fuzz"])?;
+    run_visibly(instrumented.env("RUSTC_WORKSPACE_WRAPPER", this).env(WRAPPER_VARIABLE, "1"))?;
+
+    let mut command = Command::new(build::target_dir().join("debug/xebec-store-fuzz"));
+    command.current_dir(build::root()).env("CARGO_MANIFEST_DIR", build::root().join("fuzz")).args(arguments);
     let is_campaign = !arguments.iter().any(|argument| ["list", "replay", "--help"].contains(&argument.as_str()));
     if is_campaign && !arguments.iter().any(|argument| argument.starts_with("--corpus")) {
         command.arg("--corpus").arg(build::target_dir().join("fuzz-corpus"));

@@ -9,8 +9,11 @@ mod chaos;
 mod cluster;
 mod conformance;
 mod dashboard;
+mod dependency_tree;
 mod dist;
+mod exported;
 mod failpoints;
+mod first_build;
 mod fuzz;
 mod lifecycle;
 mod profile;
@@ -40,9 +43,8 @@ enum Command {
     /// Build `xebec` as it is shipped, and make a Debian package and a tarball of it
     Dist,
     /// Build, and start the reference cluster: three masters and two nodes, each in its own network namespace
-    #[command(
-        after_help = "--hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers"
-    )]
+    #[command(after_help = "--example: also run the guestbook, and print its address\n\
+                      --hollow N: three masters and N hollow nodes on the loopback address instead; no root, no containers")]
     Up(Forwarded),
     /// Stop the cluster and delete everything it created on this machine, including its data
     Down(Forwarded),
@@ -54,10 +56,13 @@ enum Command {
     Host(Forwarded),
     /// Run every test, real containers included, and list those that were skipped
     Test {
-        /// Only the tests that need no cluster
+        /// Only the tests that need neither root nor containers
         #[arg(long)]
         quick: bool,
     },
+    /// Run `cargo build`, `test`, `check` or `clippy` with what `up` and `test` have compiled
+    #[command(after_help = "For example: cargo xtask cargo test -p xebec-controllers-core statefulset")]
+    Cargo(Forwarded),
     /// Run Kubernetes' conformance specs against a reference cluster of their own
     Conformance(conformance::Flags),
     /// Run the dashboard's browser tests against a reference cluster of their own
@@ -79,8 +84,17 @@ enum Command {
     /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]
     Fuzz(Forwarded),
-    /// Check formatting, lints, dependency directions, file sizes, and that no test sleeps
-    Tidy,
+    /// Check formatting, lints, dependencies, released items, file sizes, and that no test sleeps
+    Tidy {
+        /// Only the project's own rules, without the formatter and the linters
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Record the exported Rust items of a release, which `tidy` then protects
+    RecordExported {
+        /// The release's checkout [default: this one]
+        checkout: Option<std::path::PathBuf>,
+    },
     /// Inject faults into a store or control plane under load, and check the clients' history; --failpoint BUG enables an
     /// injected bug, which the run should detect
     #[command(after_help = "--time 5m --seed S --faults NAMES --workload NAMES ...; all of them: -- --help")]
@@ -157,11 +171,9 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Join(Forwarded { words }) => cluster::run("join", &words),
         Command::Host(Forwarded { words }) => cluster::run("host", &words),
         Command::Test { quick } => tests::run(quick),
+        Command::Cargo(Forwarded { words }) => build::forward(&words),
         Command::Conformance(flags) => conformance::run(&flags),
-        Command::Dashboard => {
-            build::install_missing(Need::Cluster)?;
-            dashboard::test(&build::xebec(Profile::Dev)?)
-        }
+        Command::Dashboard => tests::dashboard(),
         Command::Aws => aws::test(),
         Command::Lifecycle => lifecycle::run(),
         Command::Operator => conformance::operator::run(),
@@ -169,7 +181,8 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Vm(flags) => vm::run(&flags),
         Command::Sim(Forwarded { words }) => sim::run(&words),
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
-        Command::Tidy => tidy::run(),
+        Command::Tidy { quick } => tidy::run(quick),
+        Command::RecordExported { checkout } => exported::record(&checkout.unwrap_or_else(build::root)),
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
         Command::Failpoints { quick, only } => {
             let extent = if quick { failpoints::Extent::Quick } else { failpoints::Extent::All };

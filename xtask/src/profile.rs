@@ -17,7 +17,7 @@ use xebec_machine::shell;
 
 use crate::{
     bench,
-    build::{self, Need, root, run_visibly, target_dir},
+    build::{self, Need, Profile, root, run_visibly, target_dir},
 };
 
 /// The PGO profile, and a record of the compiler and lock file that it was taken with.
@@ -108,7 +108,7 @@ pub fn take() -> Result<()> {
     let work = target_dir().join("profile");
     let raw = work.join("raw");
     eprintln!("building an instrumented xebec");
-    let mut build = build::cargo(&["build", "--package", "xebec-cli", "--profile=dist", "--target-dir"])?;
+    let mut build = Profile::Dist.cargo(&["build", "--package", "xebec-cli", "--target-dir"])?;
     build.arg(work.join("target"));
     build.env("CARGO_ENCODED_RUSTFLAGS", format!("-Cprofile-generate={}", raw.display()));
     run_visibly(&mut build)?;

@@ -1,4 +1,4 @@
-//! RocksDB, compiled once for every checkout, profile and later run.
+//! RocksDB, compiled once for all checkouts and later runs.
 //!
 //! The build script of `librocksdb-sys` compiles 343 files, which all read the same headers: half an hour on two slow cores.
 //! RocksDB's Makefile can compile them as one (its target `unity.a`), for a third of the work. Here they are a few, so that
@@ -13,18 +13,20 @@ use std::{
     thread,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
-use serde_json::Value;
+use anyhow::{Context as _, Result, bail};
+use xebec_machine::shell;
 
-use crate::build::{cache_dir, plain_cargo, root};
+use crate::{
+    build::{Profile, cache_dir, root},
+    dependency_tree,
+};
 
 /// Number of unity files. Compiling one takes a core and 2 GiB of memory.
 const PARTS: usize = 8;
 
 /// As the build script of `librocksdb-sys` has them on Linux, with the features that the workspace asks for.
-const FLAGS: [&str; 20] = [
+const FLAGS: [&str; 19] = [
     "-std=c++20",
-    "-O3",
     "-fPIC",
     "-ffunction-sections",
     "-fdata-sections",
@@ -49,28 +51,83 @@ const FLAGS: [&str; 20] = [
 /// per-thread perf counters, which are updated on every key comparison and never read, are compiled out.
 const TUNING: [&str; 3] = ["-fno-semantic-interposition", "-DNPERF_CONTEXT", "-DNIOSTATS_CONTEXT"];
 
-/// The folder of `librocksdb.a`, which is built first if it is not there.
-pub fn ensure() -> Result<PathBuf> {
-    let version = locked_version("librocksdb-sys")?;
-    // The flags are part of the directory's name, because cargo notices a changed library only by its path.
-    let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING));
-    let dir = cache_dir().join(format!("rocksdb-{version}-{flags:016x}"));
-    let library = dir.join("librocksdb.a");
-    if library.exists() {
-        return Ok(dir);
+/// The static C++ library calls `arc4random`, which glibc has only since 2.36. With this definition the binary does not need it.
+const ARC4RANDOM: &str = r#"
+#include <cstdint>
+#include <cstdlib>
+#include <unistd.h>
+extern "C" uint32_t arc4random() noexcept {
+    uint32_t value;
+    if (getentropy(&value, sizeof value) != 0) abort();
+    return value;
+}
+"#;
+
+/// `librocksdb.a` for one profile, which may not have been built yet.
+pub struct Library {
+    /// The directory that the linker searches.
+    pub dir: PathBuf,
+    optimisation: &'static str,
+}
+
+impl Library {
+    pub fn of(profile: Profile) -> Result<Self> {
+        let version = locked_version("librocksdb-sys")?;
+        let optimisation = if profile == Profile::Dev { "-Og" } else { "-O3" };
+
+        // The flags are part of the directory's name, because cargo notices a changed library only by its path.
+        let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING, optimisation, ARC4RANDOM));
+        Ok(Self { dir: cache_dir().join(format!("rocksdb-{version}-{flags:016x}")), optimisation })
     }
-    eprintln!("building RocksDB {version} once; this takes five to ten minutes on two cores");
-    let work = dir.join("build");
-    fs::create_dir_all(&work).with_context(|| format!("cannot create {}", work.display()))?;
-    let parts = Sources::find()?.write_parts(&work)?;
-    compile(&parts)?;
-    let staged = work.join("librocksdb.a");
-    let mut archive = Command::new("ar");
-    archive.arg("crs").arg(&staged).args(parts.iter().map(|part| part.object()));
-    succeed(&mut archive)?;
-    fs::rename(&staged, &library)?;
-    fs::remove_dir_all(&work)?;
-    Ok(dir)
+
+    pub fn exists(&self) -> bool {
+        self.archive().exists()
+    }
+
+    fn archive(&self) -> PathBuf {
+        self.dir.join("librocksdb.a")
+    }
+
+    /// Compiles the library. Parts that an interrupted build has finished are kept.
+    pub fn build(&self) -> Result<()> {
+        fs::create_dir_all(&self.dir).with_context(|| format!("cannot create {}", self.dir.display()))?;
+        // Another checkout may be building it.
+        let lock = fs::File::create(self.dir.join("lock"))?;
+        lock.lock()?;
+        if self.exists() {
+            return Ok(());
+        }
+
+        let work = self.dir.join("build");
+        fs::create_dir_all(&work)?;
+        let parts = Sources::find()?.write_parts(&work)?;
+        compile(&parts, self.optimisation)?;
+        self.add_static_cxx_library()?;
+
+        let staged = work.join("librocksdb.a");
+        if staged.exists() {
+            fs::remove_file(&staged)?;
+        }
+        succeed(Command::new("ar").arg("crs").arg(&staged).args(parts.iter().map(Part::object)))?;
+        fs::rename(&staged, self.archive())?;
+        Ok(fs::remove_dir_all(&work)?)
+    }
+
+    /// The linker searches this directory first, and so takes the static C++ library for `-lstdc++`. Some distributions have
+    /// only the shared one by default; `dist` rejects the resulting binary.
+    fn add_static_cxx_library(&self) -> Result<()> {
+        let found = shell::run(&compiler(), &["-print-file-name=libstdc++.a"])?;
+        let found = Path::new(found.trim());
+        if found.is_absolute() {
+            fs::copy(found, self.dir.join("libstdc++.a"))
+                .with_context(|| format!("cannot copy {}", found.display()))?;
+        }
+        Ok(())
+    }
+}
+
+fn compiler() -> String {
+    env::var("CXX").unwrap_or_else(|_| "c++".into())
 }
 
 /// What cargo downloaded.
@@ -91,14 +148,24 @@ impl Part {
     fn object(&self) -> PathBuf {
         self.source.with_extension("o")
     }
+
+    /// The object file gets its name only when it is complete.
+    fn compile(&self, optimisation: &str) -> Result<()> {
+        let staged = self.source.with_extension("partial");
+        let mut compiler = Command::new(compiler());
+        compiler.args(FLAGS).args(TUNING).arg(optimisation).arg(&self.source).arg("-o").arg(&staged);
+        for dir in &self.includes {
+            compiler.arg("-I").arg(dir);
+        }
+
+        succeed(&mut compiler)?;
+        Ok(fs::rename(staged, self.object())?)
+    }
 }
 
 impl Sources {
     fn find() -> Result<Self> {
-        let output = plain_cargo(&["metadata", "--format-version=1"]).output().context("cannot run cargo")?;
-        ensure!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
-        let metadata: Value = serde_json::from_slice(&output.stdout).context("cargo metadata")?;
-        let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
+        let packages = dependency_tree::packages(&[])?;
         let folder = |name: &str| {
             let package = packages.iter().find(|package| package["name"] == name);
             let manifest = package.and_then(|package| package["manifest_path"].as_str());
@@ -115,6 +182,10 @@ impl Sources {
         let names = list.split_whitespace().filter(|name| *name != "util/build_version.cc");
         let mut files: Vec<_> = names.map(|name| self.rocksdb.join("rocksdb").join(name)).collect();
         files.push(self.rocksdb.join("build_version.cc"));
+        let arc4random = work.join("arc4random.cc");
+        fs::write(&arc4random, ARC4RANDOM)?;
+        files.push(fs::canonicalize(arc4random)?);
+
         let inner = ["rocksdb/include", "rocksdb", "rocksdb/third-party/gtest-1.8.1/fused-src", ""];
         let includes: Vec<_> = inner.map(|dir| self.rocksdb.join(dir)).into_iter().chain([self.lz4.clone()]).collect();
         let parts = files.chunks(files.len().div_ceil(PARTS)).enumerate().map(|(number, files)| {
@@ -127,23 +198,22 @@ impl Sources {
     }
 }
 
-/// Compiles all parts, as many at a time as there are cores.
-fn compile(parts: &[Part]) -> Result<()> {
+/// Compiles the missing parts on half of the cores, since cargo runs meanwhile.
+fn compile(parts: &[Part], optimisation: &str) -> Result<()> {
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let mut compiler = Command::new(env::var_os("CXX").unwrap_or_else(|| "c++".into()));
-            compiler.args(FLAGS).args(TUNING).arg(&part.source).arg("-o").arg(part.object());
-            part.includes.iter().for_each(|dir| {
-                compiler.arg("-I").arg(dir);
-            });
-            succeed(&mut compiler)?;
-            eprintln!("  {} of {} parts begun", next.load(Ordering::Relaxed).min(parts.len()), parts.len());
+            if !part.object().exists() {
+                part.compile(optimisation)?;
+                let done = parts.iter().filter(|part| part.object().exists()).count();
+                eprintln!("RocksDB: {done} of {} parts compiled", parts.len());
+            }
         }
         Ok(())
     };
+
     thread::scope(|scope| {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let cores = thread::available_parallelism().map_or(1, usize::from).div_ceil(2);
         let workers: Vec<_> = (0..cores.min(parts.len())).map(|_| scope.spawn(work)).collect();
         workers.into_iter().try_for_each(|worker| worker.join().expect("a worker returns its errors"))
     })

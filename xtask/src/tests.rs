@@ -1,9 +1,9 @@
 //! `cargo xtask test`: every test in one command.
 
-use std::{fs, io::Write as _, path::PathBuf, process::Command};
+use std::{fs, io::Write as _, path::PathBuf, process::Command, time::Instant};
 
-use anyhow::{Context as _, Result};
-use xebec_machine::{preflight, skip};
+use anyhow::{Context as _, Error, Result, ensure};
+use xebec_machine::{kubectl, preflight, skip};
 
 use crate::{
     build::{self, Need, Profile, cargo, run_visibly},
@@ -22,39 +22,46 @@ fn skip_log() -> PathBuf {
     build::target_dir().join("skipped-tests.txt")
 }
 
+/// Lists tests that were left out as a whole.
+fn list_as_skipped(tests: &str, reason: &Error) -> Result<()> {
+    let mut log = fs::File::options().append(true).open(skip_log())?;
+    Ok(writeln!(log, "{tests}: {reason:#}")?)
+}
+
+/// Whether tests can run. If their prerequisite is missing they are listed as skipped, or fail where skipping is forbidden.
+fn can_run(tests: &str, prerequisite: Result<()>) -> Result<bool> {
+    match prerequisite {
+        Ok(()) => Ok(true),
+        Err(reason) if skip::is_forbidden() => Err(reason.context(format!("{tests} would be skipped"))),
+        Err(reason) => list_as_skipped(tests, &reason).map(|()| false),
+    }
+}
+
+/// Programs that tests use or compare with, and the Debian package of each.
+const PROGRAMS: [(&str, &str); 3] = [("etcd", "etcd-server"), ("etcdctl", "etcd-client"), ("openssl", "openssl")];
+
 /// The tests that also run against etcd's newest release: responses, hashes, snapshots and migration.
-const COMPARISONS: [&[&str]; 2] = [
-    &["--test", "differential"],
-    &[
-        "--test",
-        "operate",
-        "--",
-        "hash::",
-        "snapshot::",
-        "migrate::",
-        "restore::etcds_own",
-        "restore::a_member_goes_on",
-    ],
+const COMPARISONS: [&str; 6] = [
+    "differential::",
+    "operate::hash::",
+    "operate::snapshot::",
+    "operate::migrate::",
+    "operate::restore::etcds_own",
+    "operate::restore::a_member_goes_on",
 ];
 
 /// Compares with etcd's newest release as well, where that can be built.
 fn compare_with_newest_etcd() -> Result<()> {
     let programs = match build::etcd() {
         Ok(programs) => programs,
-        Err(error) => {
-            // Listed, but no failure under XEBEC_NO_SKIP: the same tests have just run against the system's etcd, and this
-            // one depends on a download.
-            let mut log = fs::File::options().append(true).open(skip_log())?;
-            writeln!(log, "comparison with etcd {}: {error:#}", build::ETCD_VERSION)?;
-            return Ok(());
-        }
+        // No failure under XEBEC_NO_SKIP: the same tests have just run against the system's etcd, and this one depends on a
+        // download.
+        Err(error) => return list_as_skipped(&format!("comparison with etcd {}", build::ETCD_VERSION), &error),
     };
-    for comparison in COMPARISONS {
-        let mut command = tests(&["--workspace", "--quiet"])?;
-        command.args(comparison).env("ETCD_BIN", programs.join("etcd")).env("ETCDUTL_BIN", programs.join("etcdutl"));
-        run_visibly(&mut command)?;
-    }
-    Ok(())
+
+    let mut command = tests(&["--package=xebec-store", "--test=integration", "--quiet", "--"])?;
+    command.args(COMPARISONS).env("ETCD_BIN", programs.join("etcd")).env("ETCDUTL_BIN", programs.join("etcdutl"));
+    run_visibly(&mut command)
 }
 
 /// Runs the tests, then lists those that were skipped.
@@ -62,6 +69,7 @@ pub fn run(quick: bool) -> Result<()> {
     let log = skip_log();
     fs::create_dir_all(build::target_dir())?;
     fs::write(&log, "").with_context(|| format!("failed to write {}", log.display()))?;
+
     let result = run_all(quick);
     let skipped = fs::read_to_string(&log).with_context(|| format!("failed to read {}", log.display()))?;
     println!("{}", skip_summary(&skipped));
@@ -78,36 +86,64 @@ fn skip_summary(log: &str) -> String {
     format!("{} skipped:\n  {}", lines.len(), lines.join("\n  "))
 }
 
-/// Runs the tests of every crate, some twice to compare with two versions of etcd, then the reference cluster with real
-/// containers, the chaos runs' disks, one short chaos run, and the dashboard.
 fn run_all(quick: bool) -> Result<()> {
-    build::install_missing(Need::Tests)?;
-    run_visibly(&mut tests(&["--workspace", "--quiet"])?)?;
+    ensure!(
+        quick || preflight::is_root(),
+        "tests with containers need root; `cargo xtask test --quick` runs the others"
+    );
+    build::install_missing(if quick { Need::Build } else { Need::Cluster })?;
+    build::install_optional(&PROGRAMS);
+
+    let started = Instant::now();
+    let steps = if quick { 3 } else { 4 };
+    let announce = |step: u32, title: &str| {
+        eprintln!("[{step}/{steps}] {title} ({} min so far)", started.elapsed().as_secs() / 60);
+    };
+
+    announce(1, "compiling the tests");
+    run_visibly(&mut tests(&["--workspace", "--no-run"])?)?;
+
+    announce(2, "the tests of every crate");
+    let mut command = tests(&["--workspace", "--quiet", "--no-fail-fast", "--"])?;
+    if quick {
+        command.arg("--skip=containerd::");
+    }
+    run_visibly(&mut command)?;
+
+    announce(3, "the store beside etcd's newest release");
     compare_with_newest_etcd()?;
     if quick {
         return Ok(());
     }
-    // Separately, since nothing else may be built with this feature.
-    run_visibly(tests(&["--quiet"])?.args(failpoints::FEATURES).args(["--test", "failpoints"]))?;
+
+    announce(4, "clusters with real containers, chaos runs, and the dashboard in a browser");
+    let mut command = cluster_tests()?;
+    build::install_optional(&[("kubectl", "kubernetes-client")]);
+    if !can_run("the tests of the reference cluster and the dashboard", kubectl::check())? {
+        command.args(["--skip=reference_cluster::", "--skip=dashboard::"]);
+    } else if !can_run("the dashboard's browser tests", dashboard::prepare_browser_tests())? {
+        command.arg("--skip=dashboard::");
+    }
+    run_visibly(&mut command)
+}
+
+/// `cargo xtask dashboard`.
+pub fn dashboard() -> Result<()> {
+    build::install_missing(Need::Cluster)?;
+    kubectl::check()?;
+    dashboard::prepare_browser_tests().context("the browser tests cannot run")?;
+    run_visibly(cluster_tests()?.arg("dashboard::"))
+}
+
+/// The test programs that make hosts and mounts on this machine. Cargo leaves them out unless they are named.
+pub const CLUSTER_TESTS: [&str; 2] = ["--test=clusters", "--test=mounted"];
+
+fn cluster_tests() -> Result<Command> {
     preflight::check_kernel()?;
-    let binary = build::xebec(Profile::Dev)?;
-    let mut command = tests(&[
-        "--workspace",
-        "--features",
-        "xebec-chaos/real-hosts",
-        "--test",
-        "reference_cluster",
-        "--test",
-        "chaos_run",
-        "--test",
-        "mounted",
-        "--",
-        "--nocapture",
-        "--test-threads=1",
-    ])?;
-    command.env("XEBEC_BINARY", &binary);
-    run_visibly(&mut command)?;
-    dashboard::test(&binary)
+    let mut command = tests(&["--workspace"])?;
+    command.args(CLUSTER_TESTS).args(["--", "--nocapture", "--test-threads=1"]);
+    command.env("XEBEC_BINARY", build::xebec(Profile::Dev)?).env("XEBEC_MUTABLE", failpoints::mutable()?);
+    Ok(command)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Tests that make hosts and containers on this machine. They need root, and run one at a time.
 
 mod chaos_run;
+mod dashboard;
 mod reference_cluster;

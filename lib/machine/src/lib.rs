@@ -6,6 +6,7 @@
 
 pub mod cgroups;
 pub mod files;
+pub mod kubectl;
 pub mod mounts;
 mod ports;
 pub mod preflight;

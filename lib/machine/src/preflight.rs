@@ -32,10 +32,11 @@ pub const CNI_BIN_DIR: &str = "/usr/lib/cni";
 /// The static busybox that the images are made of.
 pub const BUSYBOX: &str = "/bin/busybox";
 
-/// Debian packages that are missing on this machine.
+/// Debian packages that are missing on this machine. A cluster starts without kubectl, which Ubuntu does not package.
 pub fn missing_packages() -> Vec<&'static str> {
     let mut missing: Vec<_> = PROGRAMS
         .iter()
+        .filter(|(program, _)| *program != "kubectl")
         .filter(|(program, _)| !shell::succeeds("sh", &["-c", &format!("command -v {program}")]))
         .map(|(_, package)| *package)
         .collect();

@@ -22,6 +22,11 @@ pub const NO_SKIP_VARIABLE: &str = "XEBEC_NO_SKIP";
 /// Environment variable: a file to which each skipped test appends one line.
 pub const LOG_VARIABLE: &str = "XEBEC_SKIP_LOG";
 
+/// Whether [`NO_SKIP_VARIABLE`] is set.
+pub fn is_forbidden() -> bool {
+    env::var_os(NO_SKIP_VARIABLE).is_some_and(|value| !value.is_empty())
+}
+
 /// Reports the calling test as skipped. The caller then returns.
 ///
 /// # Panics
@@ -31,8 +36,7 @@ pub fn report(reason: &str) {
     // The test harness names each test's thread after the test.
     let thread = thread::current();
     let line = format!("{} ({}): {reason}", thread.name().unwrap_or("unnamed test"), Location::caller().file());
-    let forbidden = env::var_os(NO_SKIP_VARIABLE).is_some_and(|value| !value.is_empty());
-    record(&line, forbidden, env::var_os(LOG_VARIABLE).as_deref().map(Path::new));
+    record(&line, is_forbidden(), env::var_os(LOG_VARIABLE).as_deref().map(Path::new));
     // `eprintln!` would be captured by the harness, and dropped when the test passes.
     writeln!(io::stderr(), "SKIPPED {line}").expect("standard error is writable");
 }

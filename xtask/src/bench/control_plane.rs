@@ -30,7 +30,7 @@ fn of_dist_build(benchmark: &str) -> Result<Command> {
 pub fn load(xebec: &Path, benchmark: &str) -> Result<Command> {
     // Not `dist`: the generator waits for the servers, and a second link-time optimisation would take many minutes.
     let mut command =
-        build::cargo(&["run", "--quiet", "--release", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
+        Profile::Release.cargo(&["run", "--quiet", "--package", "xebec-apiserver-bench", "--", "--xebec"])?;
     command.arg(xebec).arg(benchmark);
     Ok(command)
 }

@@ -6,5 +6,5 @@ mod detection;
 mod report;
 mod table;
 
-pub use build::{FEATURES, mutable, simulator};
+pub use build::{mutable, simulator};
 pub use report::{Extent, run};

@@ -1,10 +1,9 @@
 //! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no other crate of the workspace, and API
 //! clients depend on neither the store nor the API server.
 
-use anyhow::{Context as _, Result};
-use serde_json::Value;
+use anyhow::Result;
 
-use crate::build::plain_cargo;
+use crate::dependency_tree;
 
 /// Dependencies that pure crates must not have.
 const EFFECTS: [&str; 16] = [
@@ -27,9 +26,7 @@ const EFFECTS: [&str; 16] = [
 ];
 
 pub fn check() -> Result<Vec<String>> {
-    let output = plain_cargo(&["metadata", "--format-version=1", "--no-deps"]).output().context("cannot run cargo")?;
-    let metadata: Value = serde_json::from_slice(&output.stdout).context("cargo metadata")?;
-    let packages = metadata["packages"].as_array().context("cargo metadata names no packages")?;
+    let packages = dependency_tree::packages(&["--no-deps"])?;
     let mut violations = Vec::new();
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
@@ -55,6 +52,9 @@ fn violation(package: &str, dependency: &str) -> Option<String> {
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints", "xebec-metrics"].contains(&package) && ours {
         return Some(format!("{package} is a leaf crate and must not depend on {dependency}"));
     }
+    if package == "xebec-installer" && (dependency.starts_with("xebec-chaos") || dependency == "xebec-cluster") {
+        return Some(format!("{package} serves real machines and must not depend on the test rig {dependency}"));
+    }
     let client = ["xebec-client", "xebec-scheduler", "xebec-controllers", "xebec-node", "xebec-dashboard"]
         .iter()
         .any(|prefix| package.starts_with(prefix));
@@ -71,6 +71,7 @@ mod tests {
         for (package, dependency) in [
             ("xebec-store-core", "tokio"),
             ("xebec-api", "rand"),
+            ("xebec-installer", "xebec-chaos-clock"),
             ("xebec-api", "xebec-proto"),
             ("xebec-node-core", "xebec-client"),
             ("xebec-scheduler", "xebec-store"),

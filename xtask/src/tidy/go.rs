@@ -11,7 +11,7 @@ use crate::{
 
 pub fn check() -> Result<Vec<String>> {
     if shell::find_program("gofmt").is_none() {
-        if std::env::var_os(skip::NO_SKIP_VARIABLE).is_some_and(|value| !value.is_empty()) {
+        if skip::is_forbidden() {
             return Ok(vec!["gofmt is not installed, so the Go sources cannot be checked".to_owned()]);
         }
         eprintln!("tidy: skipped the Go sources: gofmt is not installed");

@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: the project's rules that can be checked mechanically.
 
+mod build_cost;
 mod dependencies;
 mod go;
 mod sizes;
@@ -7,25 +8,46 @@ mod sources;
 
 use anyhow::{Result, bail};
 
-use crate::build::{self, cargo, run_visibly};
+use crate::{
+    build::{self, Profile, plain_cargo, run_visibly},
+    tests::CLUSTER_TESTS,
+};
 
 /// Checks every rule and reports every violation.
-pub fn run() -> Result<()> {
+pub fn run(quick: bool) -> Result<()> {
     build::install_missing(build::Need::Build)?;
     let mut violations = Vec::new();
     violations.extend(dependencies::check()?);
-    violations.extend(go::check()?);
+    violations.extend(build_cost::check()?);
+    violations.extend(crate::exported::check()?);
+    violations.extend(crate::dist::licenses::check()?);
     violations.extend(sizes::check()?);
     violations.extend(sources::check()?);
+    if !quick {
+        violations.extend(go::check()?);
+    }
+
     for violation in &violations {
         eprintln!("tidy: {violation}");
     }
     if !violations.is_empty() {
         bail!("{} rules broken", violations.len());
     }
-    crate::dashboard::lint()?;
-    run_visibly(&mut cargo(&["fmt", "--all", "--check"])?)?;
-    run_visibly(&mut cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])?)?;
+
+    if !quick {
+        lint()?;
+    }
     println!("tidy");
+    Ok(())
+}
+
+fn lint() -> Result<()> {
+    crate::dashboard::lint()?;
+    run_visibly(&mut plain_cargo(&["fmt", "--all", "--check"]))?;
+    // `--all-targets` leaves out the test programs that must be named.
+    for targets in [&["--all-targets"][..], &CLUSTER_TESTS] {
+        let mut clippy = Profile::Dev.cargo_without_linking(&["clippy", "--workspace", "--quiet"])?;
+        run_visibly(clippy.args(targets).args(["--", "-D", "warnings"]))?;
+    }
     Ok(())
 }

@@ -1,18 +1,26 @@
 //! `cargo xtask dist`: a Debian package and a tarball, each with the binary, units, completions, man pages and docs.
 
+pub mod licenses;
+mod linkage;
+
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use xebec_machine::shell;
 
 use crate::build::{self, Need, Profile};
+use linkage::Linkage;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// It restarts nothing: masters must restart one at a time.
 const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; then systemctl daemon-reload; fi\n";
+/// Stops the services when the package is removed, since they could not start again; an upgrade leaves them running.
+const STOP_UNITS: &str = "#!/bin/sh\nset -e\nif [ \"$1\" = remove ] && [ -d /run/systemd/system ]; then\n  \
+                          systemctl stop xebec-node.service xebec-master.service\nfi\n";
+const SCRIPTS: [(&str, &str); 3] = [("postinst", RELOAD_UNITS), ("prerm", STOP_UNITS), ("postrm", RELOAD_UNITS)];
 
 /// The paths of the two files.
 pub struct Packages {
@@ -22,7 +30,10 @@ pub struct Packages {
 
 pub fn run() -> Result<()> {
     build::install_missing(Need::Build)?;
-    let Packages { deb, tarball } = package(&build::xebec(Profile::Dist)?, &build::target_dir().join("packages"))?;
+    let binary = build::xebec(Profile::Dist)?;
+    Linkage::of(&binary)?.check_portable()?;
+
+    let Packages { deb, tarball } = package(&binary, &build::target_dir().join("packages"))?;
     println!("{}\n{}", deb.display(), tarball.display());
     Ok(())
 }
@@ -53,9 +64,10 @@ pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
         ],
     )?;
     fs::create_dir(root.join("DEBIAN"))?;
-    fs::write(root.join("DEBIAN/control"), control(&architecture)?)?;
-    for script in ["postinst", "postrm"].map(|name| root.join("DEBIAN").join(name)) {
-        fs::write(&script, RELOAD_UNITS)?;
+    fs::write(root.join("DEBIAN/control"), control(&architecture, &Linkage::of(binary)?))?;
+    for (name, text) in SCRIPTS {
+        let script = root.join("DEBIAN").join(name);
+        fs::write(&script, text)?;
         fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
     }
     shell::run(
@@ -79,23 +91,17 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
             shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;
         }
     }
+    fs::write(prefix.join("share/doc/xebec/copyright"), licenses::notices()?)?;
     shell::run("chmod", &["-R", "u=rwX,go=rX", &format!("{target}/..")]).map(drop)
 }
 
-/// The binary needs the C and C++ libraries that it was built against, or newer ones.
-fn control(architecture: &str) -> Result<String> {
-    let at_least = |package: &str| {
-        let version =
-            shell::run("dpkg-query", &["-W", "-f=${source:Upstream-Version}", &format!("{package}:{architecture}")]);
-        version.map(|version| format!("{package} (>= {version})")).context("packages are built on Debian or Ubuntu")
-    };
-    Ok(format!(
+fn control(architecture: &str, linkage: &Linkage) -> String {
+    format!(
         "Package: xebec\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The Xebec developers\n\
-         Section: admin\nPriority: optional\nDepends: {}, {}\n\
+         Section: admin\nPriority: optional\nDepends: {}\n\
          Recommends: containerd | containerd.io | cri-o, containernetworking-plugins, nftables, iproute2, conntrack\n\
          Suggests: age, nfs-common\nDescription: highly available Kubernetes control plane and node agent\n \
          One binary with the store, API server, scheduler, controllers, kubelet and installer.\n",
-        at_least("libc6")?,
-        at_least("libstdc++6")?
-    ))
+        linkage.debian_dependencies()
+    )
 }

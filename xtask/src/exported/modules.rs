@@ -1,0 +1,280 @@
+//! The module trees of the workspace's libraries, and name resolution in them. Macros are not expanded.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use quote::ToTokens as _;
+use syn::{Attribute, Ident, Item, ItemImpl, ItemMod, Type, UseTree, Visibility};
+
+/// Imports that are followed for one name. `pub use run::run` and globs can form cycles.
+const IMPORTS_MAX: usize = 8;
+
+/// A path's segments.
+pub type Segments = Vec<String>;
+
+#[derive(Default)]
+struct Module {
+    bindings: Vec<Binding>,
+    /// The modules of `pub use path::*`.
+    globs: Vec<Segments>,
+    impls: Vec<ItemImpl>,
+}
+
+struct Binding {
+    name: String,
+    is_public: bool,
+    source: Source,
+}
+
+enum Source {
+    Module,
+    Item(Box<Item>),
+    Import(Segments),
+}
+
+/// What a name stands for.
+pub enum Definition<'a> {
+    Module(Segments),
+    /// An item, and the path at which it is defined.
+    Item(Segments, &'a Item),
+}
+
+/// All modules, by their paths, which begin with the crate's name.
+pub struct Modules {
+    modules: BTreeMap<Segments, Module>,
+    /// Where `include!` finds its files.
+    generated: PathBuf,
+}
+
+impl Modules {
+    pub fn new(generated: PathBuf) -> Self {
+        Self { modules: BTreeMap::new(), generated }
+    }
+
+    pub fn add_crate(&mut self, name: &str, root: &Path) -> Result<()> {
+        self.add_items(&[name.to_owned()], root.parent().unwrap_or(root), parse(root)?)
+    }
+
+    fn module(&mut self, path: &[String]) -> &mut Module {
+        self.modules.entry(path.to_vec()).or_default()
+    }
+
+    /// `dir` has the files of the module's submodules.
+    fn add_items(&mut self, path: &[String], dir: &Path, items: Vec<Item>) -> Result<()> {
+        self.module(path);
+        for item in items {
+            match item {
+                Item::Mod(module) if !is_for_tests(&module.attrs) => self.add_module(path, dir, module)?,
+                Item::Use(import) if !is_for_tests(&import.attrs) => {
+                    self.module(path).add_imports(Vec::new(), import.tree, is_public(&import.vis));
+                }
+                Item::Impl(block) if !is_for_tests(&block.attrs) => self.module(path).impls.push(block),
+                Item::Macro(call) if call.mac.path.is_ident("include") => {
+                    let arguments = call.mac.tokens.to_string();
+                    let file = arguments.rsplit('"').nth(1).context("an include! names no file")?;
+                    self.add_items(path, dir, parse(&self.generated.join(file.trim_start_matches('/')))?)?;
+                }
+                item => self.module(path).add_definition(item),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_module(&mut self, parent: &[String], dir: &Path, module: ItemMod) -> Result<()> {
+        let name = module.ident.to_string();
+        let dir = dir.join(name.trim_start_matches("r#"));
+        let items = match module.content {
+            Some((_, items)) => items,
+            None if dir.with_extension("rs").exists() => parse(&dir.with_extension("rs"))?,
+            None => parse(&dir.join("mod.rs"))?,
+        };
+
+        self.add_items(&child(parent, &name), &dir, items)?;
+        self.module(parent).bindings.push(Binding { name, is_public: is_public(&module.vis), source: Source::Module });
+        Ok(())
+    }
+
+    pub fn crates(&self) -> impl Iterator<Item = &Segments> {
+        self.modules.keys().filter(|path| path.len() == 1)
+    }
+
+    /// The public names of a module. One that is defined outside the workspace, or by a macro, has no definition.
+    pub fn public(&self, path: &[String]) -> Vec<(&str, Vec<Definition<'_>>)> {
+        let mut names = Vec::new();
+        let mut visited = BTreeSet::new();
+        let mut pending = vec![path.to_vec()];
+        while let Some(path) = pending.pop() {
+            if !visited.insert(path.clone()) {
+                continue;
+            }
+
+            let module = &self.modules[&path];
+            for binding in module.bindings.iter().filter(|binding| binding.is_public) {
+                names.push((binding.name.as_str(), self.follow(&path, binding, 0)));
+            }
+            pending.extend(module.globs.iter().filter_map(|glob| self.find_module(&path, glob, 0)));
+        }
+        names
+    }
+
+    /// The `impl` blocks of each type, by the path at which the type is defined.
+    pub fn impls(&self) -> BTreeMap<Segments, Vec<&ItemImpl>> {
+        let mut impls: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (path, module) in &self.modules {
+            for block in &module.impls {
+                let Type::Path(subject) = &*block.self_ty else { continue };
+                for definition in self.resolve(path, &segments(&subject.path), 0) {
+                    if let Definition::Item(at, _) = definition {
+                        impls.entry(at).or_default().push(block);
+                    }
+                }
+            }
+        }
+        impls
+    }
+
+    /// The new name of each type whose old name is a deprecated alias.
+    pub fn renamed_types(&self) -> BTreeMap<String, String> {
+        let rename = |binding: &Binding| match &binding.source {
+            Source::Item(item) => Some((binding.name.clone(), renamed_to(item)?.pop()?)),
+            _ => None,
+        };
+        self.modules.values().flat_map(|module| &module.bindings).filter_map(rename).collect()
+    }
+
+    fn follow<'a>(&'a self, module: &[String], binding: &'a Binding, depth: usize) -> Vec<Definition<'a>> {
+        match &binding.source {
+            Source::Module => vec![Definition::Module(child(module, &binding.name))],
+            Source::Import(path) => self.resolve(module, path, depth + 1),
+            Source::Item(item) => match renamed_to(item) {
+                Some(path) => self.resolve(module, &path, depth + 1),
+                None => vec![Definition::Item(child(module, &binding.name), item)],
+            },
+        }
+    }
+
+    fn find_module(&self, from: &[String], path: &[String], depth: usize) -> Option<Segments> {
+        self.resolve(from, path, depth).into_iter().find_map(|definition| match definition {
+            Definition::Module(path) => Some(path),
+            Definition::Item(..) => None,
+        })
+    }
+
+    /// What `path` means in the module `from`. A module and a function may have one name.
+    fn resolve(&self, from: &[String], path: &[String], depth: usize) -> Vec<Definition<'_>> {
+        let Some((name, parent)) = path.split_last() else { return vec![Definition::Module(from.to_vec())] };
+        if depth > IMPORTS_MAX {
+            return Vec::new();
+        }
+        let Some(at) = self.find_module(from, parent, depth) else { return Vec::new() };
+
+        match name.as_str() {
+            "self" => return vec![Definition::Module(at)],
+            "crate" => return vec![Definition::Module(at[..1].to_vec())],
+            "super" => return vec![Definition::Module(at[..at.len() - 1].to_vec())],
+            _ if parent.is_empty() && self.modules.contains_key(path) => {
+                return vec![Definition::Module(path.to_vec())];
+            }
+            _ => {}
+        }
+
+        let module = &self.modules[&at];
+        let mut named: Vec<_> = module.bindings.iter().filter(|binding| binding.name == *name).collect();
+        // From outside, a private module does not come along with the public function of the same name.
+        if !from.starts_with(&at) && named.iter().any(|binding| binding.is_public) {
+            named.retain(|binding| binding.is_public);
+        }
+        if named.is_empty() {
+            let globs = module.globs.iter().filter(|glob| glob.first() != Some(name));
+            return globs.flat_map(|glob| self.resolve(&at, &child(glob, name), depth + 1)).collect();
+        }
+        named.into_iter().flat_map(|binding| self.follow(&at, binding, depth)).collect()
+    }
+}
+
+impl Module {
+    fn add_definition(&mut self, item: Item) {
+        if let Some((name, visibility, attributes)) = header(&item)
+            && !is_for_tests(attributes)
+        {
+            let name = name.to_string();
+            let is_public = is_public(visibility);
+            self.bindings.push(Binding { name, is_public, source: Source::Item(Box::new(item)) });
+        }
+    }
+
+    fn add_imports(&mut self, prefix: Segments, tree: UseTree, is_public: bool) {
+        let mut bind = |name: String, original: &Ident| {
+            let source = Source::Import(child(&prefix, &original.to_string()));
+            self.bindings.push(Binding { name, is_public, source });
+        };
+
+        match tree {
+            UseTree::Name(leaf) if leaf.ident == "self" => {
+                bind(prefix.last().cloned().unwrap_or_default(), &leaf.ident)
+            }
+            UseTree::Name(leaf) => bind(leaf.ident.to_string(), &leaf.ident),
+            UseTree::Rename(leaf) => bind(leaf.rename.to_string(), &leaf.ident),
+            UseTree::Glob(_) if is_public => self.globs.push(prefix),
+            UseTree::Glob(_) => {}
+            UseTree::Path(step) => self.add_imports(child(&prefix, &step.ident.to_string()), *step.tree, is_public),
+            UseTree::Group(group) => {
+                for tree in group.items {
+                    self.add_imports(prefix.clone(), tree, is_public);
+                }
+            }
+        }
+    }
+}
+
+fn header(item: &Item) -> Option<(&Ident, &Visibility, &[Attribute])> {
+    Some(match item {
+        Item::Const(item) => (&item.ident, &item.vis, &item.attrs),
+        Item::Enum(item) => (&item.ident, &item.vis, &item.attrs),
+        Item::Fn(item) => (&item.sig.ident, &item.vis, &item.attrs),
+        Item::Static(item) => (&item.ident, &item.vis, &item.attrs),
+        Item::Struct(item) => (&item.ident, &item.vis, &item.attrs),
+        Item::Trait(item) => (&item.ident, &item.vis, &item.attrs),
+        Item::Type(item) => (&item.ident, &item.vis, &item.attrs),
+        _ => return None,
+    })
+}
+
+/// The target of a deprecated type alias.
+fn renamed_to(item: &Item) -> Option<Segments> {
+    let Item::Type(alias) = item else { return None };
+    let Type::Path(target) = &*alias.ty else { return None };
+    has_attribute(&alias.attrs, "deprecated").then(|| segments(&target.path))
+}
+
+fn parse(file: &Path) -> Result<Vec<Item>> {
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(syn::parse_file(&text).with_context(|| format!("cannot parse {}", file.display()))?.items)
+}
+
+fn child(parent: &[String], name: &str) -> Segments {
+    [parent, &[name.to_owned()]].concat()
+}
+
+fn segments(path: &syn::Path) -> Segments {
+    path.segments.iter().map(|segment| segment.ident.to_string()).collect()
+}
+
+pub fn is_public(visibility: &Visibility) -> bool {
+    matches!(visibility, Visibility::Public(_))
+}
+
+pub fn has_attribute(attributes: &[Attribute], name: &str) -> bool {
+    attributes.iter().any(|attribute| attribute.path().is_ident(name))
+}
+
+pub fn is_for_tests(attributes: &[Attribute]) -> bool {
+    attributes.iter().filter(|attribute| attribute.path().is_ident("cfg")).any(|attribute| {
+        let condition = attribute.meta.to_token_stream().to_string().replace(' ', "");
+        condition == "cfg(test)" || condition.starts_with("cfg(all(test,")
+    })
+}
