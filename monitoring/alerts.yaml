@@ -8,6 +8,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The master {{ $labels.instance }} does not respond. Run `xebec status` on another one."
+      - alert: XebecChildRestarting
+        expr: max by (child) (xebec_master_child_restarting) == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "A master's {{ $labels.child }} process keeps restarting. Run `xebec status`."
+      - alert: XebecPanics
+        expr: sum by (component) (increase(xebec_panics_total[15m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.component }} fails on an object. Look for Events with the reason InternalError."
       - alert: XebecQuorumLost
         expr: sum(etcd_server_has_leader{job="xebec-store"}) == 0 or absent(etcd_server_has_leader{job="xebec-store"})
         for: 1m

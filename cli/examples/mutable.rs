@@ -1,7 +1,7 @@
-//! `xebec` with the bug that `XEBEC_PLANTED_BUG` names, for chaos runs to find; without that variable it is `xebec` and nothing
-//! else. `cargo xtask failpoints` builds it.
+//! `xebec` with the bug that `XEBEC_PLANTED_BUG` names, for chaos runs to find, or with the crash points of
+//! `XEBEC_CRASH_POINTS`; without these variables it is `xebec` and nothing else. `cargo xtask failpoints` builds it.
 
-use xebec_failpoints::{Failpoint, VARIABLE, enable};
+use xebec_failpoints::{Failpoint, VARIABLE, crash, enable};
 
 /// As in `xebec`.
 #[global_allocator]
@@ -15,6 +15,9 @@ fn main() {
         };
         eprintln!("{name} is enabled in this process");
         enable(bug);
+    }
+    if std::env::var_os(crash::VARIABLE).is_some() {
+        crash::enable();
     }
     xebec_cli::main();
 }

@@ -50,8 +50,11 @@ enum Command {
 enum Task {
     /// Run the master or the node that `init` or `join` set up; their systemd units do this
     Run(installed::Flags),
-    /// Run a master: store, API server, scheduler and controllers in one process
+    /// Run a master: the store, the API server, and the scheduler and controllers, each in a supervised process
     Master(Box<master::Flags>),
+    /// Run one of a master's processes; the master does this
+    #[command(hide = true)]
+    MasterChild(master::child::Flags),
     /// Run a member of the key-value store; accepts etcd's flags and serves the etcd v3 API
     Store(Box<xebec_store::StoreCommand>),
     /// Run the Kubernetes API server
@@ -85,9 +88,14 @@ pub fn main() {
         Command::Task(task) if !matches!(task, Task::Chaos(_)) => LogLevel::Info,
         _ => LogLevel::Warn,
     };
-    // An invalid file is reported when the service starts.
-    let is_json = matches!(&arguments.command, Command::Task(Task::Run(flags))
-        if Config::load(&flags.location.config_dir).ok().flatten().is_some_and(|config| config.log_format == LogFormat::Json));
+    let is_json = match &arguments.command {
+        // An invalid file is reported when the service starts.
+        Command::Task(Task::Run(flags)) => {
+            matches!(Config::load(&flags.location.config_dir), Ok(Some(config)) if config.log_format == LogFormat::Json)
+        }
+        Command::Task(Task::MasterChild(flags)) => flags.json_log,
+        _ => false,
+    };
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
         if error.chain().any(xebec_store::is_stuck) {
@@ -118,6 +126,7 @@ async fn perform(task: Task) -> Result<()> {
     let stop = stop_on_signals()?;
     match task {
         Task::Master(flags) => master::run(*flags, stop).await,
+        Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
         Task::Apiserver(flags) => Ok(xebec_apiserver::run(*flags, stop).await?),
         Task::Scheduler(flags) => Ok(xebec_scheduler::run(*flags, stop).await?),

@@ -1,51 +1,33 @@
-//! `xebec master`: store, API server, scheduler and controllers in one process.
+//! `xebec master`: a supervisor with three child processes, the store, the API server and the control loops (ADR 0072).
 
+pub(crate) mod child;
 mod components;
 mod flags;
+mod memory;
 pub(crate) mod overrides;
+mod process;
+mod report;
+mod restarts;
+mod supervisor;
+mod systemd;
 #[cfg(test)]
 mod tests;
 
 use std::env;
 
-use anyhow::{Context as _, Result, anyhow};
-use tokio::task::JoinSet;
+use anyhow::{Context as _, Result};
 use tokio_util::sync::CancellationToken;
 
 use components::Components;
 pub use flags::Flags;
 
-/// Runs all components until `stop` is cancelled or one of them fails. A failure ends the process, so that its supervisor
-/// restarts the whole master.
+/// Runs the children until `stop` is cancelled, or one of them cannot start.
 pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
-    let mut components: JoinSet<(&str, Result<()>)> = JoinSet::new();
-    let Components { store, apiserver, scheduler, controllers, cloud_controller } =
-        Components::configure(&flags, env::vars_os())?;
-    // Clients stop before the servers they talk to.
-    let (servers_stop, clients_stop) = (CancellationToken::new(), stop.child_token());
-    let token = servers_stop.clone();
-    components.spawn(async move { ("store", xebec_store::run(store, token).await.map_err(Into::into)) });
-    let token = servers_stop.clone();
-    components.spawn(async move { ("apiserver", xebec_apiserver::run(apiserver, token).await.map_err(Into::into)) });
-    let token = clients_stop.clone();
-    components.spawn(async move { ("scheduler", xebec_scheduler::run(scheduler, token).await.map_err(Into::into)) });
-    if let Some(flags) = cloud_controller {
-        let running = xebec_controllers::cloud_manager::run(flags, clients_stop.clone());
-        components.spawn(async move { ("cloud-controller", running.await) });
-    }
-    components.spawn(async move {
-        ("controllers", xebec_controllers::run(controllers, clients_stop).await.map_err(Into::into))
-    });
-    let mut failure = None;
-    while let Some(ended) = components.join_next().await {
-        let (name, result) = ended.context("a component panicked")?;
-        match result {
-            Err(error) => failure = failure.or(Some(error.context(format!("{name} failed")))),
-            Ok(()) if !stop.is_cancelled() => failure = failure.or_else(|| Some(anyhow!("{name} exited unexpectedly"))),
-            Ok(()) => {}
-        }
-        stop.cancel();
-        servers_stop.cancel();
-    }
-    failure.map_or(Ok(()), Err)
+    // Here too, so that invalid flags are reported once, and before any child runs.
+    Components::configure(&flags, env::vars_os())?;
+
+    // On a thread of its own: the kernel kills the children when the thread that started them exits.
+    let stop = stop.child_token();
+    let _stops_when_dropped = stop.clone().drop_guard();
+    tokio::task::spawn_blocking(move || supervisor::run(flags, &stop)).await.context("the supervisor panicked")?
 }

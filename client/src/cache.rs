@@ -200,7 +200,8 @@ impl<K: Cached> Cache<K> {
             store.objects.iter().map(|(key, object)| (key.clone(), object.clone())).collect()
         };
         for (key, object) in present {
-            feed(&Change { key, old: None, new: Some(object) });
+            let change = Change { key, old: None, new: Some(object) };
+            isolated(&change.key, &|| feed(&change));
         }
         feeds.push(Box::new(feed));
     }
@@ -255,6 +256,7 @@ impl<K: Cached> Cache<K> {
             };
             for (name, values) in &self.0.indexes {
                 let index = store.indexed.entry(name).or_default();
+                let values = |object: &K| isolated(&key, &|| values(object));
                 reindex(index, &key, old.as_deref().map(values), new.as_deref().map(values));
             }
             old
@@ -266,9 +268,19 @@ impl<K: Cached> Cache<K> {
         };
         if !unchanged {
             let change = Change { key, old, new };
-            feeds.iter().for_each(|feed| feed(&change));
+            for feed in feeds {
+                isolated(&change.key, &|| feed(&change));
+            }
         }
     }
+}
+
+/// Runs a handler or an index function. Its panic would otherwise end the watch, and leave the cache stale for all objects.
+fn isolated<T: Default>(key: &ObjectKey, work: &dyn Fn() -> T) -> T {
+    crate::panics::catch_sync("informer", work).unwrap_or_else(|panic| {
+        tracing::error!(%key, %panic, "failed to handle a change of an object");
+        T::default()
+    })
 }
 
 fn same_version<K: Resource>(old: &K, new: &K) -> bool {
@@ -356,5 +368,21 @@ mod tests {
         heard.lock().clear();
         cache.replace(vec![pod("a", "same", "1", ""), pod("a", "new", "2", "")]);
         assert_eq!(*heard.lock(), [("gone".to_owned(), false), ("new".to_owned(), true)]);
+    }
+
+    #[test]
+    fn a_handler_that_panics_misses_only_that_object() {
+        use k8s_openapi::api::core::v1::Namespace;
+
+        let cache = Cache::<Namespace>::fixed([]);
+        let queue = Queue::new();
+        cache.on_change(|change| assert_ne!(change.key.name, "bad"));
+        cache.feed(&queue);
+
+        for name in ["bad", "good"] {
+            cache.apply(serde_json::from_value(serde_json::json!({"metadata": {"name": name}})).unwrap());
+        }
+        assert_eq!(cache.len(), 2);
+        assert_eq!(queue.len(), 2);
     }
 }

@@ -27,8 +27,8 @@ use crate::service_account::ServiceAccountToken;
 
 /// Time between HTTP/2 pings, and how long one may stay unanswered until the connection counts as dead.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one in
-/// their own process, and a lost connection can cost them a list of all pods.
+/// The [ping timeout](Connection::with_ping_timeout) of the scheduler and the controllers. Their server is most often the one of
+/// their own master, and a lost connection can cost them a list of all pods.
 pub const CONTROL_LOOP_PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout for a response's headers. Watches and log streams send theirs at once too.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -18,7 +18,7 @@ pub fn primary<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
 
 /// The second values of a command's flags with these names. Flatten it in first: parsing removes each later field's value
 /// from the matches.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct SecondaryFamily {
     /// Of `--cluster-cidr`.

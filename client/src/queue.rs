@@ -19,6 +19,8 @@ pub const RETRY_MIN: Duration = Duration::from_millis(5);
 /// Longest pause between retries of a key. Shorter than upstream's 1000 s: a cluster that recovers should not wait
 /// a quarter of an hour for its controllers.
 pub const RETRY_MAX: Duration = Duration::from_secs(60);
+/// A delay may come from a number in an object, and would overflow the clock. A key that is due early is delayed again.
+const DELAY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The result of a successful reconcile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +141,7 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
         if delay.is_zero() {
             return self.add(key);
         }
-        let at = Instant::now() + delay;
+        let at = Instant::now() + delay.min(DELAY_MAX);
         {
             let mut state = self.0.state.lock();
             if state.due.get(&key).is_some_and(|due| *due <= at) {
@@ -258,7 +260,12 @@ impl<K: Clone + Eq + Hash + Send + Debug + 'static> Queue<K> {
         E: std::fmt::Display,
     {
         while let Some(item) = self.next().await {
-            match reconcile(item.key.clone()).await {
+            let result = match crate::panics::catch(name, async { reconcile(item.key.clone()).await }).await {
+                Ok(result) => result.map_err(|error| error.to_string()),
+                Err(panic) => Err(panic.to_string()),
+            };
+
+            match result {
                 Ok(outcome) => {
                     self.forget(&item.key);
                     if let Outcome::After(delay) = outcome {

@@ -1,4 +1,4 @@
-//! A master host: its certificates and its one process.
+//! A master host: its certificates and its supervisor process.
 
 use anyhow::Result;
 use xebec_pki::{ClusterAuthorities, MasterNames};

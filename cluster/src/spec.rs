@@ -5,7 +5,6 @@ use std::{
     path::PathBuf,
 };
 
-use serde::{Deserialize, Serialize};
 use xebec_installer::Role;
 use xebec_pki::ClientTls;
 

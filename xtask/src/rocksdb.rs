@@ -67,13 +67,17 @@ extern "C" uint32_t arc4random() noexcept {
 pub struct Library {
     /// The directory that the linker searches.
     pub dir: PathBuf,
-    optimisation: &'static str,
+    optimisation: &'static [&'static str],
 }
 
 impl Library {
     pub fn of(profile: Profile) -> Result<Self> {
         let version = locked_version("librocksdb-sys")?;
-        let optimisation = if profile == Profile::Dev { "-Og" } else { "-O3" };
+        let optimisation: &[&str] = match profile {
+            // GCC rejects xxHash's forced inlining at this level.
+            Profile::Dev => &["-Og", "-DXXH_NO_INLINE_HINTS=1"],
+            Profile::Release | Profile::Dist => &["-O3"],
+        };
 
         // The flags are part of the directory's name, because cargo notices a changed library only by its path.
         let flags = BuildHasherDefault::<DefaultHasher>::default().hash_one((FLAGS, TUNING, optimisation, ARC4RANDOM));
@@ -150,10 +154,10 @@ impl Part {
     }
 
     /// The object file gets its name only when it is complete.
-    fn compile(&self, optimisation: &str) -> Result<()> {
+    fn compile(&self, optimisation: &[&str]) -> Result<()> {
         let staged = self.source.with_extension("partial");
         let mut compiler = Command::new(compiler());
-        compiler.args(FLAGS).args(TUNING).arg(optimisation).arg(&self.source).arg("-o").arg(&staged);
+        compiler.args(FLAGS).args(TUNING).args(optimisation).arg(&self.source).arg("-o").arg(&staged);
         for dir in &self.includes {
             compiler.arg("-I").arg(dir);
         }
@@ -199,7 +203,7 @@ impl Sources {
 }
 
 /// Compiles the missing parts on half of the cores, since cargo runs meanwhile.
-fn compile(parts: &[Part], optimisation: &str) -> Result<()> {
+fn compile(parts: &[Part], optimisation: &[&str]) -> Result<()> {
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {

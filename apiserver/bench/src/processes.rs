@@ -44,7 +44,8 @@ impl Process {
     }
 
     pub fn resident_mib(&self) -> Result<f64> {
-        usage::resident_mib(self.child.id().cast_signed()).with_context(|| format!("see {}", self.log.display()))
+        usage::resident_mib_with_children(self.child.id().cast_signed())
+            .with_context(|| format!("see {}", self.log.display()))
     }
 }
 
@@ -64,7 +65,7 @@ pub fn command(program: impl AsRef<OsStr>, subcommand: Option<&str>, flags: &[(&
 }
 
 pub fn cpu_time(processes: &[Process]) -> Result<Duration> {
-    processes.iter().map(|process| usage::cpu_time(process.child.id().cast_signed())).sum()
+    processes.iter().map(|process| usage::cpu_time_with_children(process.child.id().cast_signed())).sum()
 }
 
 /// Waits until the processes use at most a tenth of a core, or for `limit`.

@@ -6,7 +6,10 @@ use std::{
     fmt::{self, Write as _},
     fs::File,
     io::{self, Write},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use anyhow::{Context as _, Result};
@@ -17,7 +20,10 @@ use tracing::{
 };
 use tracing_subscriber::{
     EnvFilter,
-    fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format::Writer},
+    fmt::{
+        FmtContext, FormatEvent, FormatFields, FormattedFields, MakeWriter,
+        format::{JsonFields, Writer},
+    },
     registry::LookupSpan,
 };
 use xebec_store::{LogFlags, LogFormat, LogLevel};
@@ -27,8 +33,16 @@ use repeats::Limited;
 /// Environment variable with a `tracing` filter for all components.
 const FILTER_VARIABLE: &str = "XEBEC_LOG";
 
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Whether [`install`] was asked for JSON; a master's children then write it too.
+pub fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
 /// Installs the process's logger: text or JSON on stderr at `level`, or as a store member's flags say.
 pub fn install(store: Option<&LogFlags>, level: LogLevel, is_json: bool) -> Result<()> {
+    IS_JSON.store(is_json, Ordering::Relaxed);
     let level = store.map_or(level, |flags| flags.log_level);
     let filter = EnvFilter::try_from_env(FILTER_VARIABLE).unwrap_or_else(|_| EnvFilter::new(directives(level)));
     let outputs = match store {
@@ -37,7 +51,7 @@ pub fn install(store: Option<&LogFlags>, level: LogLevel, is_json: bool) -> Resu
     };
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(outputs);
     match store.map(|flags| flags.log_format).or(is_json.then_some(LogFormat::Json)) {
-        Some(LogFormat::Json) => log.event_format(Limited::new(ZapLines)).init(),
+        Some(LogFormat::Json) => log.fmt_fields(JsonFields::new()).event_format(Limited::new(ZapLines)).init(),
         Some(LogFormat::Console) | None => log.map_event_format(Limited::new).init(),
     }
     Ok(())
@@ -61,10 +75,18 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(&self, _context: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let metadata = event.metadata();
         let mut fields = Fields::default();
+        for span in context.event_scope().into_iter().flat_map(|scope| scope.from_root()) {
+            if let Some(formatted) = span.extensions().get::<FormattedFields<N>>()
+                && let Ok(Value::Object(of_span)) = serde_json::from_str(formatted)
+            {
+                fields.others.extend(of_span);
+            }
+        }
         event.record(&mut fields);
+
         let level = match *metadata.level() {
             Level::ERROR => "error",
             Level::WARN => "warn",
@@ -189,14 +211,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let outputs = Outputs::open(&[path.display().to_string()]).unwrap();
-        let log = tracing_subscriber::fmt().with_ansi(false).with_writer(outputs).event_format(ZapLines).finish();
+        let log = tracing_subscriber::fmt().with_ansi(false).with_writer(outputs);
+        let log = log.fmt_fields(JsonFields::new()).event_format(ZapLines).finish();
         tracing::subscriber::with_default(log, || {
+            let _span = tracing::info_span!("reconcile", key = "a/b").entered();
             tracing::warn!(member = 7, reason = %"a \"quoted\" one", "no {}", "leader");
         });
         let text = std::fs::read_to_string(path).unwrap();
         let line: Value = serde_json::from_str(&text).unwrap();
         assert!(text.starts_with("{\"level\":\"warn\",\"ts\":\"") && text.ends_with("}\n"), "{text}");
         assert_eq!((&line["msg"], &line["member"]), (&"no leader".into(), &7.into()));
+        assert_eq!(line["key"], "a/b");
         assert_eq!(line["reason"], "a \"quoted\" one");
         assert!(line["caller"].as_str().unwrap().starts_with("xebec_cli::log::tests:"), "{text}");
         let time: jiff::Timestamp = line["ts"].as_str().unwrap().parse().unwrap();

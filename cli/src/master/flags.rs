@@ -9,10 +9,11 @@ use std::{
 use clap::Args;
 use ipnet::IpNet;
 use jiff::SignedDuration;
+use serde::{Deserialize, Serialize};
 use xebec_client::dual_stack;
 
 /// Flags of `xebec master`. The components' other settings follow from the certificate directory.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Serialize, Deserialize)]
 pub struct Flags {
     #[allow(missing_docs, reason = "clap would show it as help")]
     #[command(flatten)]
@@ -62,6 +63,10 @@ pub struct Flags {
     /// Address of the controllers' health and metrics endpoints (plain HTTP)
     #[arg(long, default_value = "127.0.0.1:10257")]
     pub controllers_health_address: SocketAddr,
+    /// Memory in MiB above which the process of the scheduler and the controllers is restarted [default: half of the
+    /// machine's, or of the cgroup's limit]
+    #[arg(long, value_name = "MIB", env = "XEBEC_CONTROL_LOOPS_MEMORY_LIMIT_MIB", value_parser = clap::value_parser!(u32).range(64..))]
+    pub control_loops_memory_limit_mib: Option<u32>,
     /// A flag of `xebec store` to pass to the store; overrides the master's own setting. Repeatable
     #[arg(long, value_name = "FLAG=VALUE", allow_hyphen_values = true)]
     pub store_arg: Vec<String>,

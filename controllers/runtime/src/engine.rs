@@ -7,14 +7,20 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::ObjectKey;
+use tracing::Instrument as _;
+use xebec_client::{
+    ObjectKey,
+    panics::{self, Panic},
+};
 use xebec_controllers_core::{Action, Failure};
 
 use crate::{
     context::Context,
     execute::{Error, Executor, PendingWrite},
+    key_objects,
     work_queue::WorkQueue,
 };
 
@@ -24,6 +30,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 pub(crate) const WRITE_REMEMBERED_MAX: Duration = Duration::from_secs(30);
 /// How long a leader's controller may wait for its caches, or spend on one key, before its health check fails.
 const STALL_MAX: Duration = Duration::from_secs(300);
+/// The first pause after a panic, which is unlikely to go away by itself.
+const PANIC_RETRY_MIN: Duration = Duration::from_secs(1);
 
 /// A reconcile that needs live reads.
 pub(crate) type Observing<'a> = BoxFuture<'a, Result<Vec<Action>, kube::Error>>;
@@ -128,9 +136,15 @@ impl ControllerLoop {
     async fn work(&self, executor: &Executor) {
         while let Some(work) = self.queue.next().await {
             let key = (*work.key).clone();
-            match self.attempt(executor, &key).await {
-                Ok(wake) => self.queue.succeeded(key, wake),
-                Err(error) => {
+            let span = tracing::info_span!("reconcile", controller = self.controller.name, %key);
+            match panics::catch(self.controller.name, self.attempt(executor, &key)).instrument(span).await {
+                Ok(Ok(wake)) => self.queue.succeeded(key, wake),
+                Err(panic) => {
+                    let object = self.object(&key);
+                    self.queue.failed_for_at_least(key, PANIC_RETRY_MIN);
+                    executor.run(panic_events(self.controller.name, object, &panic)).await;
+                }
+                Ok(Err(error)) => {
                     let pause = self.queue.failed(key.clone());
                     if error.is_expected() {
                         tracing::debug!(controller = self.controller.name, %key, %error, ?pause, "cache is stale; retrying");
@@ -145,7 +159,13 @@ impl ControllerLoop {
         }
     }
 
+    fn object(&self, key: &ObjectKey) -> Option<ObjectReference> {
+        key_objects::lookup_of(self.controller.name)?(&self.context.informers, key)
+    }
+
     async fn attempt(&self, executor: &Executor, key: &ObjectKey) -> Result<Option<Duration>, Error> {
+        xebec_failpoints::crash::at_object(&key.name, || self.object(key).is_some());
+
         let before = self.state.lock().writes.remove(key);
         if let Some((at, writes)) = before
             && !self.context.informers.catch_up(&writes, CATCH_UP_MAX).await
@@ -168,7 +188,7 @@ impl ControllerLoop {
         if actions.is_empty() {
             return Ok(None);
         }
-        tracing::debug!(controller = self.controller.name, %key, ?actions, "reconciling");
+        tracing::debug!(?actions, "reconciling");
         let done = executor.run(actions).await;
         let mut state = self.state.lock();
         if !done.written.is_empty() {
@@ -179,4 +199,11 @@ impl ControllerLoop {
         }
         done.result.map(|()| done.wake)
     }
+}
+
+/// The Event that reports a panic on its object, if the key stands for one.
+pub(crate) fn panic_events(controller: &str, object: Option<ObjectReference>, panic: &Panic) -> Vec<Action> {
+    let Some(object) = object else { return Vec::new() };
+    let message = format!("{controller}: {panic}");
+    vec![Action::Event { involved: Box::new(object), warning: true, reason: Panic::REASON, message }]
 }

@@ -24,6 +24,7 @@ mod garbage;
 mod health;
 mod indexes;
 mod informers;
+mod key_objects;
 mod metrics;
 #[cfg(test)]
 mod node_tests;

@@ -162,7 +162,7 @@ impl LeaderTask {
                 tasks.spawn(run);
             }
         }
-        // `join_all` passes a controller's panic on, which ends the process.
+        // A panic outside any key's reconcile is passed on, and ends the process.
         tokio::join!(futures::future::join_all(inline), tasks.join_all());
         Ok(())
     }

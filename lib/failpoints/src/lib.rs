@@ -1,12 +1,13 @@
 //! Failpoints: known bugs that simulations and chaos runs inject into the store, the API server and the controllers,
 //! to test the checkers.
 //!
-//! A crate of its own, since the API server may not depend on the store while both run in one process, which has at most
+//! A crate of its own, since the API server may not depend on the store. A process has at most
 //! one failpoint enabled. Without the feature `failpoints`, which no shipped binary may have, [`is_enabled`] is a constant
 //! `false`.
 
 #![forbid(unsafe_code)]
 
+pub mod crash;
 mod enabled;
 mod failpoint;
 

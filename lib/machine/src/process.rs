@@ -61,8 +61,20 @@ impl Slot {
 
     /// The pid, if the process runs.
     pub fn pid(&self) -> Option<i32> {
-        let record: Record = serde_json::from_str(&fs::read_to_string(&self.record).ok()?).ok()?;
+        let record = self.record()?;
         (start_ticks(record.pid) == Some(record.start_ticks)).then_some(record.pid)
+    }
+
+    fn record(&self) -> Option<Record> {
+        serde_json::from_str(&fs::read_to_string(&self.record).ok()?).ok()
+    }
+
+    /// The pid of the process's running child that has this word on its command line, such as a master's `store`.
+    pub fn child(&self, word: &str) -> Option<i32> {
+        children(self.pid()?).into_iter().find(|child| {
+            let line = fs::read_to_string(format!("/proc/{child}/cmdline")).unwrap_or_default();
+            line.split('\0').any(|argument| argument == word)
+        })
     }
 
     /// Starts the process unless it is running; returns whether it was started.
@@ -111,24 +123,36 @@ impl Slot {
         bail!("the process exited; the end of {}:\n{}", self.log.display(), last_lines(&self.log, 15))
     }
 
-    /// Sends a signal; nothing happens if the process does not run.
+    /// Sends a signal; nothing happens if the process does not run. Signals that it cannot handle and pass on go to its whole
+    /// process group, which has a master's children.
     ///
     /// # Errors
     /// The signal cannot be sent.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         match self.pid() {
+            Some(pid) if matches!(signal, Signal::SIGKILL | Signal::SIGSTOP | Signal::SIGCONT) => {
+                // A process that has just been started may not lead its group yet.
+                send(-pid, signal).and_then(|()| send(pid, signal))
+            }
             Some(pid) => send(pid, signal),
             None => Ok(()),
         }
     }
 
-    /// Sends SIGKILL and waits for the process to exit.
+    /// Sends SIGKILL and waits for the process and the rest of its group to exit.
     ///
     /// # Errors
     /// It did not exit in time.
     pub fn kill(&self) -> Result<()> {
         self.signal(Signal::SIGKILL)?;
-        self.wait_gone(KILLED_MAX)
+        self.wait_gone(KILLED_MAX)?;
+
+        let Some(Record { pid, .. }) = self.record() else { return Ok(()) };
+        wait_for(KILLED_MAX, &format!("the children of {pid} to exit"), || {
+            let group = processes_with(GROUP_FIELD, pid);
+            // With a live leader it is the group of a later process that has the same PID.
+            Ok((group.is_empty() || group.contains(&pid)).then_some(()))
+        })
     }
 
     /// Sends SIGTERM, and SIGKILL after a grace period.
@@ -184,6 +208,25 @@ pub fn last_lines(path: &Path, count: usize) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<_> = text.lines().collect();
     lines[lines.len().saturating_sub(count)..].join("\n")
+}
+
+/// Fields of `/proc/pid/stat`, counted from the one after the command name.
+const PARENT_FIELD: usize = 1;
+const GROUP_FIELD: usize = 2;
+
+/// The running children of a process.
+pub fn children(pid: i32) -> Vec<i32> {
+    processes_with(PARENT_FIELD, pid)
+}
+
+fn processes_with(field: usize, value: i32) -> Vec<i32> {
+    let matching = |entry: fs::DirEntry| {
+        let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
+        let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
+        let found: i32 = stat.rsplit_once(')')?.1.split_whitespace().nth(field)?.parse().ok()?;
+        (found == value && ticks_in(&stat).is_some()).then_some(pid)
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(matching).collect()
 }
 
 /// When a process started, in clock ticks since boot; a zombie does not count.

@@ -37,9 +37,23 @@ fn owned(labels: &[(&'static str, &str)]) -> Labels {
     labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
-/// The `process_*` metrics and those whose names begin with one of `prefixes`, in Prometheus' text format.
+/// Another process's metrics, in the text format.
+static RELAYED: Mutex<String> = Mutex::new(String::new());
+
+/// Sets metrics that this process serves for another one, which has no port. Their names must differ from its own.
+pub fn set_relayed(metrics: String) {
+    *RELAYED.lock() = metrics;
+}
+
+/// The `process_*` metrics, those whose names begin with one of `prefixes`, and the [relayed](set_relayed) ones, in
+/// Prometheus' text format.
 pub fn encode(prefixes: &[&str]) -> String {
-    let mut encoded = crate::process::encode();
+    [crate::process::encode(), encode_families(prefixes), RELAYED.lock().clone()].concat()
+}
+
+/// Only the metrics of this process whose names begin with one of `prefixes`.
+pub fn encode_families(prefixes: &[&str]) -> String {
+    let mut encoded = String::new();
     for (name, registry) in REGISTRIES.lock().iter() {
         if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
             let mut own = String::new();

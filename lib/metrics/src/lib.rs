@@ -7,4 +7,4 @@
 mod family;
 pub mod process;
 
-pub use family::{Counter, DEFAULT_BUCKETS, Gauge, Histogram, Timer, encode};
+pub use family::{Counter, DEFAULT_BUCKETS, Gauge, Histogram, Timer, encode, encode_families, set_relayed};

@@ -7,7 +7,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 use xebec_client::cache::Cache;
+use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_scheduler_core::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name};
 
@@ -15,6 +17,7 @@ use crate::bind;
 use crate::metrics::Metrics;
 use crate::state::State;
 
+const COMPONENT: &str = "scheduler";
 /// Bindings and status writes in flight at a time.
 const WRITES_MAX: usize = 64;
 /// Longest wait without looking at the queue.
@@ -33,6 +36,7 @@ pub(crate) struct Term {
 }
 
 /// One attempt to schedule a pod.
+#[derive(Clone)]
 struct Attempt {
     term: Term,
     profile: Arc<(Profile, Recorder)>,
@@ -87,21 +91,53 @@ impl Term {
             return None;
         };
         let attempt = Attempt { term: self.clone(), profile, key, pod, started: Instant::now() };
-        let decision = attempt.profile.0.schedule(snapshot, &attempt.pod);
-        self.metrics.algorithm_duration.observe(attempt.started.elapsed().as_secs_f64());
-        match decision {
-            Decision::Bind { node } => {
-                let volumes = snapshot.volume_steps(&attempt.pod, &node);
-                let history = self.state.assume(&attempt.key, &attempt.pod, &node)?;
-                let is_slow = !volumes.is_empty();
-                Some((attempt.bind(node, volumes, history).boxed(), is_slow))
+
+        let span = tracing::info_span!("scheduling_attempt", pod = name);
+        match span.in_scope(|| panics::catch_sync(COMPONENT, || attempt.clone().decide(name, snapshot))) {
+            Ok(decided) => {
+                let (writes, is_slow) = decided?;
+                let isolated = async move {
+                    if let Err(panic) = panics::catch(COMPONENT, writes).await {
+                        attempt.panicked(&panic);
+                    }
+                };
+                Some((isolated.instrument(span).boxed(), is_slow))
             }
-            Decision::Unfit(unfit) => Some((attempt.unschedulable(name, snapshot, &unfit), false)),
+            Err(panic) => {
+                attempt.panicked(&panic);
+                None
+            }
         }
     }
 }
 
 impl Attempt {
+    fn decide(self, name: &str, snapshot: &Snapshot) -> Option<(BoxFuture<'static, ()>, bool)> {
+        xebec_failpoints::crash::at_object(&self.key.name, || true);
+
+        let decision = self.profile.0.schedule(snapshot, &self.pod);
+        self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
+
+        match decision {
+            Decision::Bind { node } => {
+                let volumes = snapshot.volume_steps(&self.pod, &node);
+                let history = self.term.state.assume(&self.key, &self.pod, &node)?;
+                let is_slow = !volumes.is_empty();
+                Some((self.bind(node, volumes, history).boxed(), is_slow))
+            }
+            Decision::Unfit(unfit) => Some((self.unschedulable(name, snapshot, &unfit), false)),
+        }
+    }
+
+    /// Retries the pod with back-off, whether it is still queued or already assumed.
+    fn panicked(&self, panic: &Panic) {
+        self.finish("error");
+        self.event(&self.pod, EventType::Warning, Panic::REASON, format!("{COMPONENT}: {panic}"));
+
+        self.term.state.failed(&self.key.to_string(), true, false);
+        self.term.state.forget(&self.key, &self.pod, true);
+    }
+
     fn finish(&self, result: &str) {
         self.term.metrics.attempt(self.profile.0.name(), result, self.started.elapsed());
     }
@@ -123,13 +159,13 @@ impl Attempt {
                 self.finish("scheduled");
                 term.metrics.bound(attempts, first_tried.elapsed());
                 self.event(pod, EventType::Normal, "Scheduled", format!("Successfully assigned {key} to {node}"));
-                tracing::info!(pod = %key, node, "bound pod to node");
+                tracing::info!(node, "bound pod to node");
             }
             Err((gone, error)) => {
                 self.finish("error");
                 term.state.forget(key, pod, !gone);
                 if !gone {
-                    tracing::warn!(pod = %key, node, %error, "failed to bind pod");
+                    tracing::warn!(node, %error, "failed to bind pod");
                     self.event(pod, EventType::Warning, "FailedScheduling", format!("binding rejected: {error}"));
                 }
             }
@@ -160,7 +196,7 @@ impl Attempt {
                 bind::report(&self.term.client, &self.pod, "Unschedulable", &message, nominated.as_deref()).await
                 && !failure::is_not_found(&error)
             {
-                tracing::warn!(pod = %self.key, %error, "failed to update the PodScheduled condition");
+                tracing::warn!(%error, "failed to update the PodScheduled condition");
             }
             if let Some(preemption) = preemption {
                 self.evict(&preemption).await;
@@ -177,7 +213,7 @@ impl Attempt {
             let object = term.pods.get(&key);
             match bind::evict(&term.client, &key, &victim.uid, self.profile.0.name()).await {
                 Ok(()) => {
-                    tracing::info!(pod = %key, by = %self.key, node = preemption.node, "preempted pod");
+                    tracing::info!(victim = %key, node = preemption.node, "preempted pod");
                     if let Some(object) = object {
                         let message = format!("Preempted by pod {uid} on node {}", preemption.node);
                         self.event(&object, EventType::Normal, "Preempted", message);
@@ -185,7 +221,7 @@ impl Attempt {
                 }
                 Err(error) if failure::is_not_found(&error) => {}
                 Err(error) => {
-                    tracing::warn!(pod = %key, %error, "failed to preempt pod");
+                    tracing::warn!(victim = %key, %error, "failed to preempt pod");
                     return term.state.failed(&self.key.to_string(), true, false);
                 }
             }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::{Node, Service};
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, ObjectKey, Recorder};
+use xebec_client::{Cache, ObjectKey, Recorder, panics};
 use xebec_controllers_core::{
     Action,
     cloud_manager::{
@@ -19,7 +19,7 @@ use super::{
     Flags, LEADERSHIP,
     provider::{self, Provider, Routes},
 };
-use crate::{execute::Executor, metrics::Metrics, work_queue::WorkQueue};
+use crate::{engine::panic_events, execute::Executor, key_objects::reference, metrics::Metrics, work_queue::WorkQueue};
 
 /// Objects that each controller reconciles at once.
 const WORKERS: usize = 4;
@@ -112,8 +112,13 @@ impl Term<'_> {
         let worker = || async {
             while let Some(work) = queue.next().await {
                 let key = (*work.key).clone();
-                let Outcome { actions, error } =
-                    sync(key.clone()).await.unwrap_or(Outcome { actions: Vec::new(), error: None });
+                let Outcome { actions, error } = match panics::catch(LEADERSHIP, sync(key.clone())).await {
+                    Ok(outcome) => outcome.unwrap_or(Outcome { actions: Vec::new(), error: None }),
+                    Err(panic) => {
+                        let object = reference(&self.services, &key).or_else(|| reference(&self.nodes, &key));
+                        Outcome { actions: panic_events(LEADERSHIP, object, &panic), error: Some(panic.into()) }
+                    }
+                };
                 let done = self.executor.run(actions).await;
                 match (error, done.result) {
                     (None, Ok(())) => queue.succeeded(key, done.wake),

@@ -1,0 +1,140 @@
+//! `xebec master-child`: what runs in each child process of a master.
+//!
+//! Standard input is a datagram socket. The supervisor sends the [`Assignment`] on it, and after that its own metrics.
+
+use std::{
+    env, fs, io,
+    os::{fd::AsFd as _, unix::net::UnixDatagram},
+    path::PathBuf,
+    process, thread,
+};
+
+use anyhow::{Context as _, Error, Result, ensure};
+use clap::{Args, ValueEnum};
+use nix::sys::{prctl, signal::Signal};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::{components::Components, memory};
+
+/// The exit code of a child whose flags, files or ports are unusable: `EX_CONFIG` of sysexits.h.
+pub(super) const CANNOT_START: i32 = 78;
+/// More than a socket's default buffer lets the supervisor send.
+const DATAGRAM_BYTES_MAX: usize = 256 * 1024;
+
+/// One of a master's child processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Child {
+    Store,
+    Apiserver,
+    /// The scheduler, the controllers and the cloud controller manager.
+    ControlLoops,
+}
+
+impl Child {
+    pub(super) const ALL: [Self; 3] = [Self::Store, Self::Apiserver, Self::ControlLoops];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Store => "store",
+            Self::Apiserver => "apiserver",
+            Self::ControlLoops => "control-loops",
+        }
+    }
+}
+
+/// Flags of `xebec master-child`.
+#[derive(Args)]
+pub struct Flags {
+    /// What to run
+    #[arg(value_enum)]
+    child: Child,
+    /// The master's data directory
+    data_dir: PathBuf,
+    /// Write the log as JSON lines
+    #[arg(long)]
+    pub json_log: bool,
+}
+
+/// The master's flags as they were at its start, so that a restarted child does not meet an edited configuration file. They
+/// are not on the command line, which every user can read.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Assignment {
+    pub(super) supervisor_pid: u32,
+    pub(super) master: super::Flags,
+}
+
+/// Runs the child's components until `stop`.
+pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
+    let Err(error) = run_components(&flags, stop).await else { return Ok(()) };
+
+    let name = flags.child.name();
+    eprintln!("xebec: {name} failed: {error:#}");
+    process::exit(if failed_while_running(&error) { 1 } else { CANNOT_START })
+}
+
+/// Every other error that a component returns is about its start.
+fn failed_while_running(error: &Error) -> bool {
+    let has_panicked = error.is::<tokio::task::JoinError>();
+    has_panicked || matches!(error.downcast_ref(), Some(xebec_store::Error::Stopped(_) | xebec_store::Error::Stuck(_)))
+}
+
+async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
+    let master = attach_to_supervisor().context("this command is run by `xebec master`")?;
+    memory::set_oom_score(flags.child);
+
+    // The next supervisor waits for this lock, and with it for this process's ports.
+    let data_dir = fs::File::open(&flags.data_dir).context("failed to open the data directory")?;
+    if let Err(error) = data_dir.try_lock_shared() {
+        tracing::debug!(%error, "failed to lock the data directory");
+    }
+
+    let components = Components::configure(&master, env::vars_os())?;
+    match flags.child {
+        Child::Store => Ok(xebec_store::run(components.store, stop).await?),
+        Child::Apiserver => Ok(xebec_apiserver::run(components.apiserver, stop).await?),
+        Child::ControlLoops => run_control_loops(components, stop).await,
+    }
+}
+
+/// Makes this process die with the supervisor, and returns the master's flags.
+fn attach_to_supervisor() -> Result<super::Flags> {
+    prctl::set_pdeathsig(Signal::SIGKILL)?;
+    // It was started as /proc/self/exe, and `ps` would call it "exe".
+    prctl::set_name(c"xebec")?;
+
+    let socket = UnixDatagram::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
+    let length = socket.recv(&mut datagram)?;
+    let assignment: Assignment = serde_json::from_slice(&datagram[..length])?;
+    // It may have died before the signal was set.
+    ensure!(std::os::unix::process::parent_id() == assignment.supervisor_pid, "the supervisor has exited");
+
+    thread::Builder::new().name("metrics-relay".to_owned()).spawn(move || {
+        while let Ok(length) = socket.recv(&mut datagram) {
+            xebec_metrics::set_relayed(String::from_utf8_lossy(&datagram[..length]).into_owned());
+        }
+    })?;
+    Ok(assignment.master)
+}
+
+async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
+    let mut loops = JoinSet::new();
+
+    let scheduler = xebec_scheduler::run(components.scheduler, stop.clone());
+    loops.spawn(async { scheduler.await.context("scheduler") });
+    let controllers = xebec_controllers::run(components.controllers, stop.clone());
+    loops.spawn(async { controllers.await.context("controllers") });
+    if let Some(flags) = components.cloud_controller {
+        let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());
+        loops.spawn(async { cloud_controller.await.context("cloud-controller") });
+    }
+
+    // When one returns, all stop, and the supervisor starts all again.
+    while let Some(ended) = loops.join_next().await {
+        ended??;
+        stop.cancel();
+    }
+    Ok(())
+}
