@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use xebec_chaos::{
     api::ApiClient,
-    measure::{cpu_time, resident_mib},
+    measure::{cpu_time_with_children, resident_mib_with_children},
     preflight,
     workload::Writers,
 };
@@ -103,15 +103,17 @@ fn idle(cluster: &Cluster) -> Result<Vec<Row>> {
             .collect()
     };
     let (masters, workers) = (pids(&masters)?, pids(&workers)?);
-    let before: Vec<_> = masters.iter().chain(&workers).map(|pid| cpu_time(*pid)).collect::<Result<_>>()?;
+    let before: Vec<_> =
+        masters.iter().chain(&workers).map(|pid| cpu_time_with_children(*pid)).collect::<Result<_>>()?;
     std::thread::sleep(IDLE_WINDOW);
-    let after: Vec<_> = masters.iter().chain(&workers).map(|pid| cpu_time(*pid)).collect::<Result<_>>()?;
+    let after: Vec<_> =
+        masters.iter().chain(&workers).map(|pid| cpu_time_with_children(*pid)).collect::<Result<_>>()?;
     let percent: Vec<_> = before
         .iter()
         .zip(&after)
         .map(|(before, after)| 100.0 * (*after - *before).as_secs_f64() / IDLE_WINDOW.as_secs_f64())
         .collect();
-    let memory = |pids: &[i32]| pids.iter().map(|pid| resident_mib(*pid)).collect::<Result<Vec<_>>>();
+    let memory = |pids: &[i32]| pids.iter().map(|pid| resident_mib_with_children(*pid)).collect::<Result<Vec<_>>>();
     let (master_cpu, node_cpu) = percent.split_at(masters.len());
     Ok(vec![
         row("memory of a master, idle", format!("{} MiB", list(&memory(&masters)?, 0)), "under 150 MiB"),

@@ -98,6 +98,7 @@ impl PowerLoss {
 impl DiskTrouble {
     pub(super) fn inject(&self, hosts: &Hosts) -> Result<()> {
         for member in &self.members {
+            hosts.member(*member).remember_store();
             hosts.member(*member).disk()?.set(self.conditions);
         }
         Ok(())
@@ -115,7 +116,7 @@ impl DiskTrouble {
         let member = hosts.member(index);
         let disk = member.disk()?;
         let failures = disk.take_failures();
-        let runs = member.is_running();
+        let runs = member.surviving_store().is_some();
         disk.set(Conditions::default());
         let what = if self.conditions.sync_fails { "syncs" } else { "requests" };
         if failures > 0 {
@@ -128,6 +129,9 @@ impl DiskTrouble {
             // Only a restart from the disk shows what the failed fsyncs lost.
             member.kill()?;
             member.lose_power(Loss::Unsynced).context("after failed syncs")?;
+        } else if !runs {
+            // A master whose store could not start again may be about to exit.
+            member.kill()?;
         }
         member.start()?;
         if self.conditions.sync_fails && runs && failures > 0 {

@@ -5,7 +5,7 @@ use std::{fmt, fs, path::PathBuf};
 use anyhow::{Context as _, Result};
 use rand::{RngExt as _, rngs::StdRng};
 
-use super::{ClusterState, FaultAction};
+use super::{ClusterState, FaultAction, child::ChildFault};
 use crate::{
     shell,
     stores::{Hosts, Member},
@@ -16,7 +16,8 @@ const FILES_LEFT: u64 = 3;
 /// MiB that a limited member may take beyond what it has.
 const MEMORY_LEFT_MIB: std::ops::Range<u32> = 1..8;
 
-/// A member's limits are lowered while it runs; if it dies of that, it is started again.
+/// A fault of one process of a running member: its store's limits are lowered, or a master's child gets a signal. A store that
+/// dies of a limit is started again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// Index of the member.
@@ -31,6 +32,7 @@ enum Kind {
     Files(Option<String>),
     /// A memory cgroup of its own: MiB beyond what it has.
     Memory(u32),
+    Child(ChildFault),
 }
 
 /// The leader's files: clients and peers cannot connect, segments cannot be opened.
@@ -45,10 +47,15 @@ pub(super) fn memory(state: ClusterState, rng: &mut StdRng) -> FaultAction {
 }
 
 impl Limit {
+    pub(super) fn of_child(member: usize, fault: ChildFault) -> Self {
+        Self { member, kind: Kind::Child(fault), outcome: String::new() }
+    }
+
     pub(super) fn inject(&mut self, hosts: &Hosts) -> Result<()> {
         let member = hosts.member(self.member);
-        let pid = member.pid().with_context(|| format!("{} does not run", member.name()))?;
+        let pid = member.remember_store().with_context(|| format!("{} does not run", member.name()))?;
         match &mut self.kind {
+            Kind::Child(fault) => fault.inject(member),
             Kind::Files(before) => {
                 let open = fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64;
                 *before = Some(files_limit(pid)?);
@@ -65,8 +72,9 @@ impl Limit {
 
     pub(super) fn heal(&mut self, hosts: &Hosts) -> Result<()> {
         let member = hosts.member(self.member);
-        let pid = member.pid();
+        let pid = member.surviving_store();
         match (&self.kind, pid) {
+            (Kind::Child(fault), _) => return fault.heal(member),
             (Kind::Files(Some(before)), Some(pid)) => limit_files(pid, before)?,
             (Kind::Files(_), _) => {}
             (Kind::Memory(_), _) => Group::of(hosts, member)?.remove(pid)?,
@@ -147,8 +155,10 @@ impl Group {
 impl fmt::Display for Limit {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "m{}", self.member + 1)?;
-        if let Kind::Memory(more) = &self.kind {
-            write!(out, " to {more} MiB more than it has")?;
+        match &self.kind {
+            Kind::Memory(more) => write!(out, " to {more} MiB more than it has")?,
+            Kind::Child(fault) => write!(out, " {fault}")?,
+            Kind::Files(_) => {}
         }
         write!(out, "{}", self.outcome)
     }

@@ -3,6 +3,7 @@
 
 mod action;
 mod certificates;
+mod child;
 pub(crate) mod clock;
 mod disks;
 mod flip;
@@ -213,6 +214,13 @@ pub const ALL_FAULTS: &[Fault] = &[
         kill::majority,
     )
     .lasting(Lasts::UntilMissed),
+    fault("child-kill", "SIGKILL for one of a master's three child processes", Requirement::ControlPlane, child::kill),
+    fault(
+        "child-pause",
+        "SIGSTOP for one of a master's three child processes",
+        Requirement::ControlPlane,
+        child::pause,
+    ),
 ];
 
 const fn fault(

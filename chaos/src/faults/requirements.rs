@@ -78,6 +78,9 @@ pub fn plane_capabilities(spec: &ClusterSpec) -> Vec<Requirement> {
     if limits::can_limit_memory() {
         available.push(Requirement::Cgroups);
     }
+    if can_mount_disks() {
+        available.push(Requirement::Disks);
+    }
     if spec.has_containers() {
         available.push(Requirement::Containers);
     }
@@ -91,8 +94,7 @@ pub fn store_capabilities(program: &Program, has_upgrade: bool) -> Vec<Requireme
     if root {
         available.push(Requirement::Networks);
     }
-    let fuse = std::path::Path::new("/dev/fuse").exists();
-    if fuse && (root || shell::succeeds("fusermount3", &["--version"])) {
+    if can_mount_disks() {
         available.push(Requirement::Disks);
     }
     if matches!(program, Program::Xebec(_)) {
@@ -111,4 +113,9 @@ pub fn store_capabilities(program: &Program, has_upgrade: bool) -> Vec<Requireme
         available.push(Requirement::Builds);
     }
     available
+}
+
+fn can_mount_disks() -> bool {
+    std::path::Path::new("/dev/fuse").exists()
+        && (geteuid().is_root() || shell::succeeds("fusermount3", &["--version"]))
 }

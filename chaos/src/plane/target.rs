@@ -9,12 +9,13 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use xebec_chaos_disk::{Disk, Names};
 use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, images};
 
 use crate::{
     api::{ApiClient, Outcome},
     etcd::Etcd,
-    stores::{Claim, Hosts, Member, OF_PLANES},
+    stores::{Claim, Hosts, Member, OF_PLANES, StoreOptions},
 };
 
 /// Where clusters lie while they run: sockets' paths must be short.
@@ -86,7 +87,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Brings a cluster of our own up, its hosts with wall clocks of their own if faults need them, or connects to one that runs.
+    /// Brings a cluster of our own up, with the clocks and disks that faults need, or connects to one that runs.
     ///
     /// # Errors
     /// It does not come up or cannot be reached; what was started is stopped again.
@@ -94,7 +95,7 @@ impl Target {
         choice: &Choice,
         plan: Option<ClusterPlan>,
         folder: &Path,
-        has_clocks: bool,
+        options: &StoreOptions,
     ) -> Result<Self> {
         let folder = folder.to_owned();
         if let Choice::Kubeconfig(path) = choice {
@@ -111,18 +112,7 @@ impl Target {
             stores: Vec::new(),
             folder,
         };
-        let up = tokio::task::spawn_blocking(move || {
-            // What an interrupted run left behind.
-            xebec_cluster::down(&cluster)?;
-            if has_clocks {
-                make_clocks(&cluster)?;
-            }
-            xebec_cluster::up(&cluster).map(|()| cluster)
-        });
-        let connected = match up.await.context("starting the cluster panicked")? {
-            Ok(cluster) => target.connect(&cluster).await,
-            Err(error) => Err(error),
-        };
+        let connected = target.bring_up(cluster, options).await;
         match connected {
             Ok(()) => Ok(target),
             Err(error) => {
@@ -132,17 +122,25 @@ impl Target {
         }
     }
 
-    async fn connect(&mut self, cluster: &Cluster) -> Result<()> {
-        let mut members = Vec::new();
+    async fn bring_up(&mut self, cluster: Cluster, options: &StoreOptions) -> Result<()> {
+        // What an interrupted run left behind.
+        xebec_chaos_disk::sweep().context("cannot look for disks of dead runs")?;
+        blocking(&cluster, xebec_cluster::down).await?;
+
+        if options.clocks {
+            make_clocks(&cluster)?;
+        }
+        let members = cluster.spec.masters().into_iter().map(|host| member(&cluster, host, options.disks));
+        let mut hosts = Hosts::new(cluster.spec.clone(), members.collect::<Result<_>>()?);
+        hosts.programs = [cluster.spec.binary.clone()].into_iter().chain(options.upgrade_to.clone()).collect();
+        self.hosts = Some(hosts);
+
+        blocking(&cluster, xebec_cluster::up).await?;
         for host in cluster.spec.masters() {
             let api = ApiClient::open(&cluster.kubeconfig(), Some(&host.api_url())).await?;
             self.apis.push((host.name.clone(), api));
-            let tls = host.store_tls();
-            self.stores.push(Etcd::with_tls(&host.store_client_url(), &tls)?);
-            let (slot, launch) = (cluster.component(&host), cluster.master_launch(&host));
-            members.push(Member::new(host, slot, launch, tls));
+            self.stores.push(Etcd::with_tls(&host.store_client_url(), &host.store_tls())?);
         }
-        self.hosts = Some(Hosts::new(cluster.spec.clone(), members));
         Ok(())
     }
 
@@ -207,7 +205,8 @@ impl Target {
     pub async fn remove(&mut self) -> Result<()> {
         let Some(cluster) = self.cluster.take() else { return Ok(()) };
         let folder = self.folder.clone();
-        tokio::task::spawn_blocking(move || remove(&cluster, &folder)).await.context("cleaning up panicked")?
+        let masters = self.hosts.take();
+        tokio::task::spawn_blocking(move || remove(&cluster, masters, &folder)).await.context("cleaning up panicked")?
     }
 
     /// Removes the run's namespace from a cluster that stays, and waits until it is gone.
@@ -247,11 +246,27 @@ async fn let_go(api: &ApiClient, collection: &str) {
 impl Drop for Target {
     fn drop(&mut self) {
         if let Some(cluster) = self.cluster.take()
-            && let Err(error) = remove(&cluster, &self.folder)
+            && let Err(error) = remove(&cluster, self.hosts.take(), &self.folder)
         {
             tracing::warn!(%error, "failed to remove the cluster under test");
         }
     }
+}
+
+async fn blocking(cluster: &Cluster, work: fn(&Cluster) -> Result<()>) -> Result<()> {
+    let cluster = cluster.clone();
+    tokio::task::spawn_blocking(move || work(&cluster)).await.context("starting the cluster panicked")?
+}
+
+/// A master that is not started yet; with `disk`, its data directory is a simulated disk.
+fn member(cluster: &Cluster, host: Host, disk: Option<Names>) -> Result<Member> {
+    let mut member =
+        Member::new(host.clone(), cluster.component(&host), cluster.master_launch(&host), host.store_tls());
+    if let Some(names) = disk {
+        let mounted = Disk::mount(&member.data(), &host.dir.join("disk"), names);
+        member.disk = Some(mounted.with_context(|| format!("cannot mount a disk for {}", host.name))?);
+    }
+    Ok(member)
 }
 
 /// A wall clock for each host.
@@ -264,9 +279,16 @@ fn hosts(cluster: &Cluster) -> impl Iterator<Item = Host> {
     cluster.spec.masters().into_iter().chain(workers)
 }
 
-fn remove(cluster: &Cluster, folder: &Path) -> Result<()> {
+fn remove(cluster: &Cluster, masters: Option<Hosts>, folder: &Path) -> Result<()> {
     for host in hosts(cluster) {
         keep_log(cluster, &host, folder)?;
+    }
+
+    for member in masters.iter().flat_map(Hosts::members) {
+        if let Some(disk) = &member.disk {
+            member.kill()?;
+            disk.remove().with_context(|| format!("cannot remove the disk of {}", member.name()))?;
+        }
     }
     xebec_cluster::down(cluster)
 }

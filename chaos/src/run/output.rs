@@ -1,4 +1,4 @@
-//! Scans the logs of the processes under test for panics, which clients may never notice.
+//! Scans the logs of the processes under test for panics and restarted children, which clients may never notice.
 
 use std::{
     fs::File,
@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use xebec_chaos_core::history::{Event, Output};
+use xebec_chaos_core::{
+    checks::panics::CHILD_EXITED,
+    history::{Event, Output},
+};
 
 use super::{Recorder, ticker::Ticker};
 
@@ -69,6 +72,8 @@ fn panics_after(path: &Path, read: u64) -> io::Result<(Vec<String>, u64)> {
             // The message has not been written yet.
             let Some(said) = lines.peek() else { break };
             panics.push(format!("{} {}", line.trim(), said.trim()));
+        } else if line.contains(CHILD_EXITED) {
+            panics.push(line.trim().to_owned());
         }
         taken += line.len();
     }

@@ -13,7 +13,7 @@ use super::{
     nemesis::inject_faults,
     observer::{Leader, observe},
     output,
-    runner::{header, settle_disk},
+    runner::{header, settle_disk, store_options},
     schedule::schedule,
     stall_detector,
 };
@@ -46,10 +46,13 @@ pub(super) async fn execute(
     // Flags are validated before a cluster is started.
     let workloads = flags.chosen_plane_workloads()?;
     let plan = choice.plan(flags.program()?, folder)?;
-    let available = plan.as_ref().map(|plan| plane_capabilities(&plan.spec)).unwrap_or_default();
+    let mut available = plan.as_ref().map(|plan| plane_capabilities(&plan.spec)).unwrap_or_default();
+    if plan.is_some() && flags.upgrade_to.is_some() {
+        available.push(Requirement::Builds);
+    }
     let faults = flags.chosen_faults(&available)?;
-    let has_clocks = faults.iter().any(|fault| [Requirement::Clocks, Requirement::NodeClocks].contains(&fault.needs));
-    let mut target = Target::start(choice, plan, folder, has_clocks).await?;
+
+    let mut target = Target::start(choice, plan, folder, &store_options(flags, &faults)).await?;
     let namespace = format!("chaos-{seed}-{}", jiff::Timestamp::now().as_second());
     let outcome = work(flags, seed, folder, &target, &namespace, (&workloads, &faults), stop).await;
     let left = target.leave(&namespace).await;

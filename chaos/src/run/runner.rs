@@ -156,7 +156,7 @@ fn program(flags: &Flags) -> Result<Option<Program>> {
 }
 
 /// What members need so that these faults are possible.
-fn store_options(flags: &Flags, faults: &[&Fault]) -> StoreOptions {
+pub(super) fn store_options(flags: &Flags, faults: &[&Fault]) -> StoreOptions {
     let needed = |needs| faults.iter().any(|fault| fault.needs == needs);
     let names = match flags.disk {
         DiskNames::Strict => Names::Strict,
@@ -164,7 +164,7 @@ fn store_options(flags: &Flags, faults: &[&Fault]) -> StoreOptions {
     };
     StoreOptions {
         disks: needed(Requirement::Disks).then_some(names),
-        clocks: needed(Requirement::Clocks),
+        clocks: needed(Requirement::Clocks) || needed(Requirement::NodeClocks),
         upgrade_to: flags.upgrade_to.clone(),
     }
 }

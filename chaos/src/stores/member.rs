@@ -32,13 +32,24 @@ pub struct Member {
     pub(crate) disk: Option<Disk>,
     /// The delay on incoming packets, if any.
     late: Mutex<Option<Delay>>,
+    /// The PID of its store when the last fault of its disk or its limits began.
+    remembered_store: Mutex<Option<i32>>,
 }
 
 impl Member {
     /// A member on the machine's own disk, not started yet.
     pub(crate) fn new(host: Host, slot: Slot, launch: Launch, tls: ClientTls) -> Self {
         let data = host.dir.join("data");
-        Self { host, slot, launch: Mutex::new(launch), tls, data, disk: None, late: Mutex::default() }
+        Self {
+            host,
+            slot,
+            launch: Mutex::new(launch),
+            tls,
+            data,
+            disk: None,
+            late: Mutex::default(),
+            remembered_store: Mutex::default(),
+        }
     }
 
     /// A separate member with the same host, binary and certificates; its data directory and process are named after `what`.
@@ -91,6 +102,24 @@ impl Member {
     /// Its process, if it runs.
     pub fn pid(&self) -> Option<i32> {
         self.slot.pid()
+    }
+
+    /// The process of its store, which in a master is a child.
+    fn store_pid(&self) -> Option<i32> {
+        self.slot.child("store").or_else(|| self.pid())
+    }
+
+    /// The process of its store, for [`Self::surviving_store`] to compare with.
+    pub(crate) fn remember_store(&self) -> Option<i32> {
+        let pid = self.store_pid();
+        *self.remembered_store.lock().expect("the lock is not poisoned") = pid;
+        pid
+    }
+
+    /// The remembered process if it still runs. A supervisor may have started another one.
+    pub(crate) fn surviving_store(&self) -> Option<i32> {
+        let remembered = *self.remembered_store.lock().expect("the lock is not poisoned");
+        self.store_pid().filter(|pid| Some(*pid) == remembered)
     }
 
     /// A client of it.

@@ -2,4 +2,5 @@
 
 mod chaos_run;
 mod dashboard;
+mod failure_domains;
 mod reference_cluster;
