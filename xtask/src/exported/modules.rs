@@ -89,6 +89,8 @@ impl Modules {
         let dir = dir.join(name.trim_start_matches("r#"));
         let items = match module.content {
             Some((_, items)) => items,
+            // Only test support and the clock's preloaded library share files in this way.
+            None if has_attribute(&module.attrs, "path") && !is_public(&module.vis) => return Ok(()),
             None if dir.with_extension("rs").exists() => parse(&dir.with_extension("rs"))?,
             None => parse(&dir.join("mod.rs"))?,
         };
