@@ -1,6 +1,6 @@
 //! The built-in resources: a row each.
 //!
-//! The data is `schema/v1_35.resources`, which explains its format; `tests/swagger.rs` compares it with upstream's
+//! The data is `schema/v1_35.resources`, which explains its format; `tests/integration/swagger.rs` compares it with upstream's
 //! OpenAPI document.
 
 mod parse;

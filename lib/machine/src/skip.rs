@@ -71,6 +71,19 @@ pub fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
+/// Whether the test runs as root; if not, reports it as skipped. `purpose` completes "needs root to".
+///
+/// # Panics
+/// As [`report`].
+#[track_caller]
+pub fn has_root(purpose: &str) -> bool {
+    let is_root = crate::preflight::is_root();
+    if !is_root {
+        report(&format!("needs root to {purpose}"));
+    }
+    is_root
+}
+
 #[track_caller]
 fn record(line: &str, forbidden: bool, log: Option<&Path>) {
     assert!(!forbidden, "{NO_SKIP_VARIABLE} is set, but this test would be skipped: {line}");

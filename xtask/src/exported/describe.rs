@@ -83,6 +83,7 @@ fn of_item(item: &Item) -> Vec<String> {
         Item::Static(item) => vec![format!("static {}", text(&item.ty))],
         Item::Type(item) => vec![format!("type{}={}", generics(&item.generics), text(&item.ty))],
         Item::Fn(item) => of_function(&item.sig),
+        Item::Macro(item) => vec![text(&item.mac.tokens)],
         Item::Enum(item) => of_enum(item),
         Item::Trait(item) => of_trait(item),
         Item::Struct(item) => {

@@ -1,4 +1,4 @@
-//! The module trees of the workspace's libraries, and name resolution in them. Macros are not expanded.
+//! The module trees of the workspace's libraries, and name resolution in them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quote::ToTokens as _;
-use syn::{Attribute, Ident, Item, ItemImpl, ItemMod, Type, UseTree, Visibility};
+use syn::{Attribute, Ident, Item, ItemImpl, ItemMacro, ItemMod, Type, UseTree, Visibility};
 
 /// Imports that are followed for one name. `pub use run::run` and globs can form cycles.
 const IMPORTS_MAX: usize = 8;
@@ -78,6 +78,7 @@ impl Modules {
                     let file = arguments.rsplit('"').nth(1).context("an include! names no file")?;
                     self.add_items(path, dir, parse(&self.generated.join(file.trim_start_matches('/')))?)?;
                 }
+                Item::Macro(call) => self.module(path).add_macro(call),
                 item => self.module(path).add_definition(item),
             }
         }
@@ -206,6 +207,17 @@ impl Module {
             let name = name.to_string();
             let is_public = is_public(visibility);
             self.bindings.push(Binding { name, is_public, source: Source::Item(Box::new(item)) });
+        }
+    }
+
+    /// Macros are not expanded. One that defines public items stands for them, with its definition and its calls.
+    fn add_macro(&mut self, item: ItemMacro) {
+        let Some(name) = item.ident.as_ref().or(item.mac.path.get_ident()) else { return };
+        let name = format!("{name}!");
+
+        let defines_public_items = item.mac.tokens.to_string().contains("pub ");
+        if defines_public_items || self.bindings.iter().any(|binding| binding.name == name) {
+            self.bindings.push(Binding { name, is_public: true, source: Source::Item(Box::new(Item::Macro(item))) });
         }
     }
 

@@ -23,6 +23,11 @@ fn changes_that_break_programs_are_found() {
         ("pub enum E { A, B }", "pub enum E { A, B, C }", "`exactly 2 variants`"),
         ("pub enum E { A(u8) }", "pub enum E { A(u8, u8) }", "`A {0:u8}`"),
         ("pub fn f(a: u8) {}", "pub fn f(a: u16) {}", "`fn(u8)`"),
+        (
+            "macro_rules! m { ($f:ident) => { pub fn $f() {} } } m!(a);",
+            "macro_rules! m { ($f:ident) => { pub fn $f() {} } } m!(b);",
+            "lib::m! was released with `a`",
+        ),
         ("pub fn f() {}", "pub async fn f() {}", "`fn()`"),
         (
             "pub struct S; impl S { pub fn f() {} }",

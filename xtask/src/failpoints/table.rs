@@ -48,7 +48,7 @@ const fn plane(workloads: &'static str, seconds: u64) -> Run {
 }
 
 /// Runs without a bug: nothing injected, nothing found. Otherwise what is found in the others would say nothing. Tests run all
-/// faults there are elsewhere (`chaos/tests/chaos_run.rs`), so that these are short there.
+/// faults there are elsewhere (`chaos/tests/integration/chaos_run.rs`), so that these are short there.
 pub const CLEAN: [Run; 3] = [
     store("register,set,append,lock,election,watch,lease", "kill-leader,leader-alone,power-loss-all", 45),
     plane("api-register,objects,leadership,bindings,quotas,evictions", 30),

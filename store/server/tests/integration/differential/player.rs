@@ -165,7 +165,7 @@ impl Player {
                 caller.note("RangeStream", all(opened).await);
                 caller.last()
             }
-            // etcd refuses what is compacted, or answers what it noted while it compacted: `tests/operate/hash.rs`.
+            // etcd refuses what is compacted, or answers what it noted while it compacted: `operate/hash.rs`.
             Step::HashKv(revision) if (1..=self.compacted).contains(&revision) => "compacted".into(),
             Step::HashKv(revision) => {
                 caller.call(HashKvRequest { revision }).await;

@@ -136,6 +136,10 @@ fn fill_all_but_the_reserve(disk: &SmallDisk, filler: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_writes_serves_reads_loses_nothing_and_recovers() {
+    if !xebec_machine::skip::has_root("mount a small disk") {
+        return;
+    }
+
     let mut cluster = Cluster::prepared(1, &[]);
     let disk = SmallDisk::mount(&cluster.data_dir(0));
     cluster.start(0);

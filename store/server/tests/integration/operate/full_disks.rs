@@ -57,6 +57,10 @@ async fn nearly_fill(disk: &SmallDisk) -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_full_disk_of_three_blocks_nothing_and_its_member_catches_up() {
+    if !xebec_machine::skip::has_root("mount a small disk") {
+        return;
+    }
+
     const VALUES: u64 = 20;
     let mut cluster = Cluster::prepared(3, &[]);
     let disk = SmallDisk::mount(&cluster.data_dir(0));
@@ -105,6 +109,10 @@ async fn one_full_disk_of_three_blocks_nothing_and_its_member_catches_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_full_disks_of_three_stop_writes_until_one_has_room() {
+    if !xebec_machine::skip::has_root("mount a small disk") {
+        return;
+    }
+
     let mut cluster = Cluster::prepared(3, &[]);
     let first = SmallDisk::mount(&cluster.data_dir(0));
     let second = SmallDisk::mount(&cluster.data_dir(1));
@@ -126,6 +134,10 @@ async fn two_full_disks_of_three_stop_writes_until_one_has_room() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_physical_compaction_waits_for_room_when_the_disk_runs_full_under_it() {
+    if !xebec_machine::skip::has_root("mount a small disk") {
+        return;
+    }
+
     // So much that its removal takes seconds.
     const CROWDS: usize = 4;
     let mut cluster = Cluster::prepared(1, &[]);

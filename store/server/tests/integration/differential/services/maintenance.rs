@@ -19,7 +19,7 @@ use super::{NOBODY, txn};
 use crate::differential::caller::{Caller, all, first};
 use crate::processes::{get, put};
 
-/// The hashes themselves are compared in `tests/operate/hash.rs`, and in sequences at random.
+/// The hashes themselves are compared in `operate/hash.rs`, and in sequences at random.
 pub async fn hash_kv(caller: &mut Caller, revision: i64) {
     caller.call_but(HashKvRequest { revision }, |answer| answer.hash = answer.hash.min(1)).await;
 }
