@@ -3,7 +3,7 @@
 use std::{
     ffi::OsString,
     fs,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
 };
 
@@ -117,7 +117,7 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
         advertise_address: Some(master.advertise_address),
         bind_address: bind_address(master.advertise_address),
         secure_port: master.secure_port,
-        // Only the member in this process: the two fail together, so there is nothing to fail over from.
+        // Only this master's member: while that is down, the API server is not ready, and clients use another master.
         etcd_servers: store.advertise_client_urls.clone(),
         etcd_cafile: Some(file("etcd/ca.crt")),
         etcd_certfile: Some(file("apiserver-etcd-client.crt")),
@@ -206,10 +206,15 @@ fn url(address: IpAddr, port: u16) -> String {
 
 /// Masters on the loopback address listen on it only; others listen on every address of their host.
 fn bind_address(advertised: IpAddr) -> IpAddr {
-    if advertised.is_loopback() { advertised } else { Ipv4Addr::UNSPECIFIED.into() }
+    match advertised {
+        _ if advertised.is_loopback() => advertised,
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        // Such a socket also accepts IPv4, by which the local components connect.
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    }
 }
 
-/// Writes the kubeconfig with which a component reaches the API server in this process, and returns its path.
+/// Writes the kubeconfig with which a component reaches this master's API server, and returns its path.
 fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::Flags, component: &str) -> Result<PathBuf> {
     let file = |name: &str| {
         let path = master.cert_dir.join(name);
@@ -227,7 +232,12 @@ fn write_kubeconfig(master: &Flags, apiserver: &xebec_apiserver::Flags, componen
         "contexts": [{"name": "local", "context": {"cluster": "local", "user": component}}],
     });
     let path = master.data_dir.join(format!("{component}.kubeconfig"));
-    fs::write(&path, serde_json::to_vec_pretty(&config)?)
-        .with_context(|| format!("failed to write {}", path.display()))?;
+
+    // Only if it changed, so that a master starts on a full disk.
+    let text = serde_json::to_vec_pretty(&config)?;
+    if !fs::read(&path).is_ok_and(|found| found == text) {
+        xebec_machine::files::write_atomically(&path, text, 0o644)
+            .with_context(|| format!("failed to write {}", path.display()))?;
+    }
     Ok(path)
 }
