@@ -9,6 +9,7 @@
 pub mod balancer;
 pub mod cache;
 pub mod connect;
+pub mod connection_shares;
 pub mod delegation;
 mod dial;
 pub mod dual_stack;
