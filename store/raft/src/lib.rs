@@ -27,6 +27,7 @@ mod peer_service;
 mod read;
 mod start;
 mod state;
+mod stopped;
 mod storage;
 #[cfg(test)]
 mod testing;
@@ -56,6 +57,7 @@ pub use node::retry::REQUEST_TIMEOUT;
 pub use peer_service::PeerService;
 pub use start::{ELECTION_MILLIS_DEFAULT, HEARTBEAT_MILLIS_DEFAULT, MemberConfig, start, start_here};
 pub use state::{feed::Feed, lessor::LeaseTtl, machine::COMPARISON_RECORD};
+pub use stopped::StoppedMember;
 pub use storage::{
     check::{CheckReport, check_data},
     disk_space::SpaceReclaimer,

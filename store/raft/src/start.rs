@@ -71,7 +71,9 @@ pub const HEARTBEAT_MILLIS_DEFAULT: u64 = 80;
 /// Default election timeout in milliseconds.
 pub const ELECTION_MILLIS_DEFAULT: u64 = 400;
 /// The keyspace's directory inside the member's.
-const KEYSPACE_DIR: &str = "keyspace";
+pub(crate) const KEYSPACE_DIR: &str = "keyspace";
+/// The directory for temporary copies of the keyspace, which each start removes.
+pub(crate) const SNAPSHOTS_DIR: &str = "snapshots";
 /// Maximum worker threads of Raft's runtime. With two, one can send heartbeats while the other is busy.
 const RAFT_THREADS_MAX: usize = 2;
 /// Maximum blocking threads of Raft's runtime.
@@ -349,7 +351,7 @@ fn open(
     };
     let log: Log<StoredEntry> = Log::open_in(log_files, log_options)?;
     // The log's lock is held, so no other process uses this directory.
-    let snapshots_dir = dir.join("snapshots");
+    let snapshots_dir = dir.join(SNAPSHOTS_DIR);
     if snapshots_dir.exists() {
         fs::remove_dir_all(&snapshots_dir).map_err(file(&snapshots_dir))?;
     }

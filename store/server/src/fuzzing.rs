@@ -212,7 +212,14 @@ pub fn restore(file: &Path, data_dir: PathBuf) -> Result<(), String> {
         initial_cluster_token: "fuzzing".to_owned(),
     };
     let file = file.to_owned();
-    let flags = RestoreFlags { file, member, bump_revision: 0, mark_compacted: false, skip_hash_check: true };
+    let flags = RestoreFlags {
+        file,
+        member,
+        bump_revision: 0,
+        bump_revision_to: None,
+        mark_compacted: false,
+        skip_hash_check: true,
+    };
     operate::restore(&flags).map_err(|error| error.to_string())
 }
 

@@ -17,6 +17,7 @@ use tonic::Status;
 use xebec_proto::etcdserverpb::SnapshotResponse;
 use xebec_store_core::{AlarmKind, KeyValue, Lease, ReadView, Revision};
 use xebec_store_disk::{Version, VersionChange, View};
+use xebec_store_raft::ClusterMembers;
 use xebec_store_snapshot::{
     AlarmRecord, BucketKey, Contents, LeaseRecord, MemberRecord, SnapshotError, Summed, VersionRecord, VersionVisit,
     measure, write,
@@ -44,7 +45,7 @@ pub(crate) type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotRespon
 pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> {
     let permit = PERMITS.acquire().await.map_err(|_| crate::status::stopped())?;
     let view = context.member.keyspace().view();
-    let contents = contents(context, &view)?;
+    let contents = contents(&context.member.cluster_members(), &view)?;
     let (tx, rx) = mpsc::channel(CHUNKS_AHEAD_MAX);
     tokio::task::spawn_blocking(move || {
         let (revision, sent) = (view.current_revision().0, send(&view, &contents, &tx));
@@ -70,7 +71,7 @@ pub(crate) async fn stream(context: &Context) -> Result<SnapshotStream, Status> 
 pub(crate) async fn hash(context: &Context) -> Result<(Revision, u32), Status> {
     let _permit = PERMITS.acquire().await.map_err(|_| crate::status::stopped())?;
     let view = context.member.keyspace().view();
-    let mut contents = contents(context, &view)?;
+    let mut contents = contents(&context.member.cluster_members(), &view)?;
     contents.leases.iter_mut().for_each(|lease| lease.remaining_seconds = 0);
     crate::context::blocking(move || {
         let mut all = |visit: &mut VersionVisit<'_>| versions(&view, &|| false, visit);
@@ -81,6 +82,24 @@ pub(crate) async fn hash(context: &Context) -> Result<(Revision, u32), Status> {
         Ok((view.current_revision(), hashed))
     })
     .await
+}
+
+/// Writes a view as a snapshot file, with its checksum.
+pub(crate) fn write_file(
+    members: &ClusterMembers,
+    view: &Arc<View>,
+    file: &mut impl io::Write,
+) -> Result<(), SnapshotError> {
+    let contents = contents(members, view).map_err(SnapshotError::source)?;
+    let mut all = |visit: &mut VersionVisit<'_>| versions(view, &|| false, visit);
+    let layout = measure(&contents, &mut all)?;
+
+    let mut sum = Summed::default();
+    write(layout, &contents, &mut all, &mut |page| {
+        sum.update(page);
+        file.write_all(page).map_err(SnapshotError::source)
+    })?;
+    file.write_all(&sum.finish()).and_then(|()| file.flush()).map_err(SnapshotError::source)
 }
 
 type Sender = mpsc::Sender<Result<SnapshotResponse, Status>>;
@@ -172,7 +191,7 @@ fn record(version: Version) -> VersionRecord {
 }
 
 /// A view's state other than its versions.
-fn contents(context: &Context, view: &Arc<View>) -> Result<Contents, Status> {
+fn contents(cluster_members: &ClusterMembers, view: &Arc<View>) -> Result<Contents, Status> {
     let position = view.position();
     let now = view.cluster_time();
     let remaining = |lease: &Lease| {
@@ -181,7 +200,6 @@ fn contents(context: &Context, view: &Arc<View>) -> Result<Contents, Status> {
         seconds.clamp(1, lease.ttl_seconds.max(1))
     };
     let leases = view.leases().map_err(IntoStatus::into_status)?;
-    let cluster_members = context.member.cluster_members();
     let members = cluster_members.members().iter().cloned().map(|member| MemberRecord {
         id: member.id,
         peer_urls: member.peer_urls,

@@ -268,7 +268,7 @@ fn outcomes(entries: &[Entry], applied: Vec<Applied>) -> Vec<Outcomes> {
     entries.iter().map(|entry| Outcomes(results.by_ref().take(commands(entry).count()).collect())).collect()
 }
 
-fn commands(entry: &Entry) -> impl Iterator<Item = &Command> {
+pub(crate) fn commands(entry: &Entry) -> impl Iterator<Item = &Command> {
     let commands: &[Command] = match &entry.payload {
         EntryPayload::Normal(batch) => &batch.0,
         EntryPayload::Blank | EntryPayload::Membership(_) => &[],

@@ -130,7 +130,7 @@ fn check_log(dir: &Path) -> Result<LogFacts, String> {
 
 /// Read-only access to local files. Writes are ignored.
 #[derive(Clone, Copy, Debug)]
-struct ReadOnlyFiles;
+pub(crate) struct ReadOnlyFiles;
 
 /// A read-only file.
 struct ReadOnlyFile(Option<fs::File>, PathBuf);

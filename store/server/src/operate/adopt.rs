@@ -101,7 +101,7 @@ pub(crate) fn adopt(data_dir: &Path, wal_dir: Option<&Path>, alone: bool) -> Res
         takes_over: true,
     };
     // etcd's directory is renamed only when the new one is complete, so etcd can still use it after an interruption.
-    let restored = create_data_dir(&restored_dir, &database, &contents, 0, false, || Ok(()))?;
+    let restored = create_data_dir(&restored_dir, &database, &contents, |latest| latest, false, || Ok(()))?;
     fs::rename(&moving, &kept).map_err(io_error(&moving))?;
     tracing::info!(
         versions = restored.versions,

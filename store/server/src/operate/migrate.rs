@@ -118,7 +118,14 @@ async fn restore_from(
     let storage = if version.is_empty() { "before 3.6".to_owned() } else { version };
     println!("Took a snapshot of {} (storage version {storage})", client.endpoints.join(","));
     let file = snapshot.0.clone();
-    let restore = RestoreFlags { file, member, bump_revision: 0, mark_compacted: false, skip_hash_check: false };
+    let restore = RestoreFlags {
+        file,
+        member,
+        bump_revision: 0,
+        bump_revision_to: None,
+        mark_compacted: false,
+        skip_hash_check: false,
+    };
     // Check before the slow restore, too.
     require_no_writes(source.as_deref_mut()).await?;
     let (loaded, is_loaded) = oneshot::channel();

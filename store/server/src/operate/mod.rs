@@ -1,4 +1,4 @@
-//! The operator's commands: `xebec store snapshot | migrate | check`.
+//! The operator's commands: `xebec store snapshot | migrate | check | inspect | export`.
 
 mod adopt;
 mod check;
@@ -9,6 +9,7 @@ mod migrate;
 mod restore;
 mod save;
 mod snapshot_status;
+mod stopped;
 
 use std::{env, ffi::OsString, path::PathBuf};
 
@@ -67,6 +68,20 @@ pub enum Operation {
     Migrate(MigrateFlags),
     /// Verify the data directory of a stopped member
     Check(CheckFlags),
+    /// Print the IDs, the revision and the member list of a stopped member, as JSON
+    Inspect {
+        /// Data directory of the member.
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
+    /// Save a snapshot of a stopped or removed member, with every write in its log
+    Export {
+        /// Path of the snapshot file to write.
+        file: PathBuf,
+        /// Data directory of the member.
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
 }
 
 /// `xebec store snapshot`.
@@ -203,6 +218,8 @@ async fn operate(operation: Operation) -> Result<(), OperateError> {
         Operation::Snapshot(SnapshotOperation::Restore(flags)) => blocking(move || restore::restore(&flags)).await,
         Operation::Migrate(flags) => migrate::migrate(flags).await,
         Operation::Check(flags) => blocking(move || check::check(&flags)).await,
+        Operation::Inspect { data_dir } => blocking(move || stopped::inspect(&data_dir)).await,
+        Operation::Export { file, data_dir } => blocking(move || stopped::export(&data_dir, &file)).await,
     }
 }
 

@@ -29,6 +29,9 @@ pub struct RestoreFlags {
     /// original.
     #[arg(long, default_value_t = BUMP_DEFAULT)]
     pub bump_revision: u64,
+    /// Revision at which the restored store begins, if the snapshot's is lower; otherwise --bump-revision applies.
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(1..))]
+    pub bump_revision_to: Option<i64>,
     /// Mark the restored revision as compacted, as in etcdutl. Implied by a non-zero --bump-revision.
     #[arg(long, hide = true)]
     pub mark_compacted: bool,
@@ -78,11 +81,16 @@ pub(super) fn restore_unless_refused(
     let bump = i64::try_from(flags.bump_revision)
         .map_err(|_| OperateError::Plain("--bump-revision is too large".to_owned()))?;
     let contents = contents_of(&database)?;
-    let mark_compacted = bump > 0 || flags.mark_compacted;
+    let mark_compacted = bump > 0 || flags.bump_revision_to.is_some() || flags.mark_compacted;
     // Members restored with different revisions must get different cluster IDs.
-    let origin = [&file.sha256[..], &bump.to_be_bytes(), &[u8::from(mark_compacted)]].concat();
+    let mut origin = [&file.sha256[..], &bump.to_be_bytes(), &[u8::from(mark_compacted)]].concat();
+    origin.extend(flags.bump_revision_to.into_iter().flat_map(i64::to_be_bytes));
+    let raise = |latest: Revision| match flags.bump_revision_to {
+        Some(revision) if revision > latest.0 => Revision(revision),
+        _ => Revision(latest.0.saturating_add(bump)),
+    };
     let restored_dir = flags.member.restored_dir(&origin)?;
-    let restored = create_data_dir(&restored_dir, &database, &contents, bump, mark_compacted, final_check)?;
+    let restored = create_data_dir(&restored_dir, &database, &contents, raise, mark_compacted, final_check)?;
     println!(
         "Restored {} versions up to revision {} into {}: member {:x} of cluster {:x}",
         restored.versions,
@@ -91,7 +99,7 @@ pub(super) fn restore_unless_refused(
         restored.identity.member,
         restored.identity.cluster
     );
-    if bump > 0 {
+    if bump > 0 && flags.bump_revision_to.is_none() {
         println!(
             "To restore the lost cluster again after clients have used this one, from any snapshot, pass \
              --bump-revision {}, so that no revision is reused",
@@ -108,12 +116,12 @@ pub(super) struct Restored {
     pub revision: Revision,
 }
 
-/// Creates a data directory from a database, with its revision raised by `bump`, unless `final_check` fails.
+/// Creates a data directory from a database, at the revision that `raise` gives for its latest, unless `final_check` fails.
 pub(super) fn create_data_dir(
     restored_dir: &RestoredDataDir,
     database: &Database,
     contents: &Contents,
-    bump: i64,
+    raise: impl Fn(Revision) -> Revision,
     mark_compacted: bool,
     final_check: impl FnOnce() -> Result<(), OperateError>,
 ) -> Result<Restored, OperateError> {
@@ -123,7 +131,7 @@ pub(super) fn create_data_dir(
         load_contents(contents, database.path(), loader)?;
         final_check()?;
         let latest = loader.revision().max(contents.compacted);
-        revision = Revision(latest.0.saturating_add(bump));
+        revision = raise(latest);
         let compacted = if mark_compacted { revision } else { contents.compacted };
         Ok(RestoreRevisions { revision, compacted, cleaned: contents.cleaned })
     })?;

@@ -34,28 +34,42 @@ pub(super) async fn save(path: &Path, client: &ClientFlags) -> Result<(), Operat
 pub(super) async fn download(path: &Path, client: &ClientFlags) -> Result<String, OperateError> {
     let (endpoint, connection) = client.connect().await?;
     let mut maintenance = MaintenanceClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let unfinished = Unfinished(path.with_added_extension("part"));
     let answer = maintenance.snapshot(SnapshotRequest {}).await;
     let mut stream = answer.map_err(|status| refused(&endpoint, status))?.into_inner();
-    // The snapshot contains all secrets, so never reuse an existing file, which others may have open.
-    remove(&unfinished.0).map_err(io_error(&unfinished.0))?;
-    let mut file = create_private(&unfinished.0).map_err(io_error(&unfinished.0))?;
+    let (unfinished, mut file) = Unfinished::create(path)?;
     let mut version = String::new();
     while let Some(part) = stream.message().await.map_err(|status| refused(&endpoint, status))? {
         file.write_all(&part.blob).map_err(io_error(&unfinished.0))?;
         version = part.version;
     }
-    file.sync_all().map_err(io_error(&unfinished.0))?;
-    drop(file);
-    SnapshotFile::verify(&unfinished.0, false)?;
-    fs::rename(&unfinished.0, path).map_err(io_error(path))?;
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error(parent))?;
+    unfinished.finish(file, path)?;
     Ok(version)
 }
 
 /// A file that is removed unless it was renamed.
 pub(super) struct Unfinished(pub PathBuf);
+
+impl Unfinished {
+    /// Creates the file that becomes the snapshot `path`.
+    pub(super) fn create(path: &Path) -> Result<(Self, File), OperateError> {
+        let unfinished = Self(path.with_added_extension("part"));
+        // The snapshot contains all secrets, so never reuse an existing file, which others may have open.
+        remove(&unfinished.0).map_err(io_error(&unfinished.0))?;
+        let file = create_private(&unfinished.0).map_err(io_error(&unfinished.0))?;
+        Ok((unfinished, file))
+    }
+
+    /// Verifies the checksum, and gives the file its name durably.
+    pub(super) fn finish(self, file: File, path: &Path) -> Result<(), OperateError> {
+        file.sync_all().map_err(io_error(&self.0))?;
+        drop(file);
+        SnapshotFile::verify(&self.0, false)?;
+
+        fs::rename(&self.0, path).map_err(io_error(path))?;
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error(parent))
+    }
+}
 
 impl Drop for Unfinished {
     fn drop(&mut self) {

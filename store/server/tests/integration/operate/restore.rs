@@ -319,3 +319,28 @@ async fn check_names_the_first_bad_file_of_log_and_keyspace() {
     assert!(!cluster.ended(0).await.success());
     assert!(cluster.log(0).contains("could vote twice"), "{}", cluster.log(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_member_is_exported_with_all_its_writes_and_can_still_rejoin() {
+    const RAISED: i64 = 1_800_000_000_000_000;
+    let mut source = Cluster::new(2);
+    source.ready(0).await;
+    let snapshot = source.dir.path().join("exported.db");
+    let data_dir = format!("--data-dir={}", source.data_dir(1).display());
+    let export = ["export", &data_dir, snapshot.to_str().unwrap()];
+
+    // Of two members, both have every acknowledged write in their log.
+    source.write(0, "acknowledged", b"value").await;
+    xebec_store(&export).await.expect_err("the member is running");
+    source.kill(1);
+    xebec_store(&export).await.unwrap();
+
+    let mut restored = Cluster::prepared(1, &[]);
+    restore_all(&mut restored, &snapshot, &[&format!("--bump-revision-to={RAISED}")]).await;
+    assert!(restored.sees(0, "acknowledged").await);
+    assert_eq!(revision(&restored.channel(0)).await, RAISED);
+
+    source.start(1);
+    source.write(1, "later", b"value").await;
+    assert!(source.sees(1, "acknowledged").await);
+}
