@@ -10,11 +10,11 @@ use std::{
 };
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, SanType,
 };
 
-use crate::{Error, private_key::key_pair};
+use crate::{Error, private_key::key_pair, signer::Signer};
 
 /// Certificates count as valid this long before they were made, so that hosts whose clocks lag accept them.
 const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
@@ -61,8 +61,14 @@ impl Issued {
     /// # Errors
     /// [`Error::File`] names the file that could not be written.
     pub fn write(&self, dir: &Path, stem: &str) -> Result<(), Error> {
-        write_private(&dir.join(format!("{stem}.key")), &self.key_pem)?;
-        write_file(&dir.join(format!("{stem}.crt")), &self.certificate_pem, 0o644)
+        let key = dir.join(format!("{stem}.key"));
+        let certificate = dir.join(format!("{stem}.crt"));
+
+        // Both are written before either is replaced: a full disk must not leave a new key beside the old certificate.
+        stage(&key, &self.key_pem, 0o600)?;
+        stage(&certificate, &self.certificate_pem, 0o644)?;
+        commit(&key)?;
+        commit(&certificate)
     }
 }
 
@@ -78,7 +84,7 @@ pub struct SignOptions {
 /// A certificate authority (CA) with its private key.
 pub struct Authority {
     certificate_pem: String,
-    issuer: Issuer<'static, KeyPair>,
+    signer: Signer,
     clock_skew: Duration,
 }
 
@@ -96,10 +102,18 @@ impl Authority {
     /// # Errors
     /// As [`Self::create`].
     pub fn create_for_clocks(common_name: &str, clock_skew: Duration) -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        Self::self_signed(common_name, KeyPair::generate()?, clock_skew)
+    }
+
+    /// Creates a self-signed CA on an existing key.
+    pub(crate) fn create_on(common_name: &str, key: KeyPair) -> Result<Self, Error> {
+        Self::self_signed(common_name, key, CLOCK_SKEW_ALLOWED)
+    }
+
+    fn self_signed(common_name: &str, key: KeyPair, clock_skew: Duration) -> Result<Self, Error> {
         let params = authority_params(common_name, clock_skew);
         let certificate_pem = params.self_signed(&key)?.pem();
-        Ok(Self { certificate_pem, issuer: Issuer::new(params, key), clock_skew })
+        Ok(Self { signer: Signer::new(&certificate_pem, key)?, certificate_pem, clock_skew })
     }
 
     /// Creates the CA that replaces this one. Also returns its certificate as signed by this CA.
@@ -107,18 +121,22 @@ impl Authority {
         let new = Self::create(common_name)?;
         let mut params = authority_params(common_name, self.clock_skew);
         params.use_authority_key_identifier_extension = true;
-        let cross_signed = params.signed_by(new.issuer.key(), &self.issuer)?.pem();
+        let cross_signed = self.signer.sign(params, new.signer.key(), None)?;
         Ok((new, cross_signed))
     }
 
     /// The first certificate of `certificate_pem` is the CA's.
     pub(crate) fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, Error> {
-        let issuer = Issuer::from_ca_cert_pem(certificate_pem, key_pair(key_pem)?)?;
-        Ok(Self { certificate_pem: certificate_pem.to_owned(), issuer, clock_skew: CLOCK_SKEW_ALLOWED })
+        let signer = Signer::new(certificate_pem, key_pair(key_pem)?)?;
+        Ok(Self { certificate_pem: certificate_pem.to_owned(), signer, clock_skew: CLOCK_SKEW_ALLOWED })
+    }
+
+    pub(crate) fn has_certified_key(&self) -> bool {
+        self.signer.has_certified_key()
     }
 
     pub(crate) fn key_pem(&self) -> String {
-        self.issuer.key().serialize_pem()
+        self.signer.key().serialize_pem()
     }
 
     /// Loads a CA from its certificate and key.
@@ -129,8 +147,8 @@ impl Authority {
         let certificate_pem = fs::read_to_string(certificate).map_err(|e| Error::file(certificate, e))?;
         let key_pem = fs::read_to_string(key).map_err(|e| Error::file(key, e))?;
         let pair = key_pair(&key_pem).map_err(|e| Error::malformed(key, e))?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, pair).map_err(|e| Error::malformed(certificate, e))?;
-        Ok(Self { certificate_pem, issuer, clock_skew: CLOCK_SKEW_ALLOWED })
+        let signer = Signer::new(&certificate_pem, pair).map_err(|e| Error::malformed(certificate, e))?;
+        Ok(Self { certificate_pem, signer, clock_skew: CLOCK_SKEW_ALLOWED })
     }
 
     /// Writes `ca.crt` and `ca.key` into `dir`.
@@ -163,11 +181,8 @@ impl Authority {
         params.subject_alt_names = alternative_names(&request.dns_names, &request.addresses)?;
         grant(&mut params, &request.usages);
         set_validity(&mut params, request.validity, self.clock_skew);
-        let certificate = params.signed_by(&key, &self.issuer)?;
-        Ok(Issued {
-            certificate_pem: format!("{}{}", certificate.pem(), self.certificate_pem),
-            key_pem: key.serialize_pem(),
-        })
+        let certificate = self.signer.sign(params, &key, None)?;
+        Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
     }
 
     /// Signs a PEM certificate request: its subject and alternative names are kept, its usages and validity are ours.
@@ -180,7 +195,7 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         grant(&mut params, &options.usages);
         set_validity(&mut params, options.validity, self.clock_skew);
-        Ok(format!("{}{}", crate::csr::sign(request_pem, params, &self.issuer)?, self.certificate_pem))
+        Ok(format!("{}{}", crate::csr::sign(request_pem, params, &self.signer)?, self.certificate_pem))
     }
 }
 
@@ -266,16 +281,25 @@ pub fn write_private(path: &Path, contents: &str) -> Result<(), Error> {
 }
 
 pub(crate) fn write_file(path: &Path, contents: &str, mode: u32) -> Result<(), Error> {
-    let mut staged = path.as_os_str().to_owned();
-    staged.push(".new");
-    let staged = Path::new(&staged);
+    stage(path, contents, mode)?;
+    commit(path)
+}
+
+fn stage(path: &Path, contents: &str, mode: u32) -> Result<(), Error> {
     let write = || {
+        let staged = path.with_added_extension("new");
         let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(mode).open(staged)?;
         file.write_all(contents.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(staged, path)?;
+        file.sync_all()
+    };
+    write().map_err(|e| Error::file(path, e))
+}
+
+fn commit(path: &Path) -> Result<(), Error> {
+    let rename = || {
+        fs::rename(path.with_added_extension("new"), path)?;
         // The rename is durable only once the directory is synced.
         path.parent().filter(|dir| dir.is_dir()).map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
     };
-    write().map_err(|e| Error::file(path, e))
+    rename().map_err(|e| Error::file(path, e))
 }

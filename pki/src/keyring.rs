@@ -151,13 +151,18 @@ impl Keyring {
         }
         write_if_changed(&dir.join("sa.key"), &self.service_account.active.private, 0o600)?;
         write_if_changed(&dir.join("sa.pub"), &self.service_account.bundle(), 0o644)?;
+        write_if_changed(&dir.join(ENCRYPTION_FILE), &format!("{:#}\n", self.encryption_config()), 0o600)
+    }
+
+    /// The EncryptionConfiguration with the accepted keys, the active one first. Its last provider, `identity`, reads Secrets that
+    /// came from a cluster without encryption.
+    pub fn encryption_config(&self) -> serde_json::Value {
         let keys: Vec<_> =
             self.encryption.accepted().map(|key| json!({"name": key.public, "secret": key.private})).collect();
-        let encryption = json!({
+        json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
-            "resources": [{"resources": ["secrets"], "providers": [{"secretbox": {"keys": keys}}]}],
-        });
-        write_if_changed(&dir.join(ENCRYPTION_FILE), &format!("{encryption:#}\n"), 0o600)
+            "resources": [{"resources": ["secrets"], "providers": [{"secretbox": {"keys": keys}}, {"identity": {}}]}],
+        })
     }
 }
 

@@ -22,6 +22,7 @@ mod reload;
 mod renewal;
 mod revocation;
 mod seal;
+mod signer;
 mod tls;
 mod unverified;
 mod verifier;

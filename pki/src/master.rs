@@ -12,6 +12,7 @@ use crate::{
     Authority, Error, MasterCertificates,
     authority::{write_file, write_private},
     identity::spki_sha256,
+    private_key::key_pair,
     renewal::client,
     tls::read_certificates,
 };
@@ -53,8 +54,7 @@ impl ClusterAuthorities {
         let etcd = load_or_create(&etcd_dir, "ca", "etcd-ca")?;
         let front_proxy = load_or_create(dir, FRONT_PROXY_CA, FRONT_PROXY_CA)?;
         if !dir.join("sa.pub").exists() {
-            let key = KeyPair::generate()?;
-            write_private(&dir.join("sa.key"), &key.serialize_pem())?;
+            let key = load_or_create_key(&dir.join("sa.key"))?;
             write_file(&dir.join("sa.pub"), &key.public_key_pem(), 0o644)?;
         }
         Ok(Self { dir: dir.to_owned(), cluster, etcd, front_proxy })
@@ -105,11 +105,28 @@ impl ClusterAuthorities {
 fn load_or_create(dir: &Path, stem: &str, common_name: &str) -> Result<Authority, Error> {
     let (certificate, key) = (dir.join(format!("{stem}.crt")), dir.join(format!("{stem}.key")));
     if certificate.exists() {
-        return Authority::load(&certificate, &key);
+        let authority = Authority::load(&certificate, &key)?;
+        if !authority.has_certified_key() {
+            return Err(Error::malformed(&key, format!("not the key of the first certificate in {stem}.crt")));
+        }
+        return Ok(authority);
     }
-    let authority = Authority::create(common_name)?;
-    authority.write_as(dir, stem)?;
+
+    let authority = Authority::create_on(common_name, load_or_create_key(&key)?)?;
+    write_file(&certificate, authority.certificate_pem(), 0o644)?;
     Ok(authority)
+}
+
+/// A key that is there is never replaced: it may be the operator's only copy.
+fn load_or_create_key(path: &Path) -> Result<KeyPair, Error> {
+    if path.exists() {
+        let pem = fs::read_to_string(path).map_err(|e| Error::file(path, e))?;
+        return key_pair(&pem).map_err(|e| Error::malformed(path, e));
+    }
+
+    let key = KeyPair::generate()?;
+    write_private(path, &key.serialize_pem())?;
+    Ok(key)
 }
 
 #[cfg(test)]
@@ -141,5 +158,22 @@ mod tests {
         let ca = read("front-proxy-ca.crt");
         set_up();
         assert!(read("front-proxy-ca.crt") == ca && ca != read("ca.crt"));
+    }
+
+    #[test]
+    fn a_key_without_its_public_half_is_kept_and_a_wrong_one_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate().unwrap();
+        for name in ["sa.key", "ca.key"] {
+            fs::write(dir.path().join(name), key.serialize_pem()).unwrap();
+        }
+
+        ClusterAuthorities::load_or_create(dir.path()).unwrap();
+        let found = ["sa.key", "ca.key", "sa.pub"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
+        assert_eq!(found, [key.serialize_pem(), key.serialize_pem(), key.public_key_pem()]);
+
+        fs::write(dir.path().join("etcd/ca.key"), key.serialize_pem()).unwrap();
+        let error = ClusterAuthorities::load_or_create(dir.path()).err().unwrap().to_string();
+        assert!(error.contains("etcd/ca.key: not the key of"), "{error}");
     }
 }

@@ -71,6 +71,20 @@ impl MasterCertificates {
         stems.map(|stem| Ok((format!("{stem}.crt"), self.summary(stem)?))).collect()
     }
 
+    /// The time in which all certificates but the CAs are valid, in seconds since the epoch.
+    ///
+    /// # Errors
+    /// A file is missing or malformed.
+    pub fn validity(&self) -> Result<std::ops::Range<i64>, Error> {
+        let mut validity = i64::MIN..i64::MAX;
+        for leaf in &self.leaves {
+            let found = self.summary(leaf.stem)?;
+            validity =
+                validity.start.max(found.not_before_unix_seconds)..validity.end.min(found.not_after_unix_seconds);
+        }
+        Ok(validity)
+    }
+
     /// Whether a certificate is missing or unusable, has other names or another CA than it should, or is due for renewal.
     pub fn needs_renewal(&self, now_unix_seconds: i64) -> bool {
         !self.leaves.iter().all(|leaf| self.is_current(leaf, now_unix_seconds).unwrap_or(false))

@@ -1,0 +1,136 @@
+//! Signing of certificates, with the issuer's and the subject's names kept byte for byte (RFC 5280, 4.1.2.6).
+//!
+//! rcgen holds a name as a map by attribute type. It would drop all but the last `DC=` of a CA, whose certificates then do not
+//! verify, and all but the last `O=` of a user, each of which is a group. So the names in its draft are replaced before signing.
+
+use rcgen::{CertificateParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey as _};
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use x509_parser::{
+    extensions::ParsedExtension,
+    prelude::{FromDer as _, X509Certificate},
+};
+
+use crate::{Error, certificate_pem, csr::parse_error};
+
+const SEQUENCE: u8 = 0x30;
+const BIT_STRING: u8 = 0x03;
+/// Positions in a v3 TBSCertificate (RFC 5280, 4.1).
+const ISSUER_INDEX: usize = 3;
+const SUBJECT_INDEX: usize = 5;
+
+/// A CA's key, and its name as DER.
+pub(crate) struct Signer {
+    issuer: Issuer<'static, KeyPair>,
+    name: Vec<u8>,
+    has_certified_key: bool,
+}
+
+impl Signer {
+    /// The first certificate of `certificate_pem` is the CA's.
+    pub(crate) fn new(certificate_pem: &str, key: KeyPair) -> Result<Self, Error> {
+        let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(parse_error)?;
+        let (_, certificate) = X509Certificate::from_der(&der).map_err(parse_error)?;
+
+        let mut params = CertificateParams::default();
+        for extension in certificate.extensions() {
+            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+            }
+        }
+
+        let has_certified_key = *certificate.public_key().subject_public_key.data == *key.der_bytes();
+        Ok(Self { issuer: Issuer::new(params, key), name: certificate.subject().as_raw().to_vec(), has_certified_key })
+    }
+
+    pub(crate) fn key(&self) -> &KeyPair {
+        self.issuer.key()
+    }
+
+    /// Whether the key is the one in the certificate.
+    pub(crate) fn has_certified_key(&self) -> bool {
+        self.has_certified_key
+    }
+
+    /// Issues a certificate as PEM. `subject` is a name as DER, which replaces that of `params`.
+    pub(crate) fn sign(
+        &self,
+        params: CertificateParams,
+        key: &impl PublicKeyData,
+        subject: Option<&[u8]>,
+    ) -> Result<String, Error> {
+        let draft = params.signed_by(key, &self.issuer)?;
+
+        // A Certificate is a sequence of the TBSCertificate, the signature algorithm and the signature.
+        let malformed = || parse_error("the issued certificate is not DER");
+        let parts = elements(draft.der()).ok_or_else(malformed)?;
+        let [to_be_signed, algorithm, _] = parts[..] else { return Err(malformed()) };
+        let mut fields = elements(to_be_signed).ok_or_else(malformed)?;
+        *fields.get_mut(ISSUER_INDEX).ok_or_else(malformed)? = &self.name;
+        if let Some(subject) = subject {
+            *fields.get_mut(SUBJECT_INDEX).ok_or_else(malformed)? = subject;
+        }
+
+        let to_be_signed = encode(SEQUENCE, &fields.concat());
+        let signature = encode(BIT_STRING, &[&[0], &self.key().sign(&to_be_signed)?[..]].concat());
+        let der = encode(SEQUENCE, &[&to_be_signed, algorithm, &signature].concat());
+        X509Certificate::from_der(&der).map_err(parse_error)?;
+        Ok(certificate_pem(&der))
+    }
+}
+
+/// The lengths of the header and of the content of the DER value that `der` begins with.
+fn lengths(der: &[u8]) -> Option<(usize, usize)> {
+    let first = usize::from(*der.get(1)?);
+    let Some(count) = first.checked_sub(0x80) else { return Some((2, first)) };
+    Some((2 + count, der.get(2..2 + count)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))))
+}
+
+/// The encoded elements of a DER sequence.
+fn elements(sequence: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut rest, mut elements) = (sequence.get(lengths(sequence)?.0..)?, Vec::new());
+    while !rest.is_empty() {
+        let (header, content) = lengths(rest)?;
+        let (element, after) = rest.split_at_checked(header + content)?;
+        elements.push(element);
+        rest = after;
+    }
+    Some(elements)
+}
+
+fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = content.len().to_be_bytes();
+    let digits = &length[length.iter().position(|byte| *byte != 0).unwrap_or(length.len() - 1)..];
+    let long_form = (content.len() >= 0x80).then_some(0x80 | digits.len() as u8);
+    [&[tag], long_form.as_slice(), digits, content].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, process::Command};
+
+    use crate::{Authority, KeyAndRequest, SignOptions, renewal::client};
+
+    #[test]
+    fn certificates_of_a_ca_with_a_directory_name_verify() {
+        let dir = tempfile::tempdir().unwrap();
+        let openssl = |args: &str| {
+            let output = Command::new("openssl").args(args.split(' ')).current_dir(&dir).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        };
+        openssl(
+            "req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.crt -multivalue-rdn -subj /DC=com/DC=example/OU=a+CN=ca",
+        );
+        let authority = Authority::load(&dir.path().join("ca.crt"), &dir.path().join("ca.key")).unwrap();
+
+        let own = client("a", None);
+        let request = KeyAndRequest::generate("b", None, &[], &[]).unwrap().request_pem;
+        for certificate in [
+            authority.issue(&own).unwrap().certificate_pem,
+            authority.sign_csr(&request, &SignOptions { usages: own.usages, validity: own.validity }).unwrap(),
+            authority.create_successor("next").unwrap().1,
+        ] {
+            fs::write(dir.path().join("issued.crt"), certificate).unwrap();
+            openssl("verify -CAfile ca.crt issued.crt");
+        }
+    }
+}
