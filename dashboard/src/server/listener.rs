@@ -64,11 +64,10 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
 
 async fn kubeconfig(flags: &Flags) -> Result<kube::Config, Error> {
     let options = KubeConfigOptions { context: flags.context.clone(), ..KubeConfigOptions::default() };
-    let config = match &flags.kubeconfig {
-        Some(path) => kube::Config::from_custom_kubeconfig(kube::config::Kubeconfig::read_from(path)?, &options).await,
-        None => kube::Config::from_kubeconfig(&options).await,
-    };
-    Ok(config?)
+    let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()).map(Into::into);
+    let in_home = || std::env::home_dir().unwrap_or_default().join(".kube/config");
+    let paths = flags.kubeconfig.clone().or(listed).unwrap_or_else(in_home);
+    Ok(kube::Config::from_custom_kubeconfig(xebec_client::read_kubeconfig(&paths)?, &options).await?)
 }
 
 /// The acceptor, and the host names in its certificate.

@@ -11,7 +11,7 @@ use k8s_openapi::api::{
     core::v1::{Node, Pod, Service},
     discovery::v1::EndpointSlice,
 };
-use kube::{Api, config::Kubeconfig};
+use kube::Api;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, Recorder};
@@ -63,7 +63,7 @@ pub(crate) struct Identity {
 /// Takes the CA out of a kubeconfig: the kubelet's clients are checked against it.
 pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result<(), Error> {
     let wrong = |reason: String| Error::flag("kubeconfig", reason);
-    let config = Kubeconfig::read_from(path).map_err(|error| wrong(error.to_string()))?;
+    let config = xebec_client::read_kubeconfig(path).map_err(|error| wrong(error.to_string()))?;
     let cluster = config.clusters.into_iter().find_map(|named| named.cluster);
     let cluster = cluster.ok_or_else(|| wrong("the file defines no cluster".into()))?;
     let pem = match (cluster.certificate_authority_data, cluster.certificate_authority) {
