@@ -125,7 +125,7 @@ impl KeySet {
         let failed = |why: &dyn std::fmt::Display| format!("GET {url}: {why}");
         let request = Request::get(url).header(ACCEPT, "application/json, application/jwk-set+json").body(Bytes::new());
         let request = request.map_err(|error| failed(&error))?;
-        let response = self.client.send(request, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX).await;
+        let response = self.client.send_redirected(request, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX).await;
         let response = response.map_err(|error| failed(&error))?;
         if !response.status().is_success() {
             return Err(failed(&response.status()));

@@ -2,7 +2,7 @@
 
 use super::Tls;
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Incoming;
@@ -132,11 +132,15 @@ impl Connection {
         sender.send_request(request).await.map_err(|error| EgressError::of(&error))
     }
 
-    /// Asks the node agent at the other end for a tunnel to one of its pods.
-    pub(super) async fn tunnel(self, pod: &Endpoint) -> Result<Tunnel, EgressError> {
-        let authority = pod.to_string();
-        let request = Request::connect(&authority).header(HOST, &authority).body(Empty::<Bytes>::new());
-        let request = request.map_err(|error| EgressError::of(&error))?;
+    /// Asks the node agent or the proxy at the other end for a tunnel.
+    pub(super) async fn tunnel(self, target: &Endpoint, authorization: Option<String>) -> Result<Tunnel, EgressError> {
+        let authority = target.to_string();
+        let mut request = Request::connect(&authority).header(HOST, &authority);
+        if let Some(authorization) = authorization {
+            request = request.header(PROXY_AUTHORIZATION, authorization);
+        }
+        let request = request.body(Empty::<Bytes>::new()).map_err(|error| EgressError::of(&error))?;
+
         let opening = async {
             let response = self.send(request).await?;
             match response.status() {
@@ -147,7 +151,7 @@ impl Connection {
                 StatusCode::BAD_GATEWAY => {
                     let body = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
                     let why = body.map(|body| body.to_bytes()).unwrap_or_default();
-                    Ok(Tunnel::Refused(format!("dial tcp {pod}: {}", String::from_utf8_lossy(&why).trim())))
+                    Ok(Tunnel::Refused(format!("dial tcp {target}: {}", String::from_utf8_lossy(&why).trim())))
                 }
                 _ => Ok(Tunnel::Unavailable),
             }

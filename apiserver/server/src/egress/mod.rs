@@ -5,6 +5,7 @@
 //! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
 
 mod connection;
+mod proxy;
 pub mod tls;
 mod webhook_client;
 
@@ -14,6 +15,7 @@ pub use webhook_client::WebhookClient;
 
 use crate::objects::Objects;
 use connection::{Tunnel, dial};
+use proxy::Proxy;
 use rustls::ClientConfig;
 use std::sync::Arc;
 use xebec_api::{GroupResource, Status, meta};
@@ -56,12 +58,18 @@ pub struct Egress {
     objects: Arc<Objects>,
     kubelet_tls: Arc<ClientConfig>,
     kubelet_address_types: Arc<[String]>,
+    proxy: Arc<Proxy>,
 }
 
 impl Egress {
     /// `kubelet_tls` verifies kubelets and holds the kubelet client certificate.
     pub fn new(objects: Arc<Objects>, kubelet_tls: Arc<ClientConfig>, kubelet_address_types: &[String]) -> Self {
-        Self { objects, kubelet_tls, kubelet_address_types: kubelet_address_types.into() }
+        Self {
+            objects,
+            kubelet_tls,
+            kubelet_address_types: kubelet_address_types.into(),
+            proxy: Arc::new(Proxy::from_environment()),
+        }
     }
 
     /// Connects to a node's kubelet, as the kubelet client; also returns the kubelet's address.
@@ -123,7 +131,7 @@ impl Egress {
 
     async fn tunnel(&self, endpoint: &Endpoint) -> Tunnel {
         let Some(node) = &endpoint.node else { return Tunnel::Unavailable };
-        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint).await };
+        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint, None).await };
         opened.await.unwrap_or_else(|error| {
             tracing::debug!(node, %error, "failed to open a tunnel through the node agent");
             Tunnel::Unavailable

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
+use http::header::{ACCEPT, CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
@@ -25,6 +25,8 @@ const RESPONSE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle connections kept to one server.
 const IDLE_CONNECTIONS_MAX: usize = 16;
+/// Redirects that one request follows, as in Go.
+const REDIRECTS_MAX: usize = 10;
 
 #[derive(Clone)]
 struct Connector {
@@ -50,14 +52,14 @@ impl tower::Service<Uri> for Connector {
             let tls = Tls::new(config, &endpoint.host);
             let connection = match &service {
                 Some(service) => egress.service(service, &tls).await?,
-                None => egress.connect(&endpoint, Some(&tls)).await?,
+                None => egress.proxy.connect(&endpoint).await?.secure(&tls).await?,
             };
             Ok(TokioIo::new(connection))
         })
     }
 }
 
-/// A client of one webhook. It follows no redirect.
+/// A client of one webhook. It follows redirects only on request.
 #[derive(Clone)]
 pub struct WebhookClient {
     client: Client<Connector, Full<Bytes>>,
@@ -116,6 +118,29 @@ impl WebhookClient {
         })
     }
 
+    /// As [`Self::send`], following redirects to https URLs. For requests without credentials.
+    pub(crate) async fn send_redirected(
+        &self,
+        mut request: Request<Bytes>,
+        timeout: Duration,
+        response_bytes_max: usize,
+    ) -> Result<Response<Bytes>, EgressError> {
+        let started = tokio::time::Instant::now();
+        for _ in 0..=REDIRECTS_MAX {
+            let response =
+                self.send(request.clone(), timeout.saturating_sub(started.elapsed()), response_bytes_max).await?;
+            if !response.status().is_redirection() {
+                return Ok(response);
+            }
+
+            let next =
+                response.headers().get(LOCATION).and_then(|location| resolve(request.uri(), location.to_str().ok()?));
+            *request.uri_mut() =
+                next.ok_or_else(|| EgressError::Failed("a redirect does not lead to an https URL".into()))?;
+        }
+        Err(EgressError::Failed(format!("stopped after {REDIRECTS_MAX} redirects")))
+    }
+
     /// Sends a request with an absolute URL, and reads the whole response.
     pub async fn send(
         &self,
@@ -140,4 +165,30 @@ impl WebhookClient {
 /// The pool's own message says only "client error".
 fn error_or_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
     error.source().unwrap_or(error)
+}
+
+/// The target of a redirect, if it is https.
+fn resolve(base: &Uri, location: &str) -> Option<Uri> {
+    let has_scheme = location.split(['/', '?']).next()?.contains(':');
+    let prefix = match location.as_bytes() {
+        _ if has_scheme => String::new(),
+        [b'/', b'/', ..] => "https:".to_owned(),
+        [b'/', ..] => format!("https://{}", base.authority()?),
+        _ => format!("https://{}{}/", base.authority()?, base.path().rsplit_once('/')?.0),
+    };
+    (prefix + location).parse::<Uri>().ok().filter(|url| url.scheme_str() == Some("https"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_may_be_relative_but_never_leaves_https() {
+        let target = |location| resolve(&Uri::from_static("https://a.test/b/c"), location).map(|url| url.to_string());
+        for location in ["d", "/b/d", "//a.test/b/d", "https://a.test/b/d"] {
+            assert_eq!(target(location).as_deref(), Some("https://a.test/b/d"));
+        }
+        assert_eq!(target("http://a.test/b/d"), None);
+    }
 }
