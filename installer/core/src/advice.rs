@@ -1,0 +1,271 @@
+//! What `xebec status` tells the operator to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::{
+    report::{Report, RestartingChild},
+    survey::{Local, Member, Survey},
+};
+
+/// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
+const CERTIFICATES_WARNING: SignedDuration = SignedDuration::from_hours(90 * 24);
+/// Well below the five minutes by which certificates are backdated.
+pub const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
+
+/// What `status` found beside the members' states.
+#[derive(Debug, Default)]
+pub struct Observation {
+    /// This master's name.
+    pub name: String,
+    /// A command or file that shows its log.
+    pub log: String,
+    /// By master. This master's is completed from its files, so it exists without a quorum too.
+    pub reports: BTreeMap<String, Report>,
+    /// Why a master's API server is not ready.
+    pub api_errors: BTreeMap<String, String>,
+    /// How far a master's clock is from this one's.
+    pub clock_skews: BTreeMap<String, SignedDuration>,
+    pub write_error: Option<String>,
+    pub secrets_error: Option<String>,
+    pub virtual_ip_error: Option<String>,
+    /// Masters from before a restore that still run.
+    pub former_masters: Vec<String>,
+    pub is_rotating: bool,
+    pub is_restoring: bool,
+    pub backup_interval: SignedDuration,
+    pub now: Timestamp,
+}
+
+/// One sentence for each thing to do.
+#[derive(Debug, Default)]
+pub struct Advice {
+    /// Clients are affected, or would be by the next restart or failure.
+    pub failures: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+pub fn advise(survey: &Survey, seen: &Observation) -> Advice {
+    let mut advice = Advice::default();
+    advice.on_this_master(survey, seen);
+    for (name, report) in &seen.reports {
+        if *name == seen.name || survey.members().iter().any(|member| member.name == *name && survey.is_healthy(member))
+        {
+            advice.on_report(name, report, seen.now);
+        }
+    }
+
+    if survey.serving().is_some() {
+        for member in survey.members() {
+            advice.on_member(survey, member, seen);
+        }
+        advice.on_cluster(survey, seen);
+    }
+    advice
+}
+
+impl Advice {
+    fn on_this_master(&mut self, survey: &Survey, seen: &Observation) {
+        let rejoin =
+            |name: &str| format!("run the command here that `xebec token create --role master` prints on {name}");
+        let restored = survey.peers.iter().find(|peer| survey.is_foreign(peer) && peer.has_quorum());
+
+        let failure = if seen.is_restoring {
+            "A restore was interrupted: run it again.".into()
+        } else if survey.serving().is_some() && survey.own_member().is_none() {
+            format!("This master is no longer a member: {}, or `xebec reset`.", rejoin("a master"))
+        } else if !matches!(survey.local, Local::Running(_)) {
+            format!("This master does not respond: start it, or read its log ({}).", seen.log)
+        } else if survey.serving().is_some() {
+            return;
+        } else if let Some(peer) = restored {
+            format!("The cluster was restored without this master: {}.", rejoin(&peer.member.label()))
+        } else {
+            "The store has no quorum as seen from here: start or reconnect the other masters, which may still be serving. \
+             If they are lost for good, see \"Quorum lost\" on the disaster recovery page."
+                .into()
+        };
+        self.failures.push(failure);
+    }
+
+    fn on_member(&mut self, survey: &Survey, member: &Member, seen: &Observation) {
+        let name = member.label();
+        let replace = format!("replace it with `xebec member remove {name}` and `xebec join`");
+
+        if survey.peers.iter().any(|peer| peer.member.address == member.address && survey.is_foreign(peer)) {
+            self.failures.push(format!(
+                "{name} was restored as a separate cluster: to keep this one, stop {name} and {replace}; to keep that one, stop these masters."
+            ));
+        } else if member.name.is_empty() {
+            self.failures.push(format!(
+                "{name} has not finished joining: repeat `xebec join` on {}, or {replace}.",
+                member.address
+            ));
+        } else if !survey.is_healthy(member) {
+            self.failures.push(format!("{name} is down: start it, or {replace}."));
+        } else if let Some(error) = seen.api_errors.get(&name) {
+            self.failures.push(format!("{name} has an API server that is not ready ({error}): read its log."));
+        }
+
+        for alarm in survey.status_of(member).iter().flat_map(|status| &status.alarms) {
+            self.failures.push(format!("{name} reports `{alarm}`: see the troubleshooting page."));
+        }
+        if let Some(skew) = seen.clock_skews.get(&name)
+            && skew.abs() > CLOCK_SKEW_MAX
+        {
+            self.warnings
+                .push(format!("{name} has a clock that is {} s from this master's: synchronize both.", skew.as_secs()));
+        }
+    }
+
+    fn on_report(&mut self, name: &str, report: &Report, now: Timestamp) {
+        for RestartingChild { name: child, restarts, last_exit } in &report.restarting_children {
+            self.failures.push(format!(
+                "{name} keeps restarting its {child} process ({restarts} times; {last_exit}): read its log."
+            ));
+        }
+        if let Some(error) = &report.config_error {
+            self.failures.push(format!(
+                "{name} has a configuration error ({error}): fix it, and run `xebec config check` there."
+            ));
+        }
+        if let Some(error) = &report.virtual_ip_error {
+            self.warnings.push(format!("{name} cannot hold the virtual IP: {error}."));
+        }
+        if report.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
+            self.warnings
+                .push(format!("{name} has a certificate that ends within 90 days: run `xebec certs check` there."));
+        }
+        if let Some(error) = &report.backup_error {
+            self.warnings.push(format!("{name} failed to take a backup: {error}"));
+        }
+    }
+
+    fn on_cluster(&mut self, survey: &Survey, seen: &Observation) {
+        if let Some(error) = &seen.write_error {
+            self.failures.push(format!("The store takes no writes ({error}): check the masters' disks."));
+        }
+        if let Some(error) = &seen.secrets_error {
+            self.failures.push(format!("Secrets cannot be read ({error}): run `xebec config check`."));
+        }
+        if let Some(error) = &seen.virtual_ip_error {
+            self.failures.push(format!(
+                "The virtual IP does not answer for this cluster ({error}): check the masters' links and logs."
+            ));
+        }
+
+        for name in &seen.former_masters {
+            self.warnings.push(format!(
+                "{name} still runs the cluster from before the restore: stop it, and `xebec join` it to this one."
+            ));
+        }
+        if seen.is_rotating {
+            self.warnings.push("A rotation is not finished: run `xebec certs rotate`.".into());
+        }
+
+        let reports: Vec<_> = survey.members().iter().filter_map(|member| seen.reports.get(&member.name)).collect();
+        let newest = reports.iter().filter_map(|report| report.last_backup).max();
+        if !seen.backup_interval.is_zero()
+            && newest.is_none_or(|taken| seen.now.duration_since(taken) / 2 > seen.backup_interval)
+        {
+            self.warnings.push("There is no recent backup: run `xebec backup`.".into());
+        }
+        if reports
+            .iter()
+            .map(|report| &report.version)
+            .filter(|version| !version.is_empty())
+            .collect::<BTreeSet<_>>()
+            .len()
+            > 1
+        {
+            self.warnings.push("The masters run different versions: finish the upgrade with `xebec upgrade`.".into());
+        }
+        let settings: Vec<_> = reports.iter().filter_map(|report| report.settings.as_ref()).collect();
+        if settings.windows(2).any(|pair| pair[0] != pair[1]) {
+            self.warnings.push("The masters run with different `cluster` settings: make their config.yaml files agree, and restart them.".into());
+        }
+        if survey.members().len() < 3 {
+            let add = "add masters, to three, with `xebec token create --role master`";
+            self.warnings.push(format!("The cluster does not survive the loss of a master: {add}."));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::survey;
+
+    const HEALTHY: &str = "serving leading serving";
+    type Change<T> = fn(&mut T);
+
+    fn advised(states: &str, change: impl FnOnce(&mut Observation)) -> String {
+        let report = Report { version: "1".into(), last_backup: Some(Timestamp::UNIX_EPOCH), ..Report::default() };
+        let mut seen = Observation {
+            name: "m1".into(),
+            reports: ["m1", "m2", "m3"].map(|name| (name.to_owned(), report.clone())).into(),
+            backup_interval: SignedDuration::from_hours(6),
+            ..Observation::default()
+        };
+        change(&mut seen);
+
+        let advice = advise(&survey(states), &seen);
+        [advice.failures, advice.warnings].concat().join("\n")
+    }
+
+    #[test]
+    fn each_state_of_the_members_has_its_advice_and_none_suggests_a_restore() {
+        assert_eq!(advised(HEALTHY, |_| {}), "");
+        for (states, expected) in [
+            ("serving down serving", "m2 is down"),
+            ("running serving serving", "m1 is down"),
+            ("running down down", "The store has no quorum"),
+            ("corrupt down down", "This master does not respond"),
+            ("corrupt serving-without-m1", "This master is no longer a member"),
+            ("running restored down", "The cluster was restored without this master"),
+            ("serving serving restored", "m3 was restored as a separate cluster"),
+            ("serving serving", "The cluster does not survive"),
+        ] {
+            let text = advised(states, |_| {});
+            assert!(text.starts_with(expected) && !text.contains("xebec restore"), "{states}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_healthy_store_does_not_hide_what_fails_clients() {
+        let cases: [(Change<Observation>, &str); 5] = [
+            (|seen| seen.virtual_ip_error = Some("timed out".into()), "The virtual IP does not answer"),
+            (|seen| seen.secrets_error = Some("500".into()), "Secrets cannot be read"),
+            (|seen| seen.write_error = Some("timed out".into()), "The store takes no writes"),
+            (|seen| seen.api_errors = [("m2".into(), "500".into())].into(), "m2 has an API server that is not ready"),
+            (|seen| seen.now += SignedDuration::from_hours(13), "There is no recent backup"),
+        ];
+        for (change, expected) in cases {
+            assert!(advised(HEALTHY, change).starts_with(expected), "{expected}");
+        }
+    }
+
+    #[test]
+    fn what_a_master_reports_is_shown() {
+        let cases: [(Change<Report>, &str); 4] = [
+            (|report| report.version = "2".into(), "different versions"),
+            (|report| report.certificates_expire = report.last_backup, "m2 has a certificate"),
+            (|report| report.config_error = Some("audit-log-pth".into()), "audit-log-pth"),
+            (|report| report.backup_error = Some("no response".into()), "m2 failed to take a backup"),
+        ];
+        for (change, expected) in cases {
+            assert!(
+                advised(HEALTHY, |seen| change(seen.reports.get_mut("m2").unwrap())).contains(expected),
+                "{expected}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_restarting_child_is_named_even_if_no_store_responds() {
+        let child = RestartingChild { name: "store".into(), restarts: 4, last_exit: "signal 9".into() };
+        let text = advised("corrupt", |seen| seen.reports.get_mut("m1").unwrap().restarting_children.push(child));
+        assert!(text.contains("m1 keeps restarting its store process (4 times; signal 9)"), "{text}");
+    }
+}

@@ -1,0 +1,81 @@
+//! `xebec init`.
+
+use std::fmt;
+
+use crate::{
+    neighbor::Holder,
+    plan::{Plan, Refusal},
+};
+
+/// What the machine is already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Installed {
+    Nothing,
+    /// By an earlier `init`.
+    FirstMaster,
+    /// A node, or a master that joined.
+    Joined,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    CreateKeys,
+    WriteInstallation,
+    StartMaster,
+    StartNode,
+    CreateTokens,
+}
+
+/// `holder` is the other host that answers for the virtual IP.
+///
+/// # Errors
+/// The machine is in another cluster, or the virtual IP is in use.
+pub fn plan(installed: Installed, holder: Option<Holder>, with_node: bool, force: bool) -> Result<Plan<Step>, Refusal> {
+    let mut plan = Plan::of([]);
+    match installed {
+        Installed::Joined => return Err(Refusal::new("this machine has joined a cluster", "run `xebec reset` first")),
+        // Another master of this cluster may hold the virtual IP by now.
+        Installed::FirstMaster => {}
+        Installed::Nothing => {
+            plan.require(Holder::require_none(holder, "choose an unused address"), force)?;
+            plan.steps.extend([Step::CreateKeys, Step::WriteInstallation]);
+        }
+    }
+
+    plan.steps.push(Step::StartMaster);
+    plan.steps.extend(with_node.then_some(Step::StartNode));
+    plan.steps.push(Step::CreateTokens);
+    Ok(plan)
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::CreateKeys => "create the CAs and keys that the pki directory lacks",
+            Self::WriteInstallation => "record this machine as the first master",
+            Self::StartMaster => "start the master",
+            Self::StartNode => "start the node",
+            Self::CreateTokens => "create join tokens",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{address, assert_refused};
+
+    #[test]
+    fn a_virtual_ip_that_answers_stops_only_the_first_run() {
+        let holder = Some(Holder { address: address(100), mac: Some([2, 0, 0, 0, 0, 11]) });
+        assert_refused(plan(Installed::Nothing, holder, false, false), "02:00:00:00:00:0b");
+
+        let repeated = plan(Installed::FirstMaster, holder, false, false).unwrap();
+        assert_eq!(repeated.steps, [Step::StartMaster, Step::CreateTokens]);
+    }
+
+    #[test]
+    fn force_does_not_make_a_joined_machine_a_first_master() {
+        assert_refused(plan(Installed::Joined, None, false, true), "has joined a cluster");
+    }
+}
