@@ -25,7 +25,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     #[command(flatten)]
-    Install(Box<commands::Command>),
+    Install(Box<commands::InstallerCommand>),
     /// Create, list or delete the tokens with which machines join
     Token(commands::token::Token),
     #[command(flatten)]

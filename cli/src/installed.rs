@@ -13,6 +13,7 @@ use xebec_installer::{
     },
     maintenance::{End, Maintenance},
 };
+use xebec_installer_core::args::{self, ENCRYPTION_FLAG};
 
 use crate::master::{
     self,
@@ -37,6 +38,7 @@ enum Service {
 
 pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     let machine = Machine::load(&flags.location.config_dir)?;
+    machine.check_settings()?;
     match flags.service {
         Service::Master => run_master(&machine, stop).await,
         Service::Node => Ok(xebec_node::run(node_flags(&machine)?, stop).await?),
@@ -65,6 +67,7 @@ pub fn check_args(config: &Config) -> Result<()> {
 }
 
 async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
+    machine.check_address()?;
     let maintenance = Maintenance::prepare(machine)?;
     let (flags, components_stop) = (master_flags(machine)?, CancellationToken::new());
     let maintenance_stop = stop.child_token();
@@ -103,8 +106,11 @@ fn master_flags(machine: &Machine) -> Result<master::Flags> {
     flags.store_arg.extend(member.force_new_cluster.then(|| "force-new-cluster".to_owned()));
     (flags.secondary.cluster_cidr, flags.secondary.service_cluster_ip_range) =
         (cluster.secondary_pod_cidr, cluster.secondary_service_cidr);
-    let encryption = machine.cert_dir().join(xebec_pki::ENCRYPTION_FILE);
-    add_unless_given(&mut flags.apiserver_arg, "encryption-provider-config", encryption.display());
+    flags.apiserver_arg.retain(|arg| args::split(arg).0 != ENCRYPTION_FLAG);
+    add_unless_given(&mut flags.apiserver_arg, ENCRYPTION_FLAG, machine.encryption_config().display());
+    if machine.virtual_ip().is_some_and(|address| address.is_ipv6()) {
+        add_unless_given(&mut flags.apiserver_arg, "bind-address", "::");
+    }
     add_unless_given(&mut flags.controllers_arg, "cluster-dns", cluster.dns_service_ip()?);
     add_unless_given(&mut flags.controllers_arg, "local-volumes", true);
     flags.cloud_controller_arg = args.cloud_controller;
@@ -124,7 +130,7 @@ fn master_flags(machine: &Machine) -> Result<master::Flags> {
 }
 
 fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Display) {
-    if !args.iter().any(|arg| arg.trim_start_matches('-').split('=').next() == Some(flag)) {
+    if args::value(args, flag).is_none() {
         args.push(format!("{flag}={value}"));
     }
 }

@@ -1,13 +1,8 @@
 //! kubeconfig files.
 
-use std::{
-    fs::{self, OpenOptions},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::Path,
-};
+use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use xebec_pki::Issued;
@@ -26,15 +21,5 @@ pub fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issu
             "client-key-data": STANDARD.encode(&user.key_pem)}}],
         "contexts": [{"name": cluster, "context": {"cluster": cluster, "user": "admin"}}],
     });
-    let staged = path.with_extension("new");
-    let mut file = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&staged)
-        .with_context(|| format!("cannot write {}", staged.display()))?;
-    file.write_all(&serde_json::to_vec_pretty(&config)?)?;
-    fs::rename(&staged, path)?;
-    Ok(())
+    crate::files::write_json(path, &config)
 }

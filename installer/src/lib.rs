@@ -2,11 +2,17 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 pub mod commands;
+mod failpoints;
+mod files;
 pub mod kubeconfig;
 pub mod machine;
 pub mod maintenance;
 pub mod provision;
 mod role;
+#[cfg(test)]
+mod testing;
+mod wait;
 
 pub use role::Role;

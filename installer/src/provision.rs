@@ -44,8 +44,7 @@ impl Provisioner {
             has_data: false,
             force_new_cluster: false,
         };
-        let join_id = xebec_pki::random_key()?;
-        let installation = Installation { name, address, join_id, master: Some(master), node: None };
+        let installation = Installation { master: Some(master), ..Installation::new(name, address)? };
         let machine = Machine { dir, config, installation };
 
         self.keys.save(&machine)?;

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Secret};
@@ -10,20 +10,36 @@ use kube::{
     Api, ResourceExt as _,
     api::{ListParams, PostParams},
 };
+use xebec_installer_core::{
+    encryption::{covers_secrets, readable_prefixes},
+    plans::rotate::{self, Kinds, Observation, Step, Unfinished},
+    report::Report,
+};
 use xebec_pki::{CertificateSummary, KeyKind, Phase};
 
-use super::{Location, member, print_table, retry};
-use crate::machine::{
-    Machine,
-    keys::{Keys, Rotation, SharedKeys, active_ca},
-    records::{KEYRING_KEY, MASTERS_PREFIX, MasterStatus},
-    store_client::StoreClient,
+use super::{
+    CheckArgs, Location,
+    output::{PlanFlags, carry_out, table},
+    status,
+};
+use crate::{
+    machine::{
+        Machine, encryption,
+        keys::{Keys, Rotation, SharedKeys, active_ca},
+        read_document,
+        records::{KEYRING_KEY, MASTERS_PREFIX},
+        store_client::StoreClient,
+    },
+    wait::retry,
 };
 
 /// Time for all masters to restart once, or for all nodes to renew their certificates.
 const STEP_MAX: Duration = Duration::from_secs(600);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-const SECRETS_PER_PAGE: u32 = 100;
+/// Time in which a failed request is retried: a master has just restarted, or a webhook.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Secrets that may fail before one pass over them ends.
+const FAILED_REWRITES_MAX: usize = 3;
 
 /// Flags of `xebec certs`.
 #[derive(Args)]
@@ -49,123 +65,207 @@ enum Action {
         /// Also replace the key that encrypts Secrets, and rewrite them all
         #[arg(long)]
         encryption_key: bool,
+        #[command(flatten)]
+        plan: PlanFlags,
     },
 }
 
-pub(super) async fn run(flags: Certs) -> Result<()> {
+pub(super) async fn run(flags: Certs, check_args: CheckArgs) -> Result<()> {
     let machine = Machine::load_master(&flags.location.config_dir)?;
-    let Action::Rotate { ca, service_account_key, encryption_key } = flags.action else { return check(&machine) };
-    let chosen =
-        [(ca, KeyKind::Ca), (service_account_key, KeyKind::ServiceAccount), (encryption_key, KeyKind::Encryption)];
-    rotate(&machine, chosen.into_iter().filter_map(|(is_chosen, kind)| is_chosen.then_some(kind)).collect()).await
+    match flags.action {
+        Action::Check => {
+            print!("{}", list(&machine)?);
+            Ok(())
+        }
+        Action::Rotate { ca, service_account_key, encryption_key, plan } => {
+            rotate(
+                &machine,
+                Kinds { ca, service_account: service_account_key, encryption: encryption_key },
+                plan,
+                check_args,
+            )
+            .await
+        }
+    }
 }
 
-fn check(machine: &Machine) -> Result<()> {
+pub(super) fn list(machine: &Machine) -> Result<String> {
     let now = Timestamp::now().as_second();
     let row = |(file, found): (String, CertificateSummary)| {
         let end = Timestamp::from_second(found.not_after_unix_seconds)?.strftime("%Y-%m-%d").to_string();
         Ok([file, end, ((found.not_after_unix_seconds - now) / 86_400).to_string(), found.issuer])
     };
     let rows: Vec<_> = machine.certificates()?.summaries()?.into_iter().map(row).collect::<Result<_>>()?;
-    print_table(["FILE", "ENDS", "DAYS LEFT", "ISSUER"], rows);
-    Ok(())
+    Ok(table(["FILE", "ENDS", "DAYS LEFT", "ISSUER"], rows))
 }
 
-async fn rotate(machine: &Machine, kinds: Vec<KeyKind>) -> Result<()> {
-    let (keys, store) = (Keys::load(machine)?, StoreClient::local(machine)?);
-    if let Some(state) = store.member_states().await?.iter().find(|state| !state.is_healthy()) {
-        anyhow::bail!("master {} is not healthy; start or remove it first", member::name(&state.member));
-    }
-    let mut shared = keys.unseal(&store.get(KEYRING_KEY).await?.context("the store has no keys")?.value)?;
-    if let Some(rotation) = &shared.rotation {
-        ensure!(
-            kinds.is_empty() || kinds == rotation.kinds,
-            "another rotation is not finished; run `xebec certs rotate` without flags first"
-        );
-    } else {
-        // An earlier command may have been interrupted in its last step.
-        wait_for_masters(machine, shared.generation).await?;
-        shared = publish(machine, &keys, &shared, next(&shared, &kinds)?).await?;
-    }
-    loop {
-        let step = shared.rotation.as_ref().map_or("new certificates", |rotation| describe(rotation.phase));
-        eprintln!("{step}: restarting the masters one at a time");
-        wait_for_masters(machine, shared.generation).await?;
-        let Some(Rotation { kinds, phase }) = shared.rotation.clone() else { break };
-        if phase == Phase::Switch && kinds.contains(&KeyKind::Encryption) {
-            eprintln!("rewriting all Secrets");
-            retry(STEP_MAX, async || rewrite_secrets(machine).await).await?;
-        }
-        if phase == Phase::Switch && kinds.contains(&KeyKind::Ca) {
-            eprintln!("waiting for the nodes to renew their certificates");
-            retry(STEP_MAX, async || check_nodes(machine).await)
-                .await
-                .context("start or delete that Node, and run `xebec certs rotate` again")?;
-        }
-        shared = publish(machine, &keys, &shared, next(&shared, &kinds)?).await?;
-    }
-    println!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
-    Ok(())
-}
+async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: CheckArgs) -> Result<()> {
+    let (survey, reports) = status::before_restarts(machine, check_args).await?;
+    let mut rotating = Rotating::begin(machine, wanted).await?;
 
-fn describe(phase: Phase) -> &'static str {
-    if phase == Phase::Trust { "trusting the new keys" } else { "switching to the new keys" }
-}
-
-/// The keys after the next step. Every generation also replaces the masters' certificates.
-fn next(shared: &SharedKeys, kinds: &[KeyKind]) -> Result<SharedKeys> {
-    let phase = match shared.rotation.as_ref().map(|rotation| rotation.phase) {
-        None => Phase::Trust,
-        Some(Phase::Trust) => Phase::Switch,
-        Some(Phase::Switch | Phase::Retire) => Phase::Retire,
+    let authorities = machine.certificates()?.summaries()?.into_iter().filter(|(file, _)| file.ends_with("ca.crt"));
+    let external = authorities.map(|(_, ca)| ca).filter(|ca| rotate::is_external_ca(&ca.subject, &ca.issuer));
+    let own_encryption = encryption::own_config(machine).map(read_document).transpose()?;
+    let seen = Observation {
+        survey,
+        reports,
+        unfinished: rotating.keys.shared.rotation.as_ref().map(unfinished),
+        external_cas: external.map(|ca| ca.subject).collect(),
+        has_own_encryption: own_encryption.as_ref().is_some_and(covers_secrets),
     };
-    let (generation, mut keyring) = (shared.generation + 1, shared.keyring.clone());
-    kinds.iter().try_for_each(|kind| keyring.advance(*kind, phase, generation))?;
-    let rotation = (phase != Phase::Retire && !kinds.is_empty()).then(|| Rotation { kinds: kinds.to_vec(), phase });
-    Ok(SharedKeys { generation, rotation, keyring })
+
+    carry_out(rotate::plan(&seen, wanted, flags.force)?, flags.dry_run, async |step| rotating.perform(step).await)
+        .await?;
+    if !flags.dry_run {
+        println!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
+    }
+    Ok(())
 }
 
-async fn publish(machine: &Machine, keys: &Keys, old: &SharedKeys, new: SharedKeys) -> Result<SharedKeys> {
-    let store = StoreClient::local(machine)?;
-    let found = store.get(KEYRING_KEY).await?.context("the store has no keys")?;
-    let is_only = keys.unseal(&found.value)?.generation == old.generation
-        && store.compare_and_put(KEYRING_KEY, found.mod_revision, keys.seal(&new)?, 0).await?;
-    ensure!(is_only, "another `xebec certs rotate` is running");
-    Ok(new)
+fn unfinished(rotation: &Rotation) -> Unfinished {
+    let has = |kind| rotation.kinds.contains(&kind);
+    let kinds = Kinds {
+        ca: has(KeyKind::Ca),
+        service_account: has(KeyKind::ServiceAccount),
+        encryption: has(KeyKind::Encryption),
+    };
+    Unfinished { kinds, has_switched: rotation.phase != Phase::Trust }
 }
 
-async fn wait_for_masters(machine: &Machine, generation: u64) -> Result<()> {
-    let restarted = retry(STEP_MAX, async || {
-        let store = StoreClient::local(machine)?;
-        let reports = store.list::<MasterStatus>(MASTERS_PREFIX).await?;
-        for name in store.members().await?.iter().map(member::name) {
-            ensure!(
-                reports.get(&name).is_some_and(|report| report.generation >= generation),
-                "{name} has not taken the new keys"
-            );
+/// Restarts all masters, one at a time, with the same keys and new certificates.
+pub(super) async fn restart_masters(machine: &Machine, limit: Duration) -> Result<()> {
+    let mut rotating = Rotating::begin(machine, Kinds::default()).await?;
+    rotating.wait_for_masters(limit).await?;
+    rotating.publish(None).await?;
+    rotating.wait_for_masters(limit).await
+}
+
+/// One run of a rotation.
+struct Rotating<'a> {
+    machine: &'a Machine,
+    /// As the store has them.
+    keys: Keys,
+    kinds: Vec<KeyKind>,
+}
+
+impl<'a> Rotating<'a> {
+    async fn begin(machine: &'a Machine, wanted: Kinds) -> Result<Self> {
+        let mut keys = Keys::load(machine)?;
+        keys.shared = fetch(machine, &keys).await?.0;
+
+        let chosen = [
+            (wanted.ca, KeyKind::Ca),
+            (wanted.service_account, KeyKind::ServiceAccount),
+            (wanted.encryption, KeyKind::Encryption),
+        ];
+        let kinds = match &keys.shared.rotation {
+            Some(rotation) => rotation.kinds.clone(),
+            None => chosen.into_iter().filter_map(|(is_chosen, kind)| is_chosen.then_some(kind)).collect(),
+        };
+        Ok(Self { machine, keys, kinds })
+    }
+
+    async fn perform(&mut self, step: Step) -> Result<()> {
+        match step {
+            Step::AwaitMasters => {}
+            Step::RenewCertificates => self.publish(None).await?,
+            Step::Trust => self.publish(Some(Phase::Trust)).await?,
+            Step::Switch => self.publish(Some(Phase::Switch)).await?,
+            Step::RewriteSecrets => retry(RETRY_MAX, async || self.rewrite_secrets().await)
+                .await
+                .context("the old key is kept; remove the cause, and run `xebec certs rotate` again")?,
+            Step::AwaitNodes => retry(STEP_MAX, async || check_nodes(self.machine).await)
+                .await
+                .context("start or delete that Node, and run `xebec certs rotate` again")?,
+            Step::Retire => self.publish(Some(Phase::Retire)).await?,
+        }
+        self.wait_for_masters(STEP_MAX).await.context("see `xebec status`, and run `xebec certs rotate` again")
+    }
+
+    /// Publishes the next generation. Each one also replaces the masters' certificates.
+    async fn publish(&mut self, phase: Option<Phase>) -> Result<()> {
+        let mut next = self.keys.shared.clone();
+        next.generation += 1;
+        if let Some(phase) = phase {
+            for kind in &self.kinds {
+                next.keyring.advance(*kind, phase, next.generation)?;
+            }
+            next.rotation = (phase != Phase::Retire).then(|| Rotation { kinds: self.kinds.clone(), phase });
+        }
+
+        let (stored, revision) = fetch(self.machine, &self.keys).await?;
+        let is_only = stored.generation == self.keys.shared.generation
+            && StoreClient::local(self.machine)?
+                .compare_and_put(KEYRING_KEY, revision, self.keys.seal(&next)?, 0)
+                .await?;
+        ensure!(is_only, "another `xebec certs rotate` is running");
+        self.keys.shared = next;
+        Ok(())
+    }
+
+    /// A master that will not restart ends the wait at once.
+    async fn wait_for_masters(&self, limit: Duration) -> Result<()> {
+        let restarted = retry(limit, async || {
+            let store = StoreClient::local(self.machine)?;
+            let reports = store.list::<Report>(MASTERS_PREFIX).await?;
+            for name in store.members().await?.iter().map(|member| member.label()) {
+                match reports.get(&name) {
+                    Some(report) if report.generation >= self.keys.shared.generation => {}
+                    Some(Report { config_error: Some(error), .. }) => {
+                        return Ok(Err(anyhow!("{name} would not start again: {error}")));
+                    }
+                    _ => bail!("{name} has not restarted with the new keys"),
+                }
+            }
+            Ok(Ok(()))
+        });
+        restarted.await.flatten()
+    }
+
+    /// Succeeds only if the store has no Secret under the old key. No response of the API proves that: a webhook may reject an
+    /// update with any code.
+    async fn rewrite_secrets(&self) -> Result<()> {
+        let prefixes = readable_prefixes(&self.keys.shared.keyring.encryption_config());
+        let is_stale = |prefix: &String| prefixes[1..].contains(prefix);
+        let mut stale = encryption::stored_secrets(self.machine, is_stale).await?;
+        // Unencrypted ones last: they stay readable either way.
+        stale.sort_by_key(|secret| secret.prefix.is_empty());
+
+        let client = self.machine.client().await?;
+        let mut failures = Vec::new();
+        for secret in stale {
+            if failures.len() == FAILED_REWRITES_MAX {
+                break;
+            }
+            if let Err(error) = rewrite(&client, &secret.name).await {
+                failures.push(format!("\n  Secret {}: {error}", secret.name));
+            }
+        }
+
+        let left = encryption::stored_secrets(self.machine, is_stale).await?;
+        if let Some(secret) = left.iter().find(|secret| !secret.prefix.is_empty()) {
+            bail!("Secret {} is still stored under the old key{}", secret.name, failures.concat());
+        }
+        if !left.is_empty() {
+            eprintln!("warning: {} Secrets stay unencrypted{}", left.len(), failures.concat());
         }
         Ok(())
-    });
-    restarted.await.context("see `xebec status`, and run `xebec certs rotate` again")
+    }
+}
+
+async fn fetch(machine: &Machine, keys: &Keys) -> Result<(SharedKeys, i64)> {
+    retry(RETRY_MAX, async || keys.fetch(&StoreClient::local(machine)?).await?.context("the store has no keys")).await
 }
 
 /// An update without changes rewrites a Secret that is stored under an old key.
-async fn rewrite_secrets(machine: &Machine) -> Result<()> {
-    let (client, mut page) = (machine.client().await?, ListParams::default().limit(SECRETS_PER_PAGE));
-    loop {
-        let list = Api::<Secret>::all(client.clone()).list(&page).await?;
-        for secret in &list.items {
-            let api = Api::<Secret>::namespaced(client.clone(), &secret.namespace().unwrap_or_default());
-            match api.replace(&secret.name_any(), &PostParams::default(), secret).await {
-                // Deleted meanwhile, or written meanwhile and so under the new key.
-                Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
-                other => drop(other?),
-            }
-        }
-        page.continue_token = list.metadata.continue_.filter(|token| !token.is_empty());
-        if page.continue_token.is_none() {
-            return Ok(());
-        }
+async fn rewrite(client: &kube::Client, path: &str) -> Result<()> {
+    let (namespace, name) = path.split_once('/').context("its key has no namespace")?;
+    let api = Api::<Secret>::namespaced(client.clone(), namespace);
+    let Some(secret) = api.get_opt(name).await? else { return Ok(()) };
+
+    match api.replace(name, &PostParams::default(), &secret).await {
+        Err(kube::Error::Api(status)) => bail!("{}", status.message),
+        replaced => Ok(replaced.map(drop)?),
     }
 }
 

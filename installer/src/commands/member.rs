@@ -1,15 +1,25 @@
 //! `xebec member`: the masters as members of the store.
 
-use anyhow::{Context as _, Result, ensure};
-use clap::{Args, Subcommand};
-use xebec_proto::etcdserverpb;
+use std::time::Duration;
 
-use super::{Location, print_table};
-use crate::machine::{
-    Machine,
-    records::MASTERS_PREFIX,
-    store_client::{MemberState, StoreClient},
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use xebec_installer_core::{
+    plans::remove::{self, Removal},
+    survey::{Local, Member as StoreMember, Survey},
 };
+
+use super::{
+    Location,
+    output::{carry_out, table},
+};
+use crate::{
+    machine::{Machine, STORE_PEER_PORT, records::MASTERS_PREFIX, store_client::StoreClient, survey, url},
+    wait::retry,
+};
+
+/// The store rejects a removal until the remaining members have been in contact for 5 s, and a new leader counts again.
+const REMOVAL_MAX: Duration = Duration::from_secs(15);
 
 /// Flags of `xebec member`.
 #[derive(Args)]
@@ -28,6 +38,9 @@ enum Action {
     Remove {
         /// The master's name, or its ID in hex
         name: String,
+        /// Print the plan, and change nothing
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Make a master the store's leader
     TransferLeader {
@@ -36,62 +49,63 @@ enum Action {
     },
 }
 
-/// A member's name; its ID until it has started.
-pub(super) fn name(member: &etcdserverpb::Member) -> String {
-    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
-}
-
-pub(super) fn role(state: &MemberState) -> &'static str {
-    match () {
-        () if state.status.is_err() => "unreachable",
-        () if state.member.is_learner => "learner",
-        () if state.is_leader() => "leader",
-        () => "follower",
+pub(super) fn role(survey: &Survey, member: &StoreMember) -> &'static str {
+    match survey.status_of(member) {
+        None => "unreachable",
+        Some(_) if member.is_learner => "learner",
+        Some(status) if status.is_leader => "leader",
+        Some(_) => "follower",
     }
 }
 
 pub(super) async fn run(flags: Member) -> Result<()> {
-    let store = StoreClient::local(&Machine::load_master(&flags.location.config_dir)?)?;
-    let states = store.member_states().await?;
-    let find = |wanted: &str| {
-        let found =
-            states.iter().find(|state| state.member.name == wanted || format!("{:x}", state.member.id) == wanted);
-        found.with_context(|| format!("there is no master {wanted}; `xebec member list` names them"))
-    };
+    let machine = Machine::load_master(&flags.location.config_dir)?;
     match flags.action {
-        Action::List => print_table(
-            ["NAME", "ID", "PEER URL", "STORE"],
-            states.iter().map(|state| {
-                [
-                    name(&state.member),
-                    format!("{:x}", state.member.id),
-                    state.member.peer_ur_ls.join(","),
-                    role(state).into(),
-                ]
-            }),
-        ),
-        Action::Remove { name } => {
-            remove(&store, &states, &find(&name)?.member).await?;
-            println!("{name} removed; if the machine still exists, run `xebec reset` on it");
+        Action::List => list(&survey::running(&machine).await),
+        Action::Remove { name, dry_run } => {
+            let plan = remove::plan(&survey::thorough(&machine).await, &name)?;
+            carry_out(plan, dry_run, async |removal| {
+                remove(&machine, &removal).await?;
+                println!("{name} removed; if the machine still exists, run `xebec reset` on it, or join it again");
+                Ok(())
+            })
+            .await
         }
         Action::TransferLeader { name } => {
-            let target = find(&name)?;
-            ensure!(target.is_healthy(), "{name} is not a healthy voter");
-            let leader = states.iter().find(|state| state.is_leader()).context("the store has no leader")?;
-            store.of(&leader.member)?.move_leader(target.member.id).await?;
+            let survey = survey::thorough(&machine).await;
+            let target = survey.find(&name)?;
+            ensure!(survey.is_healthy(target), "{name} is not a healthy voter");
+
+            let leader = survey.leader().context("the store has no leader")?;
+            StoreClient::at(&machine, leader.address)?.move_leader(target.id).await?;
             println!("{name} leads the store");
+            Ok(())
         }
     }
+}
+
+fn list(survey: &Survey) -> Result<()> {
+    if let Local::Unknown(error) = &survey.local
+        && survey.members().is_empty()
+    {
+        bail!("neither this master nor another one responds: {error}");
+    }
+
+    let row = |member: &StoreMember| {
+        [member.label(), format!("{:x}", member.id), url(member.address, STORE_PEER_PORT), role(survey, member).into()]
+    };
+    print!("{}", table(["NAME", "ID", "PEER URL", "STORE"], survey.members().iter().map(row)));
     Ok(())
 }
 
-/// Removes a member through another one, which outlives the change.
-pub(super) async fn remove(store: &StoreClient, states: &[MemberState], member: &etcdserverpb::Member) -> Result<()> {
-    let other = states.iter().find(|state| state.member.id != member.id && state.is_healthy());
-    let store = store
-        .of(&other.context("no other master is healthy; after a lost quorum, see `xebec restore --help`")?.member)?;
-    store.remove_member(member.id).await?;
-    // The removed member may have been the leader.
-    let key = format!("{MASTERS_PREFIX}{}", member.name);
-    super::retry(std::time::Duration::from_secs(10), async || store.delete(&key).await).await.map(drop)
+pub(super) async fn remove(machine: &Machine, Removal { member, through }: &Removal) -> Result<()> {
+    let store = StoreClient::at(machine, through.address)?;
+    let removed = retry(REMOVAL_MAX, async || {
+        // An earlier attempt may have succeeded without a response.
+        if store.members().await?.iter().any(|listed| listed.id == member.id) {
+            store.remove_member(member.id).await?;
+        }
+        store.delete(&format!("{MASTERS_PREFIX}{}", member.name)).await.map(drop)
+    });
+    removed.await.with_context(|| format!("asked {} to remove {}", through.label(), member.label()))
 }

@@ -1,25 +1,30 @@
 //! The commands that install a cluster and keep it: `xebec init`, `join`, `status` and the others.
 
 mod certs;
+mod config;
+mod init;
 mod install;
+mod join;
+mod join_master;
+pub(crate) mod join_node;
 mod member;
+mod output;
 mod reset;
 mod restore;
 mod status;
+mod support_bundle;
 pub mod token;
+mod upgrade;
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use tokio::time::Instant;
 
 use crate::{
+    backup,
     machine::{CONFIG_DIR, Machine, config::Config},
-    maintenance::backup,
 };
-
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Checks a configuration's `args` against the components' flags, which this crate does not know.
 pub type CheckArgs = fn(&Config) -> Result<()>;
@@ -37,9 +42,9 @@ pub struct Location {
 #[non_exhaustive]
 pub enum Command {
     /// Make this machine the first master of a new cluster
-    Init(install::Init),
+    Init(init::Init),
     /// Add this machine to a cluster, as a node or as a master
-    Join(install::Join),
+    Join(join::Join),
     /// Show the masters, their leaders, certificates and backups, and what needs attention
     Status(Location),
     /// List or remove masters, or move the store's leadership
@@ -48,9 +53,9 @@ pub enum Command {
     Certs(certs::Certs),
     /// Take a backup now, and print its path
     Backup(Location),
-    /// Bring a lost cluster back on this machine, from a backup or from this master's own data
+    /// Bring a cluster back on this machine, from a backup or from this master's own data
     Restore(restore::Restore),
-    /// Take this machine out of its cluster, and delete its pods, data and keys
+    /// Take this machine out of its cluster, and remove its pods, data and keys
     Reset(reset::Reset),
 }
 
@@ -61,11 +66,11 @@ impl Command {
     /// What failed, and what to do.
     pub async fn run(self, check_args: CheckArgs) -> Result<()> {
         match self {
-            Self::Init(flags) => install::init(flags, check_args).await,
-            Self::Join(flags) => install::join(flags, check_args).await,
-            Self::Status(location) => status::run(&Machine::load_master(&location.config_dir)?).await,
+            Self::Init(flags) => init::run(flags, check_args).await,
+            Self::Join(flags) => join::run(flags, check_args).await,
+            Self::Status(location) => status::run(&Machine::load_master(&location.config_dir)?, check_args).await,
             Self::Member(flags) => member::run(flags).await,
-            Self::Certs(flags) => certs::run(flags).await,
+            Self::Certs(flags) => certs::run(flags, check_args).await,
             Self::Backup(location) => backup::take_now(&Machine::load_master(&location.config_dir)?).await,
             Self::Restore(flags) => restore::run(flags, check_args).await,
             Self::Reset(flags) => reset::run(flags).await,
@@ -73,23 +78,32 @@ impl Command {
     }
 }
 
-/// Returns the first success of `attempt`, or its last error once `limit` has passed.
-async fn retry<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
-            result => return result,
-        }
-    }
+/// All commands: those of [`Command`], and those that came after it was released.
+#[derive(Subcommand)]
+#[non_exhaustive]
+pub enum InstallerCommand {
+    #[command(flatten)]
+    Base(Box<Command>),
+    /// Compare config.yaml with this machine and its cluster
+    Config(config::ConfigFlags),
+    /// Take a backup, and restart the masters into their installed package, one at a time
+    Upgrade(upgrade::Upgrade),
+    /// Write this machine's status, configuration, logs and metrics into one archive, without secrets
+    SupportBundle(support_bundle::SupportBundle),
 }
 
-/// Prints rows in aligned columns.
-fn print_table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) {
-    let rows: Vec<_> = [header.map(String::from)].into_iter().chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 3;
-    for row in &rows {
-        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:<0$}", width(column)));
-        println!("{}", cells.collect::<String>().trim_end());
+impl InstallerCommand {
+    /// Runs the command. Each can be run again after an interruption.
+    ///
+    /// # Errors
+    /// What failed, and what to do.
+    pub fn run(self, check_args: CheckArgs) -> futures::future::LocalBoxFuture<'static, Result<()>> {
+        // Boxed, so that the futures are compiled here once and not in every caller.
+        match self {
+            Self::Base(command) => Box::pin(command.run(check_args)),
+            Self::Config(flags) => Box::pin(config::run(flags, check_args)),
+            Self::Upgrade(flags) => Box::pin(upgrade::run(flags, check_args)),
+            Self::SupportBundle(flags) => Box::pin(support_bundle::run(flags, check_args)),
+        }
     }
 }

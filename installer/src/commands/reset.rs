@@ -1,21 +1,24 @@
-//! `xebec reset`: removes everything that `init`, `join` and the services made, but backups.
+//! `xebec reset`: removes everything that `init`, `join` and the services made, but backups and data of which it has the last copy.
 
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use xebec_machine::{cgroups, mounts};
-use xebec_machine::{preflight::is_root, shell};
+use xebec_installer_core::plans::reset::{self, Options, Step};
+use xebec_machine::{cgroups, mounts, preflight::is_root, shell};
 use xebec_proto::runtime::v1::{ListPodSandboxRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 
-use super::{Location, member};
+use super::{
+    Location, member,
+    output::{PlanFlags, carry_out},
+    restore,
+};
 use crate::{
     Role,
-    machine::{
-        INSTALLATION_FILE, Machine, config, preflight,
-        service::{Service, remove_file},
-        store_client::StoreClient,
-    },
+    backup::Kind,
+    failpoints,
+    files::{self, remove_dir, remove_file},
+    machine::{INSTALLATION_FILE, Installation, Machine, config, preflight, service::Service, store_dir, survey},
 };
 
 /// Flags of `xebec reset`.
@@ -26,58 +29,123 @@ pub struct Reset {
     /// Confirm that this machine's pods, data and keys are to be deleted
     #[arg(long)]
     yes: bool,
+    /// Also delete what is otherwise moved aside: local volumes, and a store that no other master has
+    #[arg(long)]
+    purge: bool,
+    #[command(flatten)]
+    plan: PlanFlags,
 }
 
 pub(super) async fn run(flags: Reset) -> Result<()> {
+    let _lock = files::lock(&flags.location.config_dir)?;
     let Some(machine) = Machine::find(&flags.location.config_dir)? else {
         println!("this machine is in no cluster");
         return Ok(());
     };
-    let name = &machine.installation.name;
-    ensure!(flags.yes, "this deletes the pods, data and keys of {name}; confirm with --yes");
+    let installation = &machine.installation;
+    ensure!(
+        flags.yes || flags.plan.dry_run,
+        "this deletes the pods, data and keys of {}; confirm with --yes, or see the plan with --dry-run",
+        installation.name
+    );
     ensure!(is_root(), "this command needs root; run it with sudo");
-    if machine.installation.master.is_some() {
-        if let Err(error) = leave_store(&machine).await {
-            eprintln!(
-                "failed to leave the store ({error:#}); if it still lists {name}, run `xebec member remove {name}` on another master"
-            );
+
+    let mut options = Options { force: flags.plan.force, purge: flags.purge };
+    if failpoints::is_enabled(failpoints::RESET_WITHOUT_LEAVING) {
+        options = Options { force: true, purge: true };
+    }
+    let survey = if installation.master.is_some() { Some(survey::thorough(&machine).await) } else { None };
+    let plan = reset::plan(survey.as_ref(), installation.node.is_some(), options)?;
+    carry_out(plan, flags.plan.dry_run, async |step| perform(&machine, step, options).await).await
+}
+
+async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> {
+    let name = &machine.installation.name;
+    match step {
+        Step::LeaveStore(removal) => match member::remove(machine, &removal).await {
+            Err(error) if options.force => {
+                eprintln!("warning: {error:#}; run `xebec member remove {name}` on another master");
+                Ok(())
+            }
+            left => left.context("refused: failed to leave the store, so nothing was deleted (--force overrides this)"),
+        },
+        Step::RemoveMasterService => Service::new(machine, Role::Master).remove(),
+        Step::MoveStoreAside => store_dir::move_aside(machine),
+        Step::DeleteMasterData => remove_master_files(machine),
+        Step::RemovePods => {
+            Service::new(machine, Role::Worker).remove()?;
+            remove_pods(machine)
+                .await
+                .context("failed to remove the pods; start the container runtime, and run `xebec reset` again")
         }
-        Service::new(&machine, Role::Master).remove()?;
-        remove_dir(&machine.master_dir())?;
+        Step::MoveVolumesAside => move_volumes_aside(machine),
+        Step::DeleteNodeData => {
+            remove_node_files(machine)?;
+            remove_network()?;
+            println!("to remove the Node from the cluster: kubectl delete node {name}");
+            Ok(())
+        }
+        Step::DeleteConfiguration => remove_configuration(machine),
     }
-    if machine.installation.node.is_some() {
-        Service::new(&machine, Role::Worker).remove()?;
-        remove_pods(&machine)
-            .await
-            .context("failed to remove the pods; start the container runtime, and run `xebec reset` again")?;
-        remove_node_files(&machine)?;
-        remove_network()?;
-        println!("to remove the Node from the cluster: kubectl delete node {name}");
+}
+
+fn remove_master_files(machine: &Machine) -> Result<()> {
+    store_dir::delete(machine)?;
+    for dir in [
+        machine.master_dir(),
+        machine.staged_restore_dir(),
+        restore::staging_dir(machine),
+        Kind::Scheduled.staging_dir(machine),
+        Kind::Manual.staging_dir(machine),
+    ] {
+        remove_dir(&dir)?;
     }
+    // Or a power loss would bring them back, on a machine that no longer knows them.
+    files::sync_parent(&machine.master_dir())
+}
+
+fn move_volumes_aside(machine: &Machine) -> Result<()> {
+    // A disk of its own is only unmounted, and keeps its data.
+    unmount_below(&machine.node_dir())?;
+
+    let volumes = machine.node_dir().join("volumes");
+    if files::has_entries(&volumes) {
+        let kept = store_dir::create_aside(machine)?.join("volumes");
+        files::move_dir(&volumes, &kept)?;
+        eprintln!("moved the local volumes to {}", kept.display());
+    }
+    Ok(())
+}
+
+fn unmount_below(dir: &Path) -> Result<()> {
+    mounts::under(dir)?.iter().try_for_each(|mount| shell::run("umount", &["--lazy", mount]).map(drop))
+}
+
+fn remove_configuration(machine: &Machine) -> Result<()> {
     remove_dir(&machine.cert_dir())?;
-    // The installation last, so that an interrupted reset can be run again.
+    // Without config.yaml, a repeated reset would look for the roles' data in the default directory.
+    files::write_json(
+        &machine.dir.join(INSTALLATION_FILE),
+        &Installation { master: None, node: None, ..machine.installation.clone() },
+    )?;
+
+    machine.forget_cluster()?;
     for file in [machine.kubeconfig(), machine.dir.join(config::FILE_NAME), machine.dir.join(INSTALLATION_FILE)] {
         remove_file(&file)?;
     }
+    files::sync_parent(&machine.kubeconfig())?;
+
     for dir in [&machine.dir, &machine.config.data_dir] {
         if dir.exists() && fs::remove_dir(dir).is_err() {
             println!("kept {}, which holds other files", dir.display());
         }
     }
-    if machine.config.backup.directory.exists() {
+    // Not looked at, since it may be a mount that hangs.
+    if machine.installation.master.is_some() {
         println!("kept the backups in {}", machine.config.backup.directory.display());
     }
-    println!("{name} reset");
+    println!("{} reset", machine.installation.name);
     Ok(())
-}
-
-async fn leave_store(machine: &Machine) -> Result<()> {
-    let store = StoreClient::local(machine)?;
-    let states = store.member_states().await?;
-    match states.iter().find(|state| state.member.name == machine.installation.name) {
-        Some(own) if states.len() > 1 => member::remove(&store, &states, &own.member).await,
-        _ => Ok(()),
-    }
 }
 
 async fn remove_pods(machine: &Machine) -> Result<()> {
@@ -94,9 +162,7 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
     let (config, name) = (&machine.config, &machine.installation.name);
     for dir in [machine.node_dir(), Path::new("/run/xebec").join(name)] {
         // Unmounted first: a subPath mount leads into a volume, whose data is not ours to delete.
-        for mount in mounts::under(&dir)? {
-            shell::run("umount", &["--lazy", &mount])?;
-        }
+        unmount_below(&dir)?;
         remove_dir(&dir)?;
     }
     // The runtime leaves the logs of the pods that it removed.
@@ -125,13 +191,6 @@ fn remove_network() -> Result<()> {
     }
     for link in ["xebec-dns", "xebec-vxlan"].into_iter().filter(|link| shell::succeeds("ip", &["link", "show", link])) {
         shell::run("ip", &["link", "delete", link])?;
-    }
-    Ok(())
-}
-
-fn remove_dir(dir: &Path) -> Result<()> {
-    if dir.exists() {
-        fs::remove_dir_all(dir).with_context(|| format!("failed to remove {}", dir.display()))?;
     }
     Ok(())
 }

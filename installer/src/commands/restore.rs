@@ -1,38 +1,53 @@
-//! `xebec restore`: a new single-master cluster from a backup, or from the data of the last surviving master.
+//! `xebec restore`: a cluster of one master, from a backup or from a master's own data, on a new machine or in place.
+//!
+//! The new store is built beside the old one. One rename then marks it as staged, and from there on the master does not start
+//! until a restore has put all of it in place. Invariant: a master never runs with one cluster's store and another's keys.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
-use tokio::process::Command;
+use serde::de::IgnoredAny;
+use xebec_installer_core::{
+    args::Move,
+    neighbor::Holder,
+    plans::restore::{self, Observation, Source, Step},
+};
 
 use super::{
     CheckArgs,
     install::{self, MachineFlags},
+    join_node,
+    output::{PlanFlags, carry_out},
 };
 use crate::{
     Role,
+    backup::{
+        archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
+        bucket::Bucket,
+    },
+    failpoints,
+    files::{self, Staging},
     machine::{
-        Machine,
-        config::{self, Config},
-        keys::{KEYS_FILE, Keys},
-        preflight, read_json,
-        records::{MASTER_TOKENS_PREFIX, MasterToken, RESTART_LOCK_KEY},
+        INSTALLATION_FILE, Machine, config, interface,
+        keys::Keys,
+        named_files::NamedFiles,
+        preflight, program,
+        records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX},
         service::Service,
         store_client::StoreClient,
-    },
-    maintenance::{
-        backup::{self, FORMAT, MANIFEST_FILE, Manifest, SNAPSHOT_FILE, Staging, THIS_PROGRAM},
-        bucket::Bucket,
+        store_dir, survey,
     },
 };
 
-/// More revisions than a store makes in a second. The revision is raised by the backup's age times this, so that neither the
-/// lost cluster's revisions nor those of an earlier restore of the same archive are used again.
-const REVISIONS_PER_SECOND_MAX: u64 = 1_000_000;
-/// Covers a clock that is behind.
-const REVISION_BUMP_MIN: u64 = 1_000_000_000;
+/// Time in which a master that was just killed, or has just lost its quorum, loses the virtual IP.
+const ADDRESS_EXPIRY_MAX: Duration = Duration::from_secs(4);
+/// Time for which `xebec status` looks out for the old masters.
+const FORMER_MASTERS_LIFETIME: Duration = Duration::from_hours(30 * 24);
 
 /// Flags of `xebec restore`.
 #[derive(Args)]
@@ -40,128 +55,291 @@ const REVISION_BUMP_MIN: u64 = 1_000_000_000;
 pub struct Restore {
     #[command(flatten)]
     machine: MachineFlags,
-    /// A backup archive: a file, or s3://BUCKET/PREFIX/NAME. All old masters must be stopped for good
+    #[command(flatten)]
+    plan: PlanFlags,
+    /// A backup: a file, s3://BUCKET/PREFIX/NAME, or a directory to which a command moved a store. The other masters must be stopped
     archive: Option<PathBuf>,
     /// File with the age private key of an encrypted archive
     #[arg(long, value_name = "FILE", conflicts_with = "from_this_master")]
     identity: Option<PathBuf>,
-    /// Keep this master's data and remove all other masters, which must be lost for good. Writes that never reached it are lost
+    /// URL of the S3 service [default: backup.s3.endpoint, $AWS_ENDPOINT, or AWS]
+    #[arg(long, value_name = "URL", conflicts_with = "from_this_master")]
+    s3_endpoint: Option<String>,
+    /// Region of the bucket [default: backup.s3.region, $AWS_REGION, or us-east-1]
+    #[arg(long, value_name = "REGION", conflicts_with = "from_this_master")]
+    s3_region: Option<String>,
+    /// Go on alone with this master's data, after the others are lost for good or its address has changed. Writes that never reached it are lost
     #[arg(long)]
     from_this_master: bool,
+    /// Give the restored cluster no virtual IP: to test a backup beside the live cluster, or on another subnet
+    #[arg(long)]
+    without_virtual_ip: bool,
+}
+
+/// One run of the command.
+struct Restoring {
+    /// The machine as it was found, and as it is to be.
+    installed: Machine,
+    machine: Machine,
+    contents: Contents,
+    staging: Staging,
+    /// Whether this command has stopped a master whose old store is still in place.
+    must_start_old_master: bool,
+}
+
+pub(super) fn staging_dir(machine: &Machine) -> PathBuf {
+    machine.config.data_dir.join("restore")
 }
 
 pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
-    let mut machine = flags.machine.machine(None)?;
-    match &flags.archive {
-        Some(archive) => from_archive(&mut machine, archive, &flags, check_args).await?,
-        None => force_new_cluster(&mut machine).await?,
-    }
-    install::start_master(&mut machine, flags.machine.with_node).await?;
-    // The restored state may not know that a token was used.
-    let store = StoreClient::local(&machine)?;
-    for id in store.list::<MasterToken>(MASTER_TOKENS_PREFIX).await?.keys() {
-        store.delete(&format!("{MASTER_TOKENS_PREFIX}{id}")).await?;
-    }
-    store.delete(RESTART_LOCK_KEY).await?;
-    println!("restored with one master; add the others with `xebec token create --role master`");
-    Ok(())
-}
+    ensure!(xebec_machine::preflight::is_root(), "this command needs root; run it with sudo");
+    let _lock = files::lock(&flags.machine.location.config_dir)?;
+    let installed = flags.machine.machine(None)?;
+    let is_master = installed.installation.master.is_some();
+    ensure!(is_master || !flags.from_this_master, "this machine has no master's data");
+    ensure!(
+        is_master || installed.installation.node.is_none(),
+        "this machine is a node; restore on a master or on a new machine"
+    );
+    install::check_no_data(&installed)?;
 
-async fn force_new_cluster(machine: &mut Machine) -> Result<()> {
-    ensure!(
-        machine.installation.master.as_ref().is_some_and(|master| master.has_data),
-        "this machine has no master's data"
-    );
-    let states = StoreClient::local(machine)?.member_states().await.unwrap_or_default();
-    let has_quorum = states.len() > 1 && states.iter().any(|state| state.is_leader());
-    ensure!(!has_quorum, "the store has a quorum; remove lost masters with `xebec member remove`");
-    Service::new(machine, Role::Master).stop()?;
-    machine.installation.master.iter_mut().for_each(|master| master.force_new_cluster = true);
-    machine.save()
-}
-
-async fn from_archive(machine: &mut Machine, archive: &Path, flags: &Restore, check_args: CheckArgs) -> Result<()> {
-    ensure!(
-        machine.installation.master.is_none() && machine.installation.node.is_none(),
-        "this machine is in a cluster; run `xebec reset` first"
-    );
-    install::check_no_data(machine)?;
-    preflight::check(machine, true, flags.machine.with_node).await?;
-    let staging = Staging::create(machine.config.data_dir.join("restore"))?;
-    let read = async {
-        unpack(&fetch(archive, &machine.config, &staging.0).await?, flags.identity.as_deref(), &staging.0).await
-    };
-    read.await.with_context(|| format!("failed to read {}", archive.display()))?;
-    let manifest: Manifest = read_json(&staging.0.join(MANIFEST_FILE))?.context("the archive has no manifest")?;
-    ensure!(
-        manifest.format == FORMAT,
-        "the archive has format {}; restore it with Xebec {}",
-        manifest.format,
-        manifest.version
-    );
-    let keys: Keys = read_json(&staging.0.join(KEYS_FILE))?.context("the archive has no keys")?;
-    if Config::load(&machine.dir)?.is_none() {
-        let data_dir = machine.config.data_dir.clone();
-        machine.config = Config { data_dir, ..Config::load(&staging.0)?.context("the archive has no configuration")? };
+    let staging = if flags.plan.dry_run { Staging::temporary() } else { Staging::create(staging_dir(&installed)) }?;
+    let (source, machine, mut contents) = flags.read_source(&installed, &staging.0).await?;
+    if flags.without_virtual_ip {
+        contents.config.set_virtual_ip(None);
     }
+    let machine = machine.with_config(contents.config.clone());
+
     check_args(&machine.config)?;
-    preflight::check(machine, true, flags.machine.with_node).await?;
+    contents
+        .files
+        .complete(&machine)
+        .require_for_master(flags.machine.with_node)
+        .context("the backup lacks a file; put it there first")?;
+    preflight::check(&machine, true, flags.machine.with_node).await?;
 
-    let member = install::first_member(machine);
-    let mut restore = Command::new(THIS_PROGRAM);
-    restore.args([
-        "store",
-        "snapshot",
-        "restore",
-        "--name",
-        &machine.installation.name,
-        "--initial-cluster",
-        &member.initial_cluster,
-    ]);
-    restore.args([
-        "--initial-advertise-peer-urls",
-        &machine.peer_url(),
-        "--initial-cluster-token",
-        &member.cluster_token,
-    ]);
-    restore.args(["--bump-revision", &revision_bump(manifest.taken, Timestamp::now()).to_string()]);
-    backup::run(restore.arg("--data-dir").arg(staging.0.join("store")).arg(staging.0.join(SNAPSHOT_FILE))).await?;
-    keys.save(machine)?;
-    std::fs::create_dir_all(machine.master_dir())?;
-    std::fs::rename(staging.0.join("store"), machine.store_dir())?;
-    machine.installation.master = Some(member);
-    eprintln!("restored the backup that {} took at {:.0}", manifest.master, manifest.taken);
-    machine.save()
-}
-
-/// The archive as a file: one in a bucket is downloaded into `dir`, with the endpoint and credentials of `backup.s3`.
-async fn fetch(archive: &Path, config: &Config, dir: &Path) -> Result<PathBuf> {
-    let Some((url, name)) =
-        archive.to_str().filter(|url| url.starts_with("s3://")).and_then(|url| url.rsplit_once('/'))
-    else {
-        return Ok(archive.to_owned());
-    };
-    let settings = config::S3 { url: url.to_owned(), ..config.backup.s3.clone().unwrap_or_default() };
-    Bucket::open(&settings)?.download(&dir.join(name)).await?;
-    Ok(dir.join(name))
-}
-
-async fn unpack(archive: &Path, identity: Option<&Path>, dir: &Path) -> Result<()> {
-    let mut packed = std::path::absolute(archive)?;
-    if archive.extension().is_some_and(|extension| extension == "age") || identity.is_some() {
-        let identity = identity.context("it is encrypted; pass its age private key with --identity")?;
-        let plain = dir.join("archive.tar.gz");
-        backup::run(
-            Command::new("age").arg("--decrypt").arg("--identity").arg(identity).arg("-o").arg(&plain).arg(&packed),
-        )
-        .await?;
-        packed = plain;
+    let with_node = flags.machine.with_node || installed.installation.node.is_some();
+    let holder = lasting_holder(&machine).await?;
+    let survey = if is_master { Some(survey::thorough(&installed).await) } else { None };
+    let mut seen = Observation { source, survey, holder, with_node, now: Timestamp::now() };
+    if failpoints::is_enabled(failpoints::RESTORE_WITHOUT_ASKING)
+        && let Some(survey) = &mut seen.survey
+    {
+        survey.peers.clear();
+        seen.holder = None;
     }
-    // Only these names, so that an archive cannot write anywhere else.
-    let files = [MANIFEST_FILE, config::FILE_NAME, KEYS_FILE, SNAPSHOT_FILE];
-    backup::run(Command::new("tar").current_dir(dir).args(["--no-same-owner", "-xzf"]).arg(packed).args(files)).await
+    let plan = restore::plan(&seen, flags.plan.force)?;
+    contents.manifest.members.extend(seen.survey.into_iter().flat_map(|survey| survey.peers).map(|peer| peer.member));
+
+    let mut restoring = Restoring { installed, machine, contents, staging, must_start_old_master: false };
+    let result = carry_out(plan, flags.plan.dry_run, async |step| restoring.perform(step).await).await;
+    if restoring.must_start_old_master {
+        eprintln!("the old store is unchanged; starting the master again");
+        return result.and(Service::new(&restoring.installed, Role::Master).start());
+    }
+    result
 }
 
-fn revision_bump(taken: Timestamp, now: Timestamp) -> u64 {
-    REVISION_BUMP_MIN + u64::try_from(now.duration_since(taken).as_secs()).unwrap_or(0) * REVISIONS_PER_SECOND_MAX
+async fn lasting_holder(machine: &Machine) -> Result<Option<Holder>> {
+    let started = tokio::time::Instant::now();
+    loop {
+        let holder = interface::find_holder(machine.virtual_ip()).await?;
+        if holder.is_none() || started.elapsed() > ADDRESS_EXPIRY_MAX {
+            return Ok(holder);
+        }
+    }
+}
+
+impl Restore {
+    /// The source, the machine at its future address, and the keys and configuration that it gets.
+    async fn read_source(&self, installed: &Machine, staging: &Path) -> Result<(Source, Machine, Contents)> {
+        let machine = self.machine.readdressed(installed);
+        let Some(backup) = &self.archive else {
+            if installed.staged_restore_dir().exists() {
+                eprintln!("finishing an interrupted restore, with the flags that it was given");
+                let (machine, contents) = read_staged(installed)?;
+                return Ok((Source::Staged, machine, contents));
+            }
+            machine.check_settings()?;
+            let contents =
+                Contents { config: machine.config_file(), files: NamedFiles::default(), ..Contents::of(installed)? };
+            return Ok((Source::ThisMaster, machine, contents));
+        };
+
+        let read = self.read_backup(backup, &machine, staging).await;
+        let mut contents = read.with_context(|| format!("failed to read {}", backup.display()))?;
+        let manifest = &contents.manifest;
+        eprintln!(
+            "the backup was taken by {} at {:.0}, with Xebec {}",
+            manifest.master, manifest.taken, manifest.version
+        );
+
+        let own = &machine.installation;
+        let in_place = own.master.is_some();
+        let local = if in_place {
+            machine.config_file().to_yaml()?
+        } else {
+            files::read_optional(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default()
+        };
+        let change = Move { from: manifest.address, to: own.address, is_same_name: manifest.master == own.name };
+        contents.config = contents.config.moved(change).under(&local, in_place)?;
+
+        let is_foreign =
+            in_place && Keys::load(installed).is_ok_and(|keys| keys.fingerprint() != contents.keys.fingerprint());
+        Ok((Source::Backup { taken: contents.manifest.taken, is_foreign }, machine, contents))
+    }
+
+    /// Leaves the backup's snapshot in `staging`.
+    async fn read_backup(&self, backup: &Path, machine: &Machine, staging: &Path) -> Result<Contents> {
+        let in_bucket = backup.to_str().filter(|url| url.starts_with("s3://")).and_then(|url| url.rsplit_once('/'));
+        ensure!(
+            in_bucket.is_some() || (self.s3_endpoint.is_none() && self.s3_region.is_none()),
+            "--s3-endpoint and --s3-region need an s3:// URL"
+        );
+        if backup.is_dir() {
+            let contents = Contents::read(backup)?;
+            store_dir::export(&backup.join(STORE_DIR), &staging.join(SNAPSHOT_FILE)).await?;
+            return Ok(contents);
+        }
+
+        let mut file = backup.to_owned();
+        if let Some((url, name)) = in_bucket {
+            let own = machine.config.backup.s3.clone().unwrap_or_default();
+            let endpoint = self.s3_endpoint.clone().or(own.endpoint);
+            let region = self.s3_region.clone().or(own.region);
+            file = staging.join(name);
+            let bucket = Bucket::open(&config::S3 { url: url.to_owned(), endpoint, region, ..own })?;
+            bucket.download(&file).await.context("check --s3-endpoint, --s3-region and the AWS_* credentials")?;
+        }
+
+        let contents = archive::unpack(&file, self.identity.as_deref(), staging).await?;
+        archive::verify_snapshot(staging).await?;
+        Ok(contents)
+    }
+}
+
+impl Restoring {
+    async fn perform(&mut self, step: Step) -> Result<()> {
+        match step {
+            Step::StopMaster => {
+                let service = Service::new(&self.installed, Role::Master);
+                self.must_start_old_master = service.is_running();
+                service.stop()
+            }
+            Step::ExportStore => {
+                store_dir::export(&self.installed.store_dir(), &self.staging.0.join(SNAPSHOT_FILE)).await
+            }
+            Step::BuildStore { revision } => self.build_store(revision).await,
+            Step::ReplaceStore => {
+                if store_dir::has_member(&self.staging.0.join(STORE_DIR)) {
+                    files::remove_dir_atomically(&self.installed.staged_restore_dir())?;
+                    files::move_dir(&self.staging.0, &self.installed.staged_restore_dir())?;
+                }
+                self.must_start_old_master = false;
+                put_in_place(&self.installed)
+            }
+            Step::StartMaster => install::start_master(&mut self.machine).await,
+            Step::ForgetOldMasters => self.forget_old_masters().await,
+            Step::StartNode => join_node::beside_master(&mut self.machine).await,
+        }
+    }
+
+    async fn build_store(&mut self, revision: i64) -> Result<()> {
+        let dir = &self.staging.0;
+        let member = install::first_member(&self.machine)?;
+        let mut restore = program::store(&["snapshot", "restore", "--name", &self.machine.installation.name]);
+        restore.args(["--initial-cluster", &member.initial_cluster, "--initial-cluster-token", &member.cluster_token]);
+        restore.args([
+            "--initial-advertise-peer-urls",
+            &self.machine.peer_url(),
+            "--bump-revision-to",
+            &revision.to_string(),
+        ]);
+        program::run(restore.arg("--data-dir").arg(dir.join(STORE_DIR)).arg(dir.join(SNAPSHOT_FILE))).await?;
+
+        // What was unpacked is not synced, and the same content would not be written again.
+        archive::remove_unpacked(dir)?;
+        self.contents.write(dir)?;
+        self.machine.installation.master = Some(member);
+        files::write_json(&dir.join(INSTALLATION_FILE), &self.machine.installation)
+    }
+
+    async fn forget_old_masters(&self) -> Result<()> {
+        let store = StoreClient::local(&self.machine)?;
+        // The restored state may not know that a token was used.
+        for prefix in [MASTER_TOKENS_PREFIX, MASTERS_PREFIX] {
+            for name in
+                store.list::<IgnoredAny>(prefix).await?.keys().filter(|name| **name != self.machine.installation.name)
+            {
+                store.delete(&format!("{prefix}{name}")).await?;
+            }
+        }
+
+        let mut former = self.contents.manifest.members.clone();
+        former.sort_by_key(|member| member.address);
+        former.dedup_by_key(|member| member.address);
+        store.put_for(FORMER_MASTERS_KEY, serde_json::to_vec(&former)?, FORMER_MASTERS_LIFETIME).await?;
+
+        println!("restored with one master; add the others, new or old, with `xebec token create --role master`");
+        Ok(())
+    }
+}
+
+fn read_staged(installed: &Machine) -> Result<(Machine, Contents)> {
+    let staged = installed.staged_restore_dir();
+    let contents = Contents::read(&staged).with_context(|| format!("failed to read {}", staged.display()))?;
+    let installation =
+        files::read_json(&staged.join(INSTALLATION_FILE))?.context("the staged restore is incomplete")?;
+    Ok((Machine::new(&installed.dir, contents.config.clone(), installation), contents))
+}
+
+/// The old store goes first, with the old keys, and the new one comes last. So wherever this was interrupted, it can be repeated.
+fn put_in_place(installed: &Machine) -> Result<()> {
+    let staged = installed.staged_restore_dir();
+    if store_dir::has_member(&staged.join(STORE_DIR)) {
+        let (machine, contents) = read_staged(installed)?;
+        store_dir::move_aside(installed)?;
+
+        machine.forget_cluster()?;
+        contents.files.install(&machine)?;
+        contents.keys.install(&machine)?;
+        machine.save()?;
+        store_dir::move_in(&machine, &staged.join(STORE_DIR))?;
+    }
+    files::remove_dir_atomically(&staged)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::{maintenance::Maintenance, testing};
+
+    #[test]
+    fn an_interrupted_replacement_stops_the_master_and_is_finished_with_each_store_beside_its_keys() {
+        let (_dir, machine) = testing::machine("");
+        let old_keys = Keys::load_or_create(&machine).unwrap();
+        fs::create_dir_all(machine.store_dir().join("member/log/old")).unwrap();
+
+        let staged = machine.staged_restore_dir();
+        let new_keys = Keys { sealing_key: "new".into(), ..old_keys.clone() };
+        fs::create_dir_all(staged.join("store/member/log/new")).unwrap();
+        Contents { keys: new_keys.clone(), ..Contents::of(&machine).unwrap() }.write(&staged).unwrap();
+        files::write_json(&staged.join(INSTALLATION_FILE), &machine.installation).unwrap();
+
+        // Fails after the keys were replaced.
+        fs::create_dir(machine.kubeconfig()).unwrap();
+        put_in_place(&machine).unwrap_err();
+        assert!(Maintenance::prepare(&machine).err().unwrap().to_string().contains("a restore was interrupted"));
+
+        fs::remove_dir(machine.kubeconfig()).unwrap();
+        put_in_place(&machine).unwrap();
+        assert!(machine.store_dir().join("member/log/new").exists() && !staged.exists());
+        assert_eq!(Keys::load(&machine).unwrap().fingerprint(), new_keys.fingerprint());
+
+        let mut dirs = machine.config.data_dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let aside = dirs.find(|dir| dir.join("store/member/log/old").exists()).unwrap();
+        assert_eq!(Contents::read(&aside).unwrap().keys.fingerprint(), old_keys.fingerprint());
+    }
 }

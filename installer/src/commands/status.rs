@@ -1,155 +1,223 @@
-//! `xebec status`.
+//! `xebec status`: asks the masters, and tries what a client would.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::coordination::v1::Lease;
-use kube::Api;
+use serde_json::Value;
+use xebec_installer_core::{
+    advice::{self, Observation},
+    report::Report,
+    settings::VIRTUAL_IP,
+    survey::{Member, Response, Survey},
+};
+use xebec_machine::supervision;
 
-use super::{member, print_table};
+use super::{
+    CheckArgs, config, member,
+    output::{one_line, table},
+};
 use crate::{
     Role,
     machine::{
-        Machine,
+        Machine, config_check,
         keys::Keys,
-        records::{MASTERS_PREFIX, MasterStatus},
+        preflight,
+        records::{FORMER_MASTERS_KEY, MASTERS_PREFIX, WRITE_PROBE_KEY},
         service::Service,
         store_client::StoreClient,
+        survey,
     },
+    maintenance::report,
+    wait::{retry, within},
 };
 
-/// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
-const CERTIFICATES_WARNING: SignedDuration = SignedDuration::from_hours(90 * 24);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+/// Time in which a master notices a change of its files, and reports it.
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(3);
+/// Time for a master to come back from a restart that an interrupted command caused.
+const RESTART_MAX: Duration = Duration::from_secs(10);
+pub(super) const CONTROL_PLANE_PATH: &str = "/xebec.io/v1/controlplane";
+/// Needs every Secret decrypted, and returns none.
+const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
 const LEADERSHIPS: [(&str, &str); 3] =
     [("scheduler", "kube-scheduler"), ("controllers", "kube-controller-manager"), ("virtual-ip", "xebec-virtual-ip")];
 
-/// One master, as far as it decides what the operator should do.
-struct Master {
-    name: String,
-    is_healthy: bool,
-    alarms: Vec<String>,
-    /// What it last reported; nothing without a quorum.
-    status: MasterStatus,
+pub(super) struct Status {
+    pub text: String,
+    is_degraded: bool,
 }
 
-pub(super) async fn run(machine: &Machine) -> Result<()> {
-    let store = StoreClient::local(machine)?;
-    let log = Service::new(machine, Role::Master).log();
-    let states = store.member_states().await.with_context(|| format!("this master does not respond (log: {log})"))?;
-    let (mut reports, mut leaders) = (BTreeMap::<String, MasterStatus>::new(), Vec::new());
-    if states.iter().any(|state| state.is_leader()) {
-        reports = store.list(MASTERS_PREFIX).await?;
-        let leases = Api::<Lease>::namespaced(machine.client().await?, "kube-system");
-        for (what, lease) in LEADERSHIPS {
-            leaders.extend(
-                leases.get_opt(lease).await?.and_then(|lease| lease.spec?.holder_identity).map(|holder| (holder, what)),
-            );
-        }
-    }
-    let newest = states.iter().flat_map(|state| &state.status).map(|status| status.raft_index).max().unwrap_or(0);
-    let (mut masters, mut rows) = (Vec::new(), Vec::new());
-    for state in &states {
-        let (name, raft) = (member::name(&state.member), state.status.as_ref().ok());
-        let status = reports.remove(&name).unwrap_or_default();
-        let leads: Vec<_> = leaders.iter().filter(|(holder, _)| *holder == name).map(|(_, what)| *what).collect();
-        let cells = [
-            Some(name.clone()),
-            Some(member::role(state).to_owned()),
-            raft.map(|raft| newest.saturating_sub(raft.raft_applied_index).to_string()),
-            Some(status.version.clone()),
-            status.certificates_expire.map(|end| end.strftime("%Y-%m-%d").to_string()),
-            status.last_backup.map(|taken| format!("{taken:.0}")),
-            Some(leads.join(",")),
-        ];
-        rows.push(cells.map(|cell| cell.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".into())));
-        masters.push(Master {
-            name,
-            is_healthy: state.is_healthy(),
-            alarms: raft.map(|raft| raft.errors.clone()).unwrap_or_default(),
-            status,
-        });
-    }
-    print_table(["MASTER", "STORE", "LAG", "VERSION", "CERTIFICATES END", "LAST BACKUP", "LEADS"], rows);
-    let mut advice = advice(&masters, machine.config.backup.interval, Timestamp::now());
-    if Keys::load(machine)?.shared.rotation.is_some() {
-        advice.push("A rotation is not finished: run `xebec certs rotate`.".into());
-    }
-    println!("\n{}", if advice.is_empty() { "Nothing needs attention.".into() } else { advice.join("\n") });
-    ensure!(
-        masters.iter().all(|master| master.is_healthy && master.alarms.is_empty()),
-        "the control plane is degraded"
-    );
+pub(super) async fn run(machine: &Machine, check_args: CheckArgs) -> Result<()> {
+    let status = read(machine, check_args).await;
+    println!("{}", status.text);
+    ensure!(!status.is_degraded, "the control plane is degraded");
     Ok(())
 }
 
-/// What to do, the most urgent first.
-fn advice(masters: &[Master], backup_interval: SignedDuration, now: Timestamp) -> Vec<String> {
-    if !masters.iter().any(|master| master.is_healthy) {
-        return vec!["The store has no quorum: start the other masters, or if they are lost, run `xebec restore --from-this-master`.".into()];
+pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
+    let survey = survey::running(machine).await;
+    let mut seen = Observation {
+        name: machine.installation.name.clone(),
+        log: Service::new(machine, Role::Master).log(),
+        is_rotating: Keys::load(machine).is_ok_and(|keys| keys.shared.rotation.is_some()),
+        is_restoring: machine.staged_restore_dir().exists(),
+        backup_interval: machine.config.backup.interval,
+        now: Timestamp::now(),
+        ..Observation::default()
+    };
+    let leaders = probe_cluster(machine, &survey, &mut seen).await;
+
+    let own = seen.reports.entry(seen.name.clone()).or_default();
+    if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
+    {
+        own.config_error = Some(one_line(&error));
+    } else if own.config_error.is_some() {
+        // The file may have been fixed since the master reported.
+        own.config_error = config::check_secrets(machine).await.err().as_ref().map(one_line);
     }
-    let mut advice = Vec::new();
-    for Master { name, is_healthy, alarms, status } in masters {
-        if !is_healthy {
-            advice.push(format!(
-                "{name} is down: start it, or replace it with `xebec member remove {name}` and `xebec join`."
-            ));
-            continue;
-        }
-        advice.extend(alarms.iter().map(|alarm| format!("{name} reports `{alarm}`: see the troubleshooting page.")));
-        if status.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
-            advice.push(format!("{name} has a certificate that ends within 90 days: run `xebec certs check` there."));
-        }
-        advice.extend(status.backup_error.iter().map(|error| format!("{name} failed to take a backup: {error}")));
+    let restarting = supervision::read(&machine.master_dir());
+    if !restarting.is_empty() {
+        own.restarting_children = report::children(restarting);
     }
-    let newest = masters.iter().filter_map(|master| master.status.last_backup).max();
-    if !backup_interval.is_zero() && newest.is_none_or(|taken| now.duration_since(taken) / 2 > backup_interval) {
-        advice.push("There is no recent backup: run `xebec backup`.".into());
-    }
-    let mut versions = masters.iter().map(|master| &master.status.version).filter(|version| !version.is_empty());
-    if versions.next().is_some_and(|first| versions.any(|other| other != first)) {
-        advice.push("The masters run different versions: finish the upgrade.".into());
-    }
-    if masters.len() < 3 {
-        advice.push("The cluster does not survive the loss of a master: add masters, to three, with `xebec token create --role master`.".into());
-    }
-    advice
+
+    let advice = advice::advise(&survey, &seen);
+    let is_degraded = !advice.failures.is_empty();
+    let lines = [advice.failures, advice.warnings].concat();
+    let conclusion = if lines.is_empty() { "Nothing needs attention.".into() } else { lines.join("\n") };
+    Status { text: format!("{}\n{conclusion}", masters_table(&survey, &seen.reports, &leaders)), is_degraded }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The state from which a rolling restart is planned.
+pub(super) async fn before_restarts(
+    machine: &Machine,
+    check_args: CheckArgs,
+) -> Result<(Survey, BTreeMap<String, Report>)> {
+    config_check::check_files(&machine.dir, check_args).context("refused: this master would not start again")?;
 
-    fn advised(change: impl Fn(&mut Vec<Master>)) -> String {
-        let day = |day: i64| Timestamp::from_second(day * 86_400).ok();
-        let status = MasterStatus {
-            version: "1".into(),
-            certificates_expire: day(400),
-            last_backup: day(100),
-            ..MasterStatus::default()
-        };
-        let master =
-            |name: &str| Master { name: name.into(), is_healthy: true, alarms: Vec::new(), status: status.clone() };
-        let mut masters = ["m1", "m2", "m3"].map(master).into();
-        change(&mut masters);
-        advice(&masters, SignedDuration::from_hours(6), day(100).unwrap()).join("\n")
+    let read = async || {
+        let survey = survey::running(machine).await;
+        survey.require_all_healthy()?;
+        anyhow::Ok((survey, StoreClient::local(machine)?.list::<Report>(MASTERS_PREFIX).await?))
+    };
+    let (survey, reports) = retry(RESTART_MAX, read).await?;
+    if reports.values().all(|report| report.config_error.is_none()) {
+        return Ok((survey, reports));
     }
 
-    #[test]
-    fn each_problem_has_its_advice() {
-        assert_eq!(advised(|_| {}), "");
-        assert!(advised(|all| all[1].is_healthy = false).contains("`xebec member remove m2`"));
-        assert!(
-            advised(|all| all.iter_mut().for_each(|one| one.is_healthy = false)).starts_with("The store has no quorum")
-        );
-        assert!(advised(|all| all.truncate(2)).contains("add masters"));
-        assert!(advised(|all| all[2].status.version = "2".into()).contains("different versions"));
-        assert!(
-            advised(|all| all[0].status.certificates_expire = all[0].status.last_backup)
-                .starts_with("m1 has a certificate")
-        );
-        assert!(
-            advised(|all| all.iter_mut().for_each(|one| one.status.last_backup = None)).contains("no recent backup")
-        );
+    // The operator may just have fixed it.
+    tokio::time::sleep(REPORT_DELAY).await;
+    retry(RESTART_MAX, read).await
+}
+
+fn failure<T>(result: Result<T>) -> Option<String> {
+    result.err().as_ref().map(one_line)
+}
+
+/// Completes `seen` if the store has a quorum, and returns the leaders by leadership.
+async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observation) -> Value {
+    let mut healthy: Vec<_> = survey.members().iter().filter(|member| survey.is_healthy(member)).collect();
+    healthy.sort_by_key(|member| member.address != survey.address);
+    let Some(nearest) = healthy.first() else { return Value::Null };
+
+    let use_store = async {
+        let store = StoreClient::at(machine, nearest.address)?;
+        seen.reports = store.list(MASTERS_PREFIX).await?;
+        store.put(WRITE_PROBE_KEY, Vec::new()).await
+    };
+    // First: a member that cannot write then falls behind, and fails its probe.
+    seen.write_error = failure(within(PROBE_TIMEOUT, use_store).await);
+
+    let (virtual_ip, servers, former_masters, control_plane) = tokio::join!(
+        within(PROBE_TIMEOUT, retry(PROBE_TIMEOUT / 2, async || probe_virtual_ip(machine, survey).await)),
+        join_all(healthy.iter().map(|member| probe_api_server(machine, member.address))),
+        within(PROBE_TIMEOUT, running_former_masters(machine, survey, nearest.address)),
+        within(PROBE_TIMEOUT, control_plane(machine, nearest.address)),
+    );
+
+    seen.virtual_ip_error = failure(virtual_ip);
+    seen.former_masters = former_masters.unwrap_or_default();
+    for (member, server) in healthy.iter().zip(servers) {
+        match server {
+            Ok(ReadyServer { clock_skew, secrets_error }) => {
+                seen.clock_skews.insert(member.label(), clock_skew);
+                seen.secrets_error =
+                    secrets_error.map(|error| format!("on {}: {error}", member.name)).or(seen.secrets_error.take());
+            }
+            Err(error) => {
+                seen.api_errors.insert(member.label(), one_line(&error));
+            }
+        }
     }
+    control_plane.unwrap_or_default()["leaders"].clone()
+}
+
+struct ReadyServer {
+    clock_skew: SignedDuration,
+    secrets_error: Option<String>,
+}
+
+async fn probe_api_server(machine: &Machine, address: IpAddr) -> Result<ReadyServer> {
+    within(PROBE_TIMEOUT, machine.get(address, "/readyz")).await?;
+
+    let client = machine.connection_to(address).await?.client()?;
+    let clock_skew = within(PROBE_TIMEOUT, preflight::server_time(&client)).await?.duration_since(Timestamp::now());
+    Ok(ReadyServer {
+        clock_skew,
+        secrets_error: failure(within(PROBE_TIMEOUT, machine.get(address, SECRETS_PATH)).await),
+    })
+}
+
+async fn control_plane(machine: &Machine, address: IpAddr) -> Result<Value> {
+    Ok(serde_json::from_str(&machine.get(address, CONTROL_PLANE_PATH).await?)?)
+}
+
+async fn probe_virtual_ip(machine: &Machine, survey: &Survey) -> Result<()> {
+    let settings = config_check::cluster_settings(machine)?.unwrap_or_else(|| machine.config_file().settings());
+    let Some(address) = settings.0.get(VIRTUAL_IP) else { return Ok(()) };
+
+    // A restored copy has the same CA.
+    let response = control_plane(machine, address.parse()?).await?;
+    let is_own = survey.members().iter().any(|member| response["servedBy"] == format!("{:x}", member.id));
+    ensure!(is_own, "a master of another cluster answers at {address}");
+    Ok(())
+}
+
+async fn running_former_masters(machine: &Machine, survey: &Survey, store: IpAddr) -> Result<Vec<String>> {
+    let mut former: Vec<Member> =
+        StoreClient::at(machine, store)?.get_json(FORMER_MASTERS_KEY).await?.unwrap_or_default();
+    former.retain(|old| survey.members().iter().all(|member| member.address != old.address));
+
+    let responses = join_all(former.iter().map(|old| survey::ask(machine, old.address))).await;
+    let is_other = |response: &Response| match response {
+        Response::Status(status) => survey.serving().is_some_and(|own| own.cluster_id != status.cluster_id),
+        Response::Unreachable(_) | Response::Failed(_) => false,
+    };
+    Ok(former.iter().zip(&responses).filter(|(_, response)| is_other(response)).map(|(old, _)| old.label()).collect())
+}
+
+fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &Value) -> String {
+    let applied = |member: &Member| survey.status_of(member).map(|status| status.applied_index);
+    let newest = survey.members().iter().filter_map(applied).max().unwrap_or(0);
+
+    let row = |member: &Member| {
+        let report = reports.get(&member.name).cloned().unwrap_or_default();
+        let leads: Vec<_> =
+            LEADERSHIPS.iter().filter(|(_, name)| leaders[name] == member.name).map(|(what, _)| *what).collect();
+        let cells = [
+            Some(member.label()),
+            Some(member::role(survey, member).to_owned()),
+            applied(member).map(|index| (newest - index).to_string()),
+            Some(report.version),
+            report.certificates_expire.map(|end| end.strftime("%Y-%m-%d").to_string()),
+            report.last_backup.map(|taken| format!("{taken:.0}")),
+            Some(leads.join(",")),
+        ];
+        cells.map(|cell| cell.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".into()))
+    };
+    table(
+        ["MASTER", "STORE", "LAG", "VERSION", "CERTIFICATES END", "LAST BACKUP", "LEADS"],
+        survey.members().iter().map(row),
+    )
 }

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
     core::v1::{ConfigMap, Secret},
-    rbac::v1::{ClusterRoleBinding, Role, RoleBinding},
+    rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding},
 };
 use kube::{
     Api, Client,
@@ -21,15 +21,12 @@ use rand::RngExt as _;
 use serde_json::{from_value, json};
 use xebec_client::{ConnectOptions, Connection};
 
-use super::{Location, print_table};
-use crate::{
-    machine::{
-        Machine, address_of,
-        keys::active_ca,
-        records::{MASTER_TOKENS_PREFIX, MasterToken},
-        store_client::StoreClient,
-    },
-    maintenance::join_server::hash,
+use super::{Location, output::table};
+use crate::machine::{
+    Machine,
+    keys::{Keys, active_ca, hash},
+    records::{MASTER_TOKENS_PREFIX, MasterToken},
+    store_client::StoreClient,
 };
 
 /// The ConfigMap in `kube-system` from which a joining node reads the `cluster` section of the configuration.
@@ -62,7 +59,7 @@ enum Action {
         #[arg(long, value_enum)]
         role: Option<JoinRole>,
         /// Lifetime of the token, in hours [default: 24, and 2 for a master]
-        #[arg(long)]
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         ttl_hours: Option<u32>,
     },
     /// On a master: list the tokens, without their secrets
@@ -187,8 +184,7 @@ pub(super) async fn create_for(machine: &Machine, role: JoinRole, ttl_hours: u32
     }
     let mut masters = vec![machine.installation.address];
     let members = store.members().await?;
-    let voters =
-        members.iter().filter(|member| !member.is_learner).filter_map(|member| address_of(member.peer_ur_ls.first()?));
+    let voters = members.iter().filter(|member| !member.is_learner).map(|member| member.address);
     masters.extend(voters.filter(|address| *address != machine.installation.address));
     Ok(JoinToken { id, secret, masters, ca_hash: active_ca(machine)?.key_hash })
 }
@@ -220,7 +216,11 @@ async fn create_bootstrap(client: &Client, id: &str, secret: &str, expires: Time
 }
 
 async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()> {
-    let (name, data) = (CLUSTER_CONFIG_MAP, json!({"cluster": serde_json::to_string(&machine.config.cluster)?}));
+    let_tokens_read_nodes(machine).await?;
+
+    let name = CLUSTER_CONFIG_MAP;
+    let cluster = json!(machine.running_config()?)["cluster"].to_string();
+    let data = json!({"cluster": cluster, "fingerprint": Keys::load(machine)?.fingerprint()});
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
     let apply = PatchParams::apply("xebec").force();
     Api::<ConfigMap>::namespaced(client.clone(), "kube-system").patch(name, &apply, &Patch::Apply(config_map)).await?;
@@ -234,6 +234,18 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
         created(Api::<RoleBinding>::namespaced(client.clone(), "kube-system").create(&post, &binding).await)?;
     }
     Ok(())
+}
+
+/// As with kubeadm, so that `join` can see whether its name is taken.
+pub(crate) async fn let_tokens_read_nodes(machine: &Machine) -> Result<()> {
+    const NAME: &str = "xebec:get-nodes";
+    let client = machine.client().await?;
+    let rules = json!([{"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]}]);
+
+    let role = from_value(json!({"metadata": {"name": NAME}, "rules": rules}))?;
+    created(Api::<ClusterRole>::all(client.clone()).create(&PostParams::default(), &role).await)?;
+    let binding = from_value(binding(NAME, "ClusterRole", NAME, GROUP))?;
+    created(Api::<ClusterRoleBinding>::all(client).create(&PostParams::default(), &binding).await)
 }
 
 fn binding(name: &str, role_kind: &str, role: &str, group: &str) -> serde_json::Value {
@@ -267,7 +279,7 @@ async fn list(machine: &Machine) -> Result<()> {
         };
         [field("token-id"), "node".into(), field("expiration"), String::new()]
     });
-    print_table(["ID", "ROLE", "EXPIRES", "USED BY"], masters.chain(nodes));
+    print!("{}", table(["ID", "ROLE", "EXPIRES", "USED BY"], masters.chain(nodes)));
     Ok(())
 }
 

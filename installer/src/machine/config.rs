@@ -6,12 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ipnet::IpNet;
-use jiff::SignedDuration;
-use serde::{Deserialize, Serialize};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use xebec_installer_core::args;
 
-use super::read_optional;
+use super::config_file::ConfigFile;
 
 /// The file's name in the configuration directory.
 pub const FILE_NAME: &str = "config.yaml";
@@ -51,10 +52,10 @@ pub enum LogFormat {
 #[serde(default, deny_unknown_fields)]
 pub struct Cluster {
     /// Further DNS names and addresses of the API servers' certificates.
-    #[serde(rename = "tlsSANs")]
+    #[serde(rename = "tlsSANs", deserialize_with = "lowercase")]
     pub tls_sans: Vec<String>,
-    /// An address that one master at a time holds.
-    #[serde(rename = "virtualIP", skip_serializing_if = "Option::is_none")]
+    /// An address that one master at a time holds, if it is IPv4. [`Machine::virtual_ip`](super::Machine::virtual_ip) gives either family.
+    #[serde(rename = "virtualIP", deserialize_with = "only_ipv4", skip_serializing_if = "Option::is_none")]
     pub virtual_ip: Option<Ipv4Addr>,
     /// The range of pod addresses.
     #[serde(rename = "podCIDR")]
@@ -95,6 +96,7 @@ pub enum CloudProvider {
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Backup {
     /// Time between backups; zero turns the schedule off.
+    #[serde(deserialize_with = "duration")]
     pub interval: SignedDuration,
     /// Scheduled backups that are kept.
     pub retain: NonZeroUsize,
@@ -204,22 +206,7 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid; the error has the line where the parser knows it.
     pub fn load(dir: &Path) -> Result<Option<Self>> {
-        let path = dir.join(FILE_NAME);
-        let parse = |text: String| Self::parse(&text).with_context(|| format!("{} is invalid", path.display()));
-        read_optional(&path)?.map(parse).transpose()
-    }
-
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        // A closing `---` starts no second document worth an error.
-        let text = text.trim_start_matches('\u{feff}');
-        let config: Option<Self> = serde_saphyr::from_str(text.trim_end().strip_suffix("\n---").unwrap_or(text))
-            // The rest of the message quotes the surrounding lines, which may hold secrets.
-            .map_err(|error| {
-                anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
-            })?;
-        let config = config.unwrap_or_default();
-        config.validate()?;
-        Ok(config)
+        Ok(ConfigFile::load(dir)?.map(|file| file.config))
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
@@ -243,7 +230,7 @@ impl Config {
         ensure!(is_dns_name(domain), "cluster.domain {domain:?} is not a DNS name");
         for name in tls_sans {
             let is_valid = name.parse::<IpAddr>().is_ok() || is_dns_name(name.trim_start_matches("*."));
-            ensure!(is_valid, "cluster.tlsSANs: {name:?} is neither a lowercase DNS name nor an IP address");
+            ensure!(is_valid, "cluster.tlsSANs: {name:?} is neither a DNS name nor an IP address");
         }
         for (key, path) in [("dataDir", &self.data_dir), ("backup.directory", &self.backup.directory)] {
             ensure!(path.is_absolute(), "{key} {} is not an absolute path", path.display());
@@ -265,18 +252,27 @@ impl Config {
         Ok(())
     }
 
-    pub(crate) fn write_if_missing(&self, dir: &Path) -> Result<()> {
-        let path = dir.join(FILE_NAME);
-        if path.exists() {
-            return Ok(());
-        }
-        let text = format!("# Xebec reads this file when its services start.\n{}", serde_saphyr::to_string(self)?);
-        Ok(xebec_pki::write_private(&path, &text)?)
-    }
-
     /// The value that the file gives a flag of the node.
     pub(crate) fn node_arg(&self, flag: &str) -> Option<&str> {
-        self.args.node.iter().rev().find_map(|arg| arg.trim_start_matches('-').strip_prefix(flag)?.strip_prefix('='))
+        args::value(&self.args.node, flag)
+    }
+}
+
+impl Args {
+    /// The entries of a master's components.
+    pub(crate) fn of_master(&self) -> impl Iterator<Item = &String> {
+        [&self.store, &self.apiserver, &self.scheduler, &self.controllers, &self.cloud_controller].into_iter().flatten()
+    }
+
+    pub(crate) fn lists_mut(&mut self) -> [&mut Vec<String>; 6] {
+        [
+            &mut self.store,
+            &mut self.apiserver,
+            &mut self.scheduler,
+            &mut self.controllers,
+            &mut self.cloud_controller,
+            &mut self.node,
+        ]
     }
 }
 
@@ -300,6 +296,25 @@ impl Cluster {
     }
 }
 
+fn only_ipv4<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Ipv4Addr>, D::Error> {
+    Ok(match Option::deserialize(from)? {
+        Some(IpAddr::V4(address)) => Some(address),
+        Some(IpAddr::V6(_)) | None => None,
+    })
+}
+
+fn lowercase<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    Ok(Vec::<String>::deserialize(from)?.iter().map(|name| name.to_ascii_lowercase()).collect())
+}
+
+fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
+    let text = String::deserialize(from)?;
+    let in_days = |_| text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours());
+    text.parse()
+        .or_else(in_days)
+        .map_err(|_| de::Error::custom(format!("backup.interval {text:?} is not a duration such as 30m, 6h or 1d")))
+}
+
 /// Whether this is a lowercase RFC 1123 subdomain, as a Node's name must be.
 pub(crate) fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
@@ -317,11 +332,11 @@ mod tests {
     #[test]
     fn the_written_file_and_an_empty_one_give_the_defaults() {
         let dir = tempfile::tempdir().unwrap();
-        Config::default().write_if_missing(dir.path()).unwrap();
+        ConfigFile::default().save(dir.path()).unwrap();
         assert_eq!(Config::load(dir.path()).unwrap(), Some(Config::default()));
         for text in ["", "# nothing\n", "\u{feff}---\r\nbackup:\r\n  interval: 6h\r\n", "args:\n", "cluster: {}\n---\n"]
         {
-            assert_eq!(Config::parse(text).unwrap(), Config::default(), "{text:?}");
+            assert_eq!(ConfigFile::parse(text).unwrap(), ConfigFile::default(), "{text:?}");
         }
         assert_eq!(Config::default().cluster.dns_service_ip().unwrap().to_string(), "10.96.0.10");
     }
@@ -335,6 +350,7 @@ mod tests {
             ("cluster: {podCIDR: 10.0.0.0/8}", &["overlap"]),
             ("cluster: {serviceCIDR: 10.96.0.0/29}", &["fewer than 10"]),
             ("cluster: {tlsSANs: ['https://api']}", &["tlsSANs"]),
+            ("backup: {interval: daily}", &["such as 30m"]),
             ("backup: {interval: 5s}", &["at least 1m"]),
             ("backup: {s3: {url: bucket}}", &["s3://BUCKET"]),
             ("backup: {s3: {url: 's3://b', secretAccessKey: s3cr3t}}", &["together"]),
@@ -342,7 +358,7 @@ mod tests {
             ("cluster: {cloudProvider: metal}", &["loadBalancerAddresses"]),
             ("dataDir: data", &["absolute"]),
         ] {
-            let error = Config::parse(text).unwrap_err().to_string();
+            let error = ConfigFile::parse(text).unwrap_err().to_string();
             assert!(
                 expected.iter().all(|part| error.contains(part))
                     && !error.contains("=secret")
@@ -350,5 +366,13 @@ mod tests {
                 "{text:?}: {error}"
             );
         }
+    }
+
+    #[test]
+    fn days_and_capitals_are_understood() {
+        let config =
+            ConfigFile::parse("{backup: {interval: 1d}, cluster: {tlsSANs: [API.example.com]}}").unwrap().config;
+        assert_eq!(config.backup.interval, SignedDuration::from_hours(24));
+        assert_eq!(config.cluster.tls_sans, ["api.example.com"]);
     }
 }

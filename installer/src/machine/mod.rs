@@ -1,24 +1,34 @@
 //! One machine of an installed cluster: its configuration file, what `init` or `join` made of it, and its files.
 
 pub mod config;
+pub(crate) mod config_check;
+pub(crate) mod config_file;
+pub(crate) mod encryption;
+pub(crate) mod interface;
 pub(crate) mod keys;
+pub(crate) mod named_files;
 pub(crate) mod preflight;
+pub(crate) mod program;
 pub(crate) mod records;
 pub(crate) mod service;
 pub(crate) mod store_client;
+pub(crate) mod store_dir;
+pub(crate) mod survey;
 
 use std::{
-    fs, io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, Result, ensure};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use xebec_client::{ConnectOptions, Connection};
 use xebec_pki::{MasterCertificates, MasterNames};
 
+use crate::files::{self, read_json, write_json};
 use config::Config;
+use config_file::ConfigFile;
+pub use named_files::read_document;
 pub use service::packaged_units;
 
 /// The directory of the configuration file and the certificates, unless `--config-dir` names another.
@@ -31,6 +41,12 @@ pub(crate) const JOIN_PORT: u16 = 9345;
 /// The port of a node's load balancer on a machine whose master has 6443.
 pub const NODE_BALANCER_PORT_BESIDE_MASTER: u16 = 6444;
 pub(crate) const INSTALLATION_FILE: &str = "installation.json";
+/// The config.yaml with which the master last became ready.
+pub(crate) const LAST_GOOD_FILE: &str = "config.last-good.yaml";
+/// Copies of the cluster's settings and member list, for when the store is not running.
+pub(crate) const SETTINGS_FILE: &str = "cluster-settings.json";
+pub(crate) const MEMBERS_FILE: &str = "members.json";
+const MASTER_DIR: &str = "master";
 
 /// What `init`, `join` or `restore` decided for this machine. It has no `Debug`: it holds a token.
 #[derive(Clone, Serialize, Deserialize)]
@@ -45,6 +61,20 @@ pub struct Installation {
     pub master: Option<MasterInstallation>,
     /// Set on a node.
     pub node: Option<NodeInstallation>,
+    /// The fingerprint of the cluster that a node joined, which outlasts rotations and restores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_fingerprint: Option<String>,
+    /// Part of the [`ConfigFile`], held here because the released [`Machine`] can gain no field.
+    #[serde(skip)]
+    pub(crate) virtual_ipv6: Option<Ipv6Addr>,
+}
+
+impl Installation {
+    /// A machine without a role.
+    pub(crate) fn new(name: String, address: IpAddr) -> Result<Self> {
+        let join_id = xebec_pki::random_key()?;
+        Ok(Self { name, address, join_id, master: None, node: None, cluster_fingerprint: None, virtual_ipv6: None })
+    }
 }
 
 /// How a master's store member first started.
@@ -58,7 +88,7 @@ pub struct MasterInstallation {
     pub joined: bool,
     /// Whether the member has served. From then on a missing data directory is an error.
     pub has_data: bool,
-    /// Whether the next start removes all other members.
+    /// Whether the next start removes all other members. Only release 0.2 sets it.
     #[serde(default)]
     pub force_new_cluster: bool,
 }
@@ -91,35 +121,76 @@ impl Machine {
     /// # Errors
     /// The machine is in no cluster, or a file is invalid.
     pub fn load(dir: &Path) -> Result<Self> {
-        Self::find(dir)?.with_context(|| {
-            format!(
-                "this machine is in no cluster ({} has no {INSTALLATION_FILE}); run `xebec init` or `xebec join`",
-                dir.display()
-            )
-        })
+        let installation = read_json(&dir.join(INSTALLATION_FILE))?.with_context(|| not_installed(dir))?;
+        Ok(Self::new(dir, ConfigFile::load(dir)?.unwrap_or_default(), installation))
     }
 
+    pub(crate) fn new(dir: &Path, file: ConfigFile, installation: Installation) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            config: file.config,
+            installation: Installation { virtual_ipv6: file.virtual_ipv6, ..installation },
+        }
+    }
+
+    /// For commands, which must find the data and work while config.yaml is invalid, deleted or has a wrong `dataDir`.
     pub(crate) fn find(dir: &Path) -> Result<Option<Self>> {
         let Some(installation) = read_json(&dir.join(INSTALLATION_FILE))? else { return Ok(None) };
-        Ok(Some(Self { dir: dir.to_owned(), config: Config::load(dir)?.unwrap_or_default(), installation }))
+        let last_good = ConfigFile::read(&dir.join(LAST_GOOD_FILE)).ok().flatten();
+        let has_data = |file: &ConfigFile| file.config.data_dir.join(MASTER_DIR).exists();
+
+        let file = match (ConfigFile::load(dir), last_good) {
+            (Ok(Some(file)), Some(last_good)) if has_data(&file) || !has_data(&last_good) => file,
+            (_, Some(last_good)) => {
+                eprintln!("warning: using {LAST_GOOD_FILE}; `xebec config check` says what is wrong with config.yaml");
+                last_good
+            }
+            (file, None) => file?.unwrap_or_default(),
+        };
+        Ok(Some(Self::new(dir, file, installation)))
     }
 
     pub(crate) fn load_master(dir: &Path) -> Result<Self> {
-        let machine = Self::load(dir)?;
+        let machine = Self::find(dir)?.with_context(|| not_installed(dir))?;
         ensure!(machine.installation.master.is_some(), "this machine is not a master; run the command on one");
         Ok(machine)
     }
 
-    /// Writes the installation, and the configuration file unless the operator has one.
+    pub(crate) fn config_file(&self) -> ConfigFile {
+        ConfigFile { config: self.config.clone(), virtual_ipv6: self.installation.virtual_ipv6 }
+    }
+
+    /// The configuration with which the master last became ready.
+    pub(crate) fn running_config(&self) -> Result<ConfigFile> {
+        Ok(ConfigFile::read(&self.dir.join(LAST_GOOD_FILE))?.unwrap_or_else(|| self.config_file()))
+    }
+
+    pub(crate) fn with_config(&self, file: ConfigFile) -> Self {
+        Self::new(&self.dir, file, self.installation.clone())
+    }
+
+    /// `cluster.virtualIP`, of either IP family.
+    pub fn virtual_ip(&self) -> Option<IpAddr> {
+        self.config_file().virtual_ip()
+    }
+
+    /// Writes the installation, and the configuration file unless it says the same.
     pub(crate) fn save(&self) -> Result<()> {
-        fs::create_dir_all(&self.dir).with_context(|| format!("failed to create {}", self.dir.display()))?;
-        self.config.write_if_missing(&self.dir)?;
+        files::create_dir(&self.dir, 0o755)?;
+        self.config_file().save(&self.dir)?;
         self.save_installation()
     }
 
     pub(crate) fn save_installation(&self) -> Result<()> {
-        fs::create_dir_all(&self.dir).with_context(|| format!("failed to create {}", self.dir.display()))?;
+        files::create_dir(&self.dir, 0o755)?;
         write_json(&self.dir.join(INSTALLATION_FILE), &self.installation)
+    }
+
+    /// Deletes what the master has noted of its cluster, before it gets another store or none.
+    pub(crate) fn forget_cluster(&self) -> Result<()> {
+        [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE]
+            .iter()
+            .try_for_each(|name| files::remove_file(&self.dir.join(name)))
     }
 
     /// A master's certificates and keys.
@@ -129,7 +200,7 @@ impl Machine {
 
     /// The master's `--data-dir`.
     pub fn master_dir(&self) -> PathBuf {
-        self.config.data_dir.join("master")
+        self.config.data_dir.join(MASTER_DIR)
     }
 
     /// The node's `--data-dir`.
@@ -146,6 +217,11 @@ impl Machine {
         self.master_dir().join("store")
     }
 
+    /// Exists from when a restore has built the new store until it is in place.
+    pub(crate) fn staged_restore_dir(&self) -> PathBuf {
+        self.config.data_dir.join("restore-staged")
+    }
+
     pub(crate) fn peer_url(&self) -> String {
         url(self.installation.address, STORE_PEER_PORT)
     }
@@ -158,10 +234,7 @@ impl Machine {
         let names = MasterNames {
             host: self.installation.name.clone(),
             addresses: vec![self.installation.address, Ipv4Addr::LOCALHOST.into()],
-            api_addresses: addresses
-                .chain(cluster.virtual_ip.map(IpAddr::V4))
-                .chain([cluster.api_service_ip()?])
-                .collect(),
+            api_addresses: addresses.chain(self.virtual_ip()).chain([cluster.api_service_ip()?]).collect(),
             cluster_domain: cluster.domain.clone(),
         };
         Ok(MasterCertificates::new(&self.cert_dir(), &names, &dns_names))
@@ -169,9 +242,13 @@ impl Machine {
 
     /// A connection to this master's own API server, as administrator.
     pub(crate) async fn connection(&self) -> Result<Connection> {
+        self.connection_to(Ipv4Addr::LOCALHOST.into()).await
+    }
+
+    pub(crate) async fn connection_to(&self, address: IpAddr) -> Result<Connection> {
         let file = |name: &str| Some(self.cert_dir().join(name));
         let options = ConnectOptions {
-            servers: vec![url(Ipv4Addr::LOCALHOST.into(), API_PORT)],
+            servers: vec![url(address, API_PORT)],
             ca_file: file("ca.crt"),
             cert_file: file("admin.crt"),
             key_file: file("admin.key"),
@@ -187,9 +264,33 @@ impl Machine {
 
     /// Succeeds if this master's API server is ready.
     pub(crate) async fn check_ready(&self) -> Result<()> {
-        self.client().await?.request_text(http::Request::get("/readyz").body(Vec::new())?).await?;
-        Ok(())
+        self.get(Ipv4Addr::LOCALHOST.into(), "/readyz").await.map(drop)
     }
+
+    /// The body of a successful response of the API server at `address`.
+    pub(crate) async fn get(&self, address: IpAddr, path: &str) -> Result<String> {
+        let client = self.connection_to(address).await?.client()?;
+        let response = client.send(http::Request::get(path).body(kube::client::Body::empty())?).await?;
+
+        let status = response.status();
+        let body = String::from_utf8_lossy(&response.into_body().collect_bytes().await?).into_owned();
+        if status.is_success() {
+            return Ok(body);
+        }
+        let message = match serde_json::from_str::<serde_json::Value>(&body) {
+            Ok(status) => status["message"].as_str().unwrap_or_default().to_owned(),
+            // A health endpoint also lists the checks that pass.
+            Err(_) => body.lines().filter(|line| !line.starts_with("[+]")).collect::<Vec<_>>().join(", "),
+        };
+        anyhow::bail!("{status}: {message}")
+    }
+}
+
+pub(crate) fn not_installed(dir: &Path) -> String {
+    format!(
+        "this machine is in no cluster ({} has no {INSTALLATION_FILE}); run `xebec init` or `xebec join`",
+        dir.display()
+    )
 }
 
 pub(crate) fn url(address: IpAddr, port: u16) -> String {
@@ -199,25 +300,4 @@ pub(crate) fn url(address: IpAddr, port: u16) -> String {
 /// The address in a store member's URL.
 pub(crate) fn address_of(url: &str) -> Option<IpAddr> {
     url.strip_prefix("https://")?.parse::<SocketAddr>().ok().map(|address| address.ip())
-}
-
-/// A file's content; `None` if there is no such file.
-pub(crate) fn read_optional(path: &Path) -> Result<Option<String>> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
-    }
-}
-
-pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    let Some(text) = read_optional(path)? else { return Ok(None) };
-    // The parser's message may quote a key.
-    serde_json::from_str(&text)
-        .map_err(|error| anyhow::anyhow!("{} is corrupt at line {}", path.display(), error.line()))
-}
-
-/// Replaces a file atomically; only its owner can read it.
-pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> Result<()> {
-    Ok(xebec_pki::write_private(path, &serde_json::to_string_pretty(value)?)?)
 }

@@ -2,28 +2,26 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
     path::Path,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use nix::sys::{statfs, statvfs};
 use tonic::transport::{Channel, Endpoint};
+use xebec_installer_core::advice::CLOCK_SKEW_MAX;
 use xebec_machine::{preflight, shell};
 use xebec_pki::TlsConnector;
 use xebec_proto::runtime::v1::{VersionRequest, runtime_service_client::RuntimeServiceClient};
 
 use super::{
     API_PORT, JOIN_PORT, Machine, NODE_BALANCER_PORT_BESIDE_MASTER, STORE_CLIENT_PORT, STORE_PEER_PORT, config::Config,
-    service::Service,
+    interface::Interface,
 };
-use crate::{Role, maintenance::virtual_ip::Interface};
 
 const FREE_BYTES_MIN: u64 = 2 << 30;
-/// Well below the five minutes by which certificates are backdated.
-const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// 2026-01-01. A clock before that has never been set.
 const CLOCK_UNIX_SECONDS_MIN: i64 = 1_767_225_600;
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,18 +30,25 @@ const KUBELET_PORT: u16 = 10250;
 /// Runs every check for the machine's future roles, and reports all failures at once.
 pub async fn check(machine: &Machine, is_master: bool, is_node: bool) -> Result<()> {
     ensure!(preflight::is_root(), "this command needs root; run it with sudo");
-    let mut results = vec![check_address(machine), check_disk(&machine.config.data_dir), check_clock_is_set()];
+    let installed = &machine.installation;
+    let mut results = vec![check_address(machine), check_clock_is_set()];
+    // A repair must be possible on a disk that has filled since.
+    if installed.master.is_none() && installed.node.is_none() {
+        results.push(check_disk(&machine.config.data_dir));
+    }
+
+    // An installed service that keeps restarting holds its ports now and then.
     let mut ports = Vec::new();
     if is_master {
-        if !Service::new(machine, Role::Master).is_running() {
+        if installed.master.is_none() {
             ports.extend([API_PORT, STORE_CLIENT_PORT, STORE_PEER_PORT, JOIN_PORT]);
         }
         results.push(check_program("tar", "tar"));
         results.extend(machine.config.backup.recipients.first().map(|_| check_program("age", "age")));
-        results.extend(machine.config.cluster.virtual_ip.map(|address| Interface::of(address).map(drop)));
+        results.extend(machine.virtual_ip().map(|address| Interface::of(address).map(drop)));
     }
     if is_node {
-        if !Service::new(machine, Role::Worker).is_running() {
+        if installed.node.is_none() {
             ports.extend([KUBELET_PORT, if is_master { NODE_BALANCER_PORT_BESIDE_MASTER } else { API_PORT }]);
         }
         let programs = [("ip", "iproute2"), ("conntrack", "conntrack")];
@@ -72,7 +77,18 @@ pub fn check_clock(master: Timestamp, own: Timestamp) -> Result<()> {
     Ok(())
 }
 
-fn check_clock_is_set() -> Result<()> {
+/// The time by an API server's clock.
+pub async fn server_time(client: &kube::Client) -> Result<Timestamp> {
+    let response = client.send(http::Request::get("/livez").body(kube::client::Body::empty())?).await?;
+    let date = response.headers().get(http::header::DATE).context("the master sent no date")?;
+    Ok(jiff::fmt::rfc2822::parse(date.to_str()?)?.timestamp())
+}
+
+pub fn has_address(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+pub fn check_clock_is_set() -> Result<()> {
     let now = Timestamp::now();
     ensure!(now.as_second() >= CLOCK_UNIX_SECONDS_MIN, "the clock says {now:.0}; set it (timedatectl set-ntp true)");
     Ok(())
@@ -80,10 +96,10 @@ fn check_clock_is_set() -> Result<()> {
 
 fn check_address(machine: &Machine) -> Result<()> {
     let (address, cluster) = (machine.installation.address, &machine.config.cluster);
-    let is_own = UdpSocket::bind((address, 0)).is_ok() && !address.is_unspecified() && !address.is_loopback();
+    let is_own = has_address(address) && !address.is_unspecified() && !address.is_loopback();
     ensure!(is_own, "{address} is not an address at which other machines reach this one; pass another with --address");
     ensure!(
-        cluster.virtual_ip.map(Into::into) != Some(address),
+        machine.virtual_ip() != Some(address),
         "the virtual IP is this machine's own address; choose an unused one"
     );
     for (key, range) in [("podCIDR", cluster.pod_cidr), ("serviceCIDR", cluster.service_cidr)] {
@@ -160,12 +176,21 @@ pub fn runtime(config: &Config) -> RuntimeServiceClient<Channel> {
 }
 
 /// The source address of the route to `peer`; of the default route without one.
-pub fn source_address(peer: Option<std::net::IpAddr>) -> Result<std::net::IpAddr> {
-    // Connecting a UDP socket only looks up the route; nothing is sent. The default is a documentation address (RFC 5737).
-    let peer = peer.unwrap_or(Ipv4Addr::new(203, 0, 113, 1).into());
-    let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
-    socket.connect((peer, API_PORT)).context("failed to find this machine's address by its routes; pass --address")?;
-    Ok(socket.local_addr()?.ip())
+pub fn source_address(peer: Option<IpAddr>) -> Result<IpAddr> {
+    // Connecting a UDP socket only looks up the route; nothing is sent.
+    let towards = |peer: IpAddr| {
+        let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+        socket.connect((peer, API_PORT))?;
+        socket.local_addr()
+    };
+
+    let found = match peer {
+        Some(peer) => towards(peer),
+        // Documentation addresses (RFC 5737, RFC 3849).
+        None => towards(Ipv4Addr::new(203, 0, 113, 1).into())
+            .or_else(|_| towards(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into())),
+    };
+    Ok(found.context("failed to find this machine's address by its routes; pass --address")?.ip())
 }
 
 #[cfg(test)]
@@ -183,9 +208,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_check_names_the_cause_and_the_remedy() {
-        let config =
-            Config::parse("args: {node: [container-runtime-endpoint=unix:///nonexistent.sock, --cni-bin-dir=/none]}")
-                .unwrap();
+        let config = crate::machine::config_file::ConfigFile::parse(
+            "args: {node: [container-runtime-endpoint=unix:///nonexistent.sock, --cni-bin-dir=/none]}",
+        )
+        .unwrap()
+        .config;
         let runtime = check_runtime(&config).await.unwrap_err().to_string();
         assert!(runtime.contains("at /nonexistent.sock; install and start containerd"), "{runtime}");
         assert!(check_cni(&config).unwrap_err().to_string().starts_with("/none has no CNI plugins; install"));

@@ -7,24 +7,18 @@ use serde::{Deserialize, Serialize};
 pub const KEYRING_KEY: &str = "/xebec/keyring";
 /// The name of the master that is restarting; bound to a lease.
 pub const RESTART_LOCK_KEY: &str = "/xebec/restart-lock";
-/// Followed by a master's name: its [`MasterStatus`].
+/// Followed by a master's name: its [`Report`](xebec_installer_core::report::Report).
 pub const MASTERS_PREFIX: &str = "/xebec/masters/";
 /// Followed by a token's ID: a [`MasterToken`], bound to a lease.
 pub const MASTER_TOKENS_PREFIX: &str = "/xebec/master-tokens/";
-
-/// What a master reports of itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct MasterStatus {
-    pub version: String,
-    /// The generation of the keys with which it is running and ready.
-    pub generation: u64,
-    /// The first end of any of its certificates and CAs.
-    pub certificates_expire: Option<Timestamp>,
-    pub last_backup: Option<Timestamp>,
-    /// Why the last scheduled backup failed, if it did.
-    pub backup_error: Option<String>,
-}
+/// Followed by a master's name: the ID of the run that `xebec upgrade` wants restarted; bound to a lease.
+pub const RESTART_REQUESTS_PREFIX: &str = "/xebec/restart-requests/";
+/// The cluster's [`Settings`](xebec_installer_core::settings::Settings).
+pub const SETTINGS_KEY: &str = "/xebec/settings";
+/// The members from before the last restore; bound to a lease.
+pub const FORMER_MASTERS_KEY: &str = "/xebec/former-masters";
+/// Written by `xebec status`, to see that the store takes writes.
+pub const WRITE_PROBE_KEY: &str = "/xebec/write-probe";
 
 /// A token with which one master can join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

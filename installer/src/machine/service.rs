@@ -13,7 +13,14 @@ use xebec_machine::{
 
 use super::Machine;
 use crate::Role;
+use crate::files::{self, remove_file};
 
+/// Variables for the services, such as `AWS_*` and `HTTPS_PROXY`.
+pub(crate) const ENVIRONMENT_FILE: &str = "/etc/default/xebec";
+/// If this variable is set, the services are background processes although systemd is running.
+const NO_SYSTEMD_VARIABLE: &str = "XEBEC_NO_SYSTEMD";
+/// The master's supervisor sends the watchdog's pings, stops its children in order, and restarts one that ran out of memory.
+const SUPERVISOR_SETTINGS: &str = "WatchdogSec=60\nNotifyAccess=main\nKillMode=mixed\nOOMPolicy=continue\n";
 const LOCAL_UNITS: &str = "/etc/systemd/system";
 const PACKAGED_UNITS: &str = "/usr/lib/systemd/system";
 
@@ -29,14 +36,15 @@ fn unit_name(role: Role) -> String {
 }
 
 fn unit(role: Role, binary: &Path, config_dir: &Path) -> String {
-    let (description, after) = match role {
-        Role::Master => ("master: store, API server, scheduler and controllers", ""),
-        Role::Worker => ("node: kubelet, service proxy and DNS", " containerd.service crio.service"),
+    let (description, after, settings) = match role {
+        Role::Master => ("master: store, API server, scheduler and controllers", "", SUPERVISOR_SETTINGS),
+        Role::Worker => ("node: kubelet, service proxy and DNS", " containerd.service crio.service", ""),
     };
     format!(
         "[Unit]\nDescription=Xebec {description}\nWants=network-online.target\n\
-         After=network-online.target{after}\nStartLimitIntervalSec=0\n\n\
+         After=network-online.target time-sync.target{after}\nStartLimitIntervalSec=0\n\n\
          [Service]\nType=exec\nExecStart={binary:?} run {} --config-dir {config_dir:?}\nRestart=always\nRestartSec=2\n\
+         EnvironmentFile=-{ENVIRONMENT_FILE}\n{settings}\
          LimitNOFILE=1048576\nTasksMax=infinity\nOOMScoreAdjust=-999\n\n[Install]\nWantedBy=multi-user.target\n",
         role.component()
     )
@@ -53,7 +61,7 @@ pub(crate) struct Service {
 impl Service {
     pub fn new(machine: &Machine, role: Role) -> Self {
         // sd_booted(3)
-        let has_systemd = Path::new("/run/systemd/system").is_dir();
+        let has_systemd = Path::new("/run/systemd/system").is_dir() && env::var_os(NO_SYSTEMD_VARIABLE).is_none();
         let process = (!has_systemd).then(|| Slot::new(&machine.config.data_dir, role.component()));
         Self { role, config_dir: machine.dir.clone(), process }
     }
@@ -62,7 +70,7 @@ impl Service {
     pub fn start(&self) -> Result<()> {
         let binary = env::current_exe().context("failed to find this program")?;
         if let Some(slot) = &self.process {
-            slot.log().parent().map(fs::create_dir_all).transpose()?;
+            slot.log().parent().map(|dir| files::create_dir(dir, 0o755)).transpose()?;
             let (binary, dir) = (binary.to_string_lossy(), self.config_dir.to_string_lossy());
             let argv = [&binary, "run", self.role.component(), "--config-dir", &dir].map(String::from).into();
             return slot.start(&Launch { argv, network_namespace: None, env: Vec::new() }).map(drop);
@@ -71,16 +79,22 @@ impl Service {
         let path = Path::new(LOCAL_UNITS).join(&name);
         // A local copy would hide the unit of later packages.
         if !fs::read_to_string(Path::new(PACKAGED_UNITS).join(&name)).is_ok_and(|packaged| packaged == text) {
-            fs::write(&path, text).with_context(|| format!("failed to write {}", path.display()))?;
+            xebec_machine::files::write_atomically(&path, text, 0o644)
+                .with_context(|| format!("failed to write {}", path.display()))?;
         }
         shell::run("systemctl", &["daemon-reload"])?;
         shell::run("systemctl", &["enable", "--now", &name]).map(drop)
     }
 
     pub fn stop(&self) -> Result<()> {
-        self.process
-            .as_ref()
-            .map_or_else(|| shell::run("systemctl", &["stop", &unit_name(self.role)]).map(drop), Slot::stop)
+        let name = unit_name(self.role);
+        match &self.process {
+            Some(slot) => slot.stop(),
+            None if shell::succeeds("systemctl", &["cat", &name]) => {
+                shell::run("systemctl", &["stop", &name]).map(drop)
+            }
+            None => Ok(()),
+        }
     }
 
     /// Stops the service, and removes what [`Self::start`] made.
@@ -109,11 +123,15 @@ impl Service {
         match &self.process {
             Some(slot) => slot.ensure_running(),
             None if self.is_running() => Ok(()),
-            None => {
-                let name = unit_name(self.role);
-                let log = shell::run("journalctl", &["--no-pager", "--output=cat", "--lines=15", "--unit", &name])?;
-                bail!("{name} exited; the end of its log:\n{log}")
-            }
+            None => bail!("{} exited; the end of its log:\n{}", unit_name(self.role), self.last_log_lines(15)?),
+        }
+    }
+
+    pub fn last_log_lines(&self, count: usize) -> Result<String> {
+        let lines = format!("--lines={count}");
+        match &self.process {
+            Some(slot) => shell::run("tail", &[&lines, &slot.log().to_string_lossy()]),
+            None => shell::run("journalctl", &["--no-pager", "--output=cat", &lines, "--unit", &unit_name(self.role)]),
         }
     }
 
@@ -129,11 +147,16 @@ impl Service {
     }
 }
 
-pub(crate) fn remove_file(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("failed to remove {}", path.display()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_master_has_a_watchdog() {
+        let [(_, master), (_, node)] = packaged_units();
+        for line in ["WatchdogSec=60", "NotifyAccess=main", "KillMode=mixed", "OOMPolicy=continue"] {
+            assert!(master.lines().any(|found| found == line) && !node.contains(line), "{line}");
         }
-        _ => Ok(()),
+        assert!(master.contains("\nEnvironmentFile=-/etc/default/xebec\n"));
     }
 }

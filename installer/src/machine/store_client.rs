@@ -1,14 +1,19 @@
 //! The etcd requests of the cluster commands and of a master's maintenance.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow};
 use serde::de::DeserializeOwned;
 use tonic::transport::{Channel, Endpoint};
+use xebec_installer_core::survey::Member;
 use xebec_pki::{ClientTls, TlsConnector, client_config};
 use xebec_proto::{
     etcdserverpb::{
-        Compare, DeleteRangeRequest, LeaseGrantRequest, Member, MemberAddRequest, MemberListRequest,
+        Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, MemberAddRequest, MemberListRequest,
         MemberRemoveRequest, MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse,
         TxnRequest,
         cluster_client::ClusterClient,
@@ -25,55 +30,40 @@ use super::{Machine, STORE_CLIENT_PORT, address_of, url};
 
 /// Above the store's own limit for a proposal, so that its error is the one reported.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const KEYS_PER_PAGE: i64 = 50;
+/// A page of the largest values.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A client of one member.
 #[derive(Clone)]
 pub struct StoreClient {
     url: String,
     channel: Channel,
-    tls: ClientTls,
 }
 
-/// A member, and its response to a Status request.
-pub struct MemberState {
-    pub member: Member,
-    pub status: Result<StatusResponse>,
-}
-
-impl MemberState {
-    /// Whether it responds, votes, and has a leader.
-    pub fn is_healthy(&self) -> bool {
-        !self.member.is_learner && self.status.as_ref().is_ok_and(|status| status.leader != 0)
-    }
-
-    pub fn is_leader(&self) -> bool {
-        self.status.as_ref().is_ok_and(|status| status.leader == self.member.id)
+/// A master's credentials for any member of its store.
+pub fn tls(machine: &Machine, protocol: &[u8]) -> ClientTls {
+    let file = |name: &str| machine.cert_dir().join(name);
+    ClientTls {
+        ca: file("etcd/ca.crt"),
+        cert: Some(file("apiserver-etcd-client.crt")),
+        key: Some(file("apiserver-etcd-client.key")),
+        alpn: vec![protocol.to_vec()],
     }
 }
 
 impl StoreClient {
     /// A client of this master's own member.
     pub fn local(machine: &Machine) -> Result<Self> {
-        Self::at(machine, url(Ipv4Addr::LOCALHOST.into(), STORE_CLIENT_PORT))
+        Self::at(machine, Ipv4Addr::LOCALHOST.into())
     }
 
-    pub fn at(machine: &Machine, url: String) -> Result<Self> {
-        let file = |name: &str| machine.cert_dir().join(name);
-        let (cert, key) = (Some(file("apiserver-etcd-client.crt")), Some(file("apiserver-etcd-client.key")));
-        Self::connect(url, ClientTls { ca: file("etcd/ca.crt"), cert, key, alpn: vec![b"h2".to_vec()] })
-    }
-
-    fn connect(url: String, tls: ClientTls) -> Result<Self> {
+    pub fn at(machine: &Machine, address: IpAddr) -> Result<Self> {
+        let url = url(address, STORE_CLIENT_PORT);
         let endpoint = Endpoint::from_shared(url.clone())?.connect_timeout(CONNECT_TIMEOUT).timeout(REQUEST_TIMEOUT);
-        Ok(Self { channel: endpoint.connect_with_connector_lazy(TlsConnector::new(client_config(&tls)?)), url, tls })
-    }
-
-    /// A client of another member.
-    pub fn of(&self, member: &Member) -> Result<Self> {
-        let address =
-            member.peer_ur_ls.first().and_then(|url| address_of(url)).context("a member has no peer address")?;
-        Self::connect(url(address, STORE_CLIENT_PORT), self.tls.clone())
+        let connector = TlsConnector::new(client_config(&tls(machine, b"h2"))?);
+        Ok(Self { channel: endpoint.connect_with_connector_lazy(connector), url })
     }
 
     fn reply<T>(&self, response: Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
@@ -82,28 +72,55 @@ impl StoreClient {
             .map_err(|status| anyhow!("store at {}: {}", self.url, status.message()))
     }
 
-    async fn range(&self, key: &str, range_end: Vec<u8>) -> Result<Vec<KeyValue>> {
-        let request =
-            RangeRequest { key: key.to_owned().into(), range_end: range_end.into(), ..RangeRequest::default() };
-        Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs)
-    }
-
     pub async fn get(&self, key: &str) -> Result<Option<KeyValue>> {
-        Ok(self.range(key, Vec::new()).await?.pop())
+        let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
+        Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.pop())
     }
 
-    /// The JSON values below a prefix that ends in a slash, by the rest of their keys.
+    pub async fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>> {
+        let parse = |found: KeyValue| serde_json::from_slice(&found.value).with_context(|| format!("{key} is corrupt"));
+        self.get(key).await?.map(parse).transpose()
+    }
+
+    /// Visits the values below a prefix that ends in a slash, with the rest of their keys.
+    pub async fn scan(&self, prefix: &str, mut visit: impl FnMut(String, &[u8]) -> Result<()>) -> Result<()> {
+        let mut client = KvClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
+        let mut request =
+            RangeRequest { key: prefix.to_owned().into(), range_end, limit: KEYS_PER_PAGE, ..RangeRequest::default() };
+
+        loop {
+            let page = self.reply(client.range(request.clone()).await)?;
+            for pair in &page.kvs {
+                visit(String::from_utf8_lossy(&pair.key[prefix.len()..]).into_owned(), &pair.value)?;
+            }
+            match page.kvs.last() {
+                Some(last) if page.more => request.key = [&last.key[..], &[0]].concat().into(),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// The JSON values below a prefix, as in [`Self::scan`].
     pub async fn list<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<String, T>> {
-        let entry = |pair: KeyValue| {
-            let name = String::from_utf8_lossy(&pair.key[prefix.len()..]).into_owned();
-            let value = serde_json::from_slice(&pair.value).with_context(|| format!("{prefix}{name} is corrupt"))?;
-            Ok((name, value))
+        let mut values = BTreeMap::new();
+        let insert = |name: String, value: &[u8]| {
+            let value = serde_json::from_slice(value).with_context(|| format!("{prefix}{name} is corrupt"))?;
+            values.insert(name, value);
+            Ok(())
         };
-        self.range(prefix, format!("{}0", prefix.trim_end_matches('/')).into()).await?.into_iter().map(entry).collect()
+        self.scan(prefix, insert).await?;
+        Ok(values)
     }
 
     pub async fn put(&self, key: &str, value: Vec<u8>) -> Result<()> {
         self.reply(KvClient::new(self.channel.clone()).put(put(key, value, 0)).await).map(drop)
+    }
+
+    /// Writes a key that is deleted after `lifetime`.
+    pub async fn put_for(&self, key: &str, value: Vec<u8>, lifetime: Duration) -> Result<()> {
+        let lease = self.grant_lease(lifetime.as_secs().try_into()?).await?;
+        self.reply(KvClient::new(self.channel.clone()).put(put(key, value, lease)).await).map(drop)
     }
 
     /// Writes the key if it was last changed at `mod_revision`, or is absent and that is 0. Returns whether it was written.
@@ -131,30 +148,26 @@ impl StoreClient {
         Ok(self.reply(LeaseClient::new(self.channel.clone()).lease_grant(request).await)?.id)
     }
 
+    pub async fn revoke_lease(&self, id: i64) -> Result<()> {
+        self.reply(LeaseClient::new(self.channel.clone()).lease_revoke(LeaseRevokeRequest { id }).await).map(drop)
+    }
+
     /// The members by name, as this member knows them; it needs no quorum.
     pub async fn members(&self) -> Result<Vec<Member>> {
         let response = ClusterClient::new(self.channel.clone()).member_list(MemberListRequest::default()).await;
         let mut members = self.reply(response)?.members;
         members.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(members)
+        members.into_iter().map(|found| member(found.id, found.name, &found.peer_ur_ls, found.is_learner)).collect()
     }
 
-    /// Asks every member for its status.
-    pub async fn member_states(&self) -> Result<Vec<MemberState>> {
-        let state = async |member: Member| {
-            let status = async {
-                let client = self.of(&member)?;
-                client.reply(MaintenanceClient::new(client.channel.clone()).status(StatusRequest {}).await)
-            };
-            MemberState { status: status.await, member }
-        };
-        Ok(futures::future::join_all(self.members().await?.into_iter().map(state)).await)
+    pub async fn status(&self) -> Result<StatusResponse> {
+        self.reply(MaintenanceClient::new(self.channel.clone()).status(StatusRequest {}).await)
     }
 
     /// Adds a member, which the store keeps as a learner until it has caught up.
-    pub async fn add_member(&self, peer_url: String) -> Result<Vec<Member>> {
+    pub async fn add_member(&self, peer_url: String) -> Result<()> {
         let request = MemberAddRequest { peer_ur_ls: vec![peer_url], is_learner: false };
-        Ok(self.reply(ClusterClient::new(self.channel.clone()).member_add(request).await)?.members)
+        self.reply(ClusterClient::new(self.channel.clone()).member_add(request).await).map(drop)
     }
 
     pub async fn remove_member(&self, id: u64) -> Result<()> {
@@ -166,6 +179,16 @@ impl StoreClient {
         self.reply(MaintenanceClient::new(self.channel.clone()).move_leader(MoveLeaderRequest { target_id }).await)
             .map(drop)
     }
+}
+
+pub fn member(id: u64, name: String, peer_urls: &[String], is_learner: bool) -> Result<Member> {
+    let address = peer_urls.iter().find_map(|url| address_of(url));
+    Ok(Member {
+        id,
+        name,
+        is_learner,
+        address: address.with_context(|| format!("member {id:x} has no peer URL with an IP address"))?,
+    })
 }
 
 fn put(key: &str, value: Vec<u8>, lease: i64) -> PutRequest {

@@ -1,31 +1,38 @@
 //! How a joining master gets the cluster's keys: one line of JSON each way, over TLS with the API server's certificate.
 
-use std::{convert::Infallible, net::IpAddr, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use sha2::{Digest as _, Sha256};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use xebec_pki::ServerTls;
+use xebec_client::connection_shares::ConnectionShares;
+use xebec_installer_core::{plans::join_node::ExistingNode, redaction, survey::Member};
+use xebec_pki::{KeyKind, ServerTls};
 
-use crate::machine::{
-    JOIN_PORT, Machine,
-    config::Config,
-    keys::Keys,
-    records::{MASTER_TOKENS_PREFIX, MasterToken},
-    store_client::StoreClient,
+use super::State;
+use crate::{
+    commands::join_node::find_node,
+    machine::{
+        JOIN_PORT, Machine,
+        config_file::ConfigFile,
+        keys::{Keys, hash},
+        named_files::NamedFiles,
+        records::{MASTER_TOKENS_PREFIX, MasterToken},
+        store_client::StoreClient,
+    },
+    wait::within,
 };
 
 /// Names the protocol and its version.
 const ALPN: &[u8] = b"xebec-join/1";
 const REQUEST_BYTES_MAX: u64 = 4 << 10;
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 const CONNECTIONS_MAX: usize = 64;
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -41,63 +48,145 @@ pub struct Request {
     pub join_id: String,
 }
 
-/// The keys, and the configuration file to start from.
+/// A master of release 0.2 closes the connection on a preview, and so does not use the token up.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Message {
+    Preview { preview: Request },
+    Join(Request),
+}
+
+/// What a machine needs to plan its join. It holds no secret, and leaves the token unused.
+#[derive(Serialize, Deserialize)]
+pub struct Preview {
+    pub fingerprint: String,
+    pub members: Vec<Member>,
+    pub node: Option<ExistingNode>,
+    /// Only what the checks of a machine need, without credentials.
+    pub config: ConfigFile,
+}
+
+/// The keys, and the configuration to start from.
 #[derive(Serialize, Deserialize)]
 pub struct Grant {
     pub keys: Keys,
-    pub config: Config,
+    pub config: ConfigFile,
+    #[serde(default)]
+    pub files: NamedFiles,
 }
 
+/// Why a master rejects a request.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Rejection(String);
+
+impl std::fmt::Display for Rejection {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(out)
+    }
+}
+
+impl std::error::Error for Rejection {}
+
 /// Asks a master whose certificate `ca_pem` signed for the keys.
-pub async fn request(master: IpAddr, ca_pem: &str, request: &Request) -> Result<Grant> {
+pub async fn request_grant(master: IpAddr, ca_pem: &str, request: Request) -> Result<Grant> {
+    exchange(master, ca_pem, Message::Join(request)).await
+}
+
+pub async fn request_preview(master: IpAddr, ca_pem: &str, request: Request) -> Result<Preview> {
+    exchange(master, ca_pem, Message::Preview { preview: request }).await
+}
+
+async fn exchange<T: DeserializeOwned>(master: IpAddr, ca_pem: &str, message: Message) -> Result<T> {
     let connector = TlsConnector::from(xebec_pki::client_config_from_pem(ca_pem, vec![ALPN.to_vec()])?);
     let exchange = async {
         let mut stream = connector.connect(master.into(), TcpStream::connect((master, JOIN_PORT)).await?).await?;
-        send(&mut stream, request).await?;
-        receive::<Result<Grant, String>>(stream, RESPONSE_BYTES_MAX).await
+        send(&mut stream, &message).await?;
+        receive::<Result<T, Rejection>>(stream, RESPONSE_BYTES_MAX).await
     };
-    let response = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await.context("timed out").flatten();
-    response.with_context(|| format!("failed to reach {master} on port {JOIN_PORT}"))?.map_err(|reason| anyhow!(reason))
+    Ok(within(EXCHANGE_TIMEOUT, exchange)
+        .await
+        .with_context(|| format!("failed to reach {master} on port {JOIN_PORT}"))??)
 }
 
-pub(super) async fn serve(machine: &Machine) -> Result<Infallible> {
-    let (cert, key) = (machine.cert_dir().join("apiserver.crt"), machine.cert_dir().join("apiserver.key"));
-    let tls = ServerTls { cert, key, client_ca: None, require_client_cert: false, alpn: vec![ALPN.to_vec()] };
-    let acceptor = TlsAcceptor::from(xebec_pki::server_config(&tls)?);
+pub(super) async fn serve(state: &State) -> Result<()> {
+    let machine = &state.machine;
+    let file = |name: &str| machine.cert_dir().join(name);
+    let tls = ServerTls {
+        cert: file("apiserver.crt"),
+        key: file("apiserver.key"),
+        client_ca: None,
+        require_client_cert: false,
+        alpn: vec![ALPN.to_vec()],
+    };
+    let acceptor = &TlsAcceptor::from(xebec_pki::server_config(&tls)?);
     let address = (machine.installation.address, JOIN_PORT);
     let listener = TcpListener::bind(address).await.with_context(|| format!("failed to listen on port {JOIN_PORT}"))?;
-    let store = StoreClient::local(machine)?;
-    let respond = async |socket: TcpStream| {
-        let mut stream = acceptor.accept(socket).await?;
-        let response = grant(machine, &store, &receive(&mut stream, REQUEST_BYTES_MAX).await?).await;
-        send(&mut stream, &response.as_ref().map_err(|error| format!("{error:#}"))).await?;
-        response.map(drop)
-    };
-    let connections = stream::repeat(()).then(|()| listener.accept());
-    let served = connections.for_each_concurrent(CONNECTIONS_MAX, async |accepted| {
-        let Ok((socket, client)) = accepted else { return tokio::time::sleep(ACCEPT_RETRY).await };
-        if let Err(error) = tokio::time::timeout(EXCHANGE_TIMEOUT, respond(socket)).await.context("timed out").flatten()
-        {
-            tracing::warn!(%client, error = format!("{error:#}"), "join request rejected");
-        }
-    });
-    served.await;
-    bail!("the join listener has closed")
+    let store = &StoreClient::local(machine)?;
+
+    // Each client has its share, so that one that holds connections open keeps no master from joining.
+    let shares = ConnectionShares::new(CONNECTIONS_MAX);
+    let mut connections = FuturesUnordered::new();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            Some(()) = connections.next() => continue,
+            accepted = listener.accept() => accepted,
+        };
+        let Ok((socket, client)) = accepted else {
+            tokio::time::sleep(ACCEPT_RETRY).await;
+            continue;
+        };
+
+        let slot = shares.admit(client.ip());
+        connections.push(async move {
+            let exchange = async { respond(machine, store, acceptor.accept(socket).await?).await };
+            if let Some(Err(error)) = slot.serve(within(EXCHANGE_TIMEOUT, exchange)).await {
+                tracing::warn!(%client, error = format!("{error:#}"), "join request rejected");
+            }
+        });
+    }
 }
 
-async fn grant(machine: &Machine, store: &StoreClient, request: &Request) -> Result<Grant> {
+async fn respond(
+    machine: &Machine,
+    store: &StoreClient,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+) -> Result<()> {
+    let response = decide(machine, store, receive(&mut stream, REQUEST_BYTES_MAX).await?).await;
+    send(&mut stream, &response.as_ref().map_err(|error| Rejection(format!("{error:#}")))).await?;
+    response.map(drop)
+}
+
+async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Result<serde_json::Value> {
+    let (Message::Preview { preview: request } | Message::Join(request)) = &message;
     let key = format!("{MASTER_TOKENS_PREFIX}{}", request.token_id);
     let found = store.get(&key).await?.context(INVALID_TOKEN)?;
     let token = redeem(serde_json::from_slice(&found.value)?, request, Timestamp::now())?;
+
     let keys = Keys::load(machine)?;
-    ensure!(
-        keys.shared.rotation.is_none(),
-        "a rotation is in progress; finish it with `xebec certs rotate` on a master"
-    );
+    let is_rotating_ca = keys.shared.rotation.as_ref().is_some_and(|rotation| rotation.kinds.contains(&KeyKind::Ca));
+    ensure!(!is_rotating_ca, "a rotation of the CAs is in progress; finish it with `xebec certs rotate` on a master");
+
+    if matches!(message, Message::Preview { .. }) {
+        let mut config = ConfigFile::default();
+        config.config.cluster = machine.config.cluster.clone();
+        config.config.data_dir = machine.config.data_dir.clone();
+        config.config.args.node = machine.config.args.node.clone();
+        config.config.args.node.retain(|arg| redaction::secret_of_arg(arg).is_none());
+        config.set_virtual_ip(machine.virtual_ip());
+        let node = find_node(machine.client().await?, &request.name).await?;
+        return Ok(serde_json::to_value(Preview {
+            fingerprint: keys.fingerprint(),
+            members: store.members().await?,
+            node,
+            config,
+        })?);
+    }
+
     let is_first = store.compare_and_put(&key, found.mod_revision, serde_json::to_vec(&token)?, found.lease).await?;
     ensure!(is_first, "another master is using the token");
     tracing::info!(master = request.name, token_id = request.token_id, "cluster keys sent to a joining master");
-    Ok(Grant { keys, config: machine.config.clone() })
+    Ok(serde_json::to_value(Grant { keys, config: machine.config_file(), files: NamedFiles::read(machine).files })?)
 }
 
 /// The token as it is after this request has used it.
@@ -109,11 +198,6 @@ fn redeem(token: MasterToken, request: &Request, now: Timestamp) -> Result<Maste
         bail!("the token was used by {name}; create another with `xebec token create --role master`");
     }
     Ok(MasterToken { used_by: Some(user), ..token })
-}
-
-/// SHA-256 in hex.
-pub fn hash(secret: &str) -> String {
-    Sha256::digest(secret).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<()> {
@@ -154,5 +238,14 @@ mod tests {
         let line = serde_json::to_string(&request(&"x".repeat(5000), "m2", "a")).unwrap();
         assert!(receive::<Request>(line.as_bytes(), RESPONSE_BYTES_MAX).await.is_ok());
         assert!(receive::<Request>(line.as_bytes(), REQUEST_BYTES_MAX).await.is_err());
+    }
+
+    #[test]
+    fn a_join_has_the_released_form_and_a_preview_cannot_be_taken_for_one() {
+        let released = r#"{"token_id":"id","token_secret":"s","name":"m2","join_id":"a"}"#;
+        assert_eq!(serde_json::to_string(&Message::Join(request("s", "m2", "a"))).unwrap(), released);
+
+        let preview = serde_json::to_string(&Message::Preview { preview: request("s", "m2", "a") }).unwrap();
+        assert!(serde_json::from_str::<Request>(&preview).is_err());
     }
 }

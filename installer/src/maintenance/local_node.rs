@@ -3,13 +3,14 @@
 //! That node has an API server's address, which the controllers never approve: whoever holds a bootstrap token could claim it.
 //! The agent's own copy of the request, on this machine's disk, proves where the request was made.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
 use kube::api::{Api, PostParams};
 
-use crate::machine::{Machine, read_json};
+use super::State;
+use crate::{files::read_json, machine::Machine};
 
 /// Pause between two looks at the agent's file.
 const POLL: Duration = Duration::from_secs(1);
@@ -17,9 +18,10 @@ const POLL: Duration = Duration::from_secs(1);
 const PENDING_REQUEST: &str = "pki/kubelet-server.csr.json";
 const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 
-pub(super) async fn approve_serving_certificates(machine: &Machine) -> Infallible {
+pub(super) async fn approve_serving_certificates(state: &State) -> Result<()> {
+    state.ready.cancelled().await;
     loop {
-        if let Err(error) = approve_pending(machine).await {
+        if let Err(error) = approve_pending(&state.machine).await {
             tracing::warn!(
                 error = format!("{error:#}"),
                 "failed to approve the local node's serving certificate; retrying"

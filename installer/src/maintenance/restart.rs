@@ -1,112 +1,151 @@
-//! Restarts for new keys or renewed certificates, one master at a time. A restart also ends every connection that was made with an
-//! old certificate.
+//! Restarts for new keys, renewed certificates or a new package, one master at a time. A restart also ends every connection that
+//! was made with an old certificate.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use jiff::Timestamp;
-use xebec_metrics::Gauge;
+use xebec_installer_core::restart::{self, Action, Observation};
 
-use super::{Maintenance, backup};
+use super::{State, config_watch};
 use crate::machine::{
     keys::{Keys, SharedKeys},
-    records::{KEYRING_KEY, MASTERS_PREFIX, MasterStatus, RESTART_LOCK_KEY},
-    store_client::{MemberState, StoreClient},
+    preflight,
+    records::{KEYRING_KEY, RESTART_LOCK_KEY, RESTART_REQUESTS_PREFIX},
+    store_client::StoreClient,
+    survey,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for a master to restart before another one may.
 const LOCK_TTL_SECONDS: i64 = 120;
-/// With less validity than this left, a master restarts even if that interrupts the quorum for some seconds.
-const URGENT_SECONDS: i64 = 14 * 24 * 3600;
 
-static CERTIFICATES_EXPIRE: Gauge = Gauge::new(
-    "xebec_certificate_expiration_timestamp_seconds",
-    "When the first of this master's certificates expires",
-);
-static LAST_BACKUP: Gauge =
-    Gauge::new("xebec_backup_last_timestamp_seconds", "When this master took its newest backup");
-static BACKUP_FAILING: Gauge =
-    Gauge::new("xebec_backup_failing", "1 if the last scheduled backup or its upload failed");
+/// What the store has for this master.
+#[derive(Default)]
+struct Pending {
+    newer_keys: Option<SharedKeys>,
+    is_restart_requested: bool,
+    is_lock_free: bool,
+}
 
-/// Reports the master's status, and returns when it should restart and holds the lock for that.
-pub(super) async fn wait_until_due(maintenance: &Maintenance) -> Result<()> {
-    let store = StoreClient::local(&maintenance.machine)?;
-    let (mut reported, mut ticks) = (None, tokio::time::interval(CHECK_INTERVAL));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Returns when the master should restart. It does not wait for the API server, which invalid certificates keep from being ready.
+pub(super) async fn wait_until_due(state: &State) -> Result<()> {
+    let store = StoreClient::local(&state.machine)?;
     loop {
-        ticks.tick().await;
-        match check(maintenance, &store, &mut reported).await {
+        let was_ready = state.ready.is_cancelled();
+        match check(state, &store).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the cluster's keys; retrying"),
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the certificates; retrying"),
+        }
+
+        tokio::select! {
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            // The next master waits for the lock.
+            () = state.ready.cancelled(), if !was_ready => {}
         }
     }
 }
 
-async fn check(maintenance: &Maintenance, store: &StoreClient, reported: &mut Option<MasterStatus>) -> Result<bool> {
-    let Maintenance { machine, keys, .. } = maintenance;
-    let name = &machine.installation.name;
-    let newer = newer_keys(keys, store).await?;
-    if reported.is_none() && store.get(RESTART_LOCK_KEY).await?.is_some_and(|lock| lock.value == name.as_bytes()) {
-        store.delete(RESTART_LOCK_KEY).await?;
+async fn check(state: &State, store: &StoreClient) -> Result<bool> {
+    let State { machine, keys, .. } = state;
+    preflight::check_clock_is_set()?;
+
+    let mut pending = Pending::default();
+    if state.ready.is_cancelled() {
+        match read_pending(state, store).await {
+            Ok(found) => pending = found,
+            Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the cluster's keys; retrying"),
+        }
     }
-    let status = status(maintenance)?;
-    if reported.as_ref() != Some(&status) {
-        let seconds = |time: Option<Timestamp>| time.map_or(0.0, |time| time.as_second() as f64);
-        CERTIFICATES_EXPIRE.set(&[], seconds(status.certificates_expire));
-        LAST_BACKUP.set(&[], seconds(status.last_backup));
-        BACKUP_FAILING.set(&[], f64::from(status.backup_error.is_some()));
-        store.put(&format!("{MASTERS_PREFIX}{name}"), serde_json::to_vec(&status)?).await?;
-        *reported = Some(status.clone());
-    }
-    let now = Timestamp::now().as_second();
-    if newer.is_none() && !machine.certificates()?.needs_renewal(now) {
+
+    // The configuration is checked once more: it may have changed since the last report.
+    let may_restart = match restart::decide(observe(state, &pending).await?) {
+        Action::None => false,
+        Action::Postpone => {
+            tracing::warn!("restart postponed until all masters are healthy and `xebec config check` passes");
+            false
+        }
+        Action::RenewInPlace => {
+            keys.renew(machine)?;
+            false
+        }
+        Action::RestartNow => config_watch::would_start(state).await,
+        Action::RestartInTurn => {
+            pending.is_lock_free && config_watch::would_start(state).await && lock(state, store).await?
+        }
+    };
+    if !may_restart {
         return Ok(false);
     }
-    let is_urgent = status.certificates_expire.is_some_and(|end| end.as_second() - now < URGENT_SECONDS);
-    if !is_urgent && !store.member_states().await?.iter().all(MemberState::is_healthy) {
-        tracing::warn!("restart for new certificates postponed until all store members are healthy");
-        return Ok(false);
+
+    // Before the restart: if the disk is full, the master stays up.
+    match pending.newer_keys {
+        Some(shared) => Keys { sealing_key: keys.sealing_key.clone(), shared }.save(machine)?,
+        None => keys.renew(machine)?,
     }
-    if store.get(RESTART_LOCK_KEY).await?.is_some() {
-        return Ok(false);
-    }
-    let lease = store.grant_lease(LOCK_TTL_SECONDS).await?;
-    if !store.compare_and_put(RESTART_LOCK_KEY, 0, name.clone().into_bytes(), lease).await? {
-        return Ok(false);
-    }
-    if let Some(shared) = newer {
-        Keys { sealing_key: keys.sealing_key.clone(), shared }.save(machine)?;
-    }
-    tracing::info!("restarting for new certificates");
+    tracing::info!("restarting for {}", if pending.is_restart_requested { "an upgrade" } else { "new certificates" });
     Ok(true)
+}
+
+async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
+    let now = Timestamp::now().as_second();
+    let certificates = state.machine.certificates()?;
+    let first_end =
+        certificates.summaries().into_iter().flatten().map(|(_, summary)| summary.not_after_unix_seconds).min();
+    state.report().certificates_expire = first_end.map(Timestamp::from_second).transpose()?;
+
+    let validity = certificates.validity().unwrap_or_default();
+    let is_renewal = certificates.needs_renewal(now) || validity != state.certificates_validity;
+    let is_wanted = is_renewal || pending.newer_keys.is_some() || pending.is_restart_requested;
+    let would_start = state.report().config_error.is_none();
+
+    Ok(Observation {
+        is_wanted,
+        are_certificates_valid: state.certificates_validity.contains(&now),
+        seconds_left: if validity.contains(&now) { validity.end - now } else { 0 },
+        would_start,
+        are_all_healthy: is_wanted
+            && would_start
+            && survey::running(&state.machine).await.require_all_healthy().is_ok(),
+    })
+}
+
+async fn read_pending(state: &State, store: &StoreClient) -> Result<Pending> {
+    let name = &state.machine.installation.name;
+    let newer_keys = newer_keys(&state.keys, store).await?;
+    let request = store.get(&format!("{RESTART_REQUESTS_PREFIX}{name}")).await?;
+
+    // This master has finished its restart, and one that was removed never will.
+    let mut is_lock_free = true;
+    if let Some(lock) = store.get(RESTART_LOCK_KEY).await? {
+        is_lock_free =
+            !store.members().await?.iter().any(|member| member.name != *name && lock.value == member.name.as_bytes());
+        if is_lock_free {
+            // By its lease, so that a lock that another master has taken meanwhile stays.
+            store.revoke_lease(lock.lease).await?;
+        }
+    }
+
+    let is_restart_requested = request.is_some_and(|request| request.value == state.run_id.as_bytes());
+    Ok(Pending { newer_keys, is_restart_requested, is_lock_free })
+}
+
+async fn lock(state: &State, store: &StoreClient) -> Result<bool> {
+    let lease = store.grant_lease(LOCK_TTL_SECONDS).await?;
+    store.compare_and_put(RESTART_LOCK_KEY, 0, state.machine.installation.name.clone().into_bytes(), lease).await
 }
 
 /// The store's keys if they are newer than this master's. If they are older or absent, as in a new or restored cluster, this
 /// master's replace them.
 async fn newer_keys(keys: &Keys, store: &StoreClient) -> Result<Option<SharedKeys>> {
-    let found = store.get(KEYRING_KEY).await?;
-    match found.as_ref().map(|found| keys.unseal(&found.value)).transpose()? {
-        Some(shared) if shared.generation > keys.shared.generation => return Ok(Some(shared)),
-        Some(shared) if shared.generation == keys.shared.generation => {}
-        _ => {
-            let revision = found.map_or(0, |found| found.mod_revision);
+    match keys.fetch(store).await? {
+        Some((shared, _)) if shared.generation > keys.shared.generation => return Ok(Some(shared)),
+        Some((shared, _)) if shared.generation == keys.shared.generation => {}
+        older => {
+            let revision = older.map_or(0, |(_, revision)| revision);
             store.compare_and_put(KEYRING_KEY, revision, keys.seal(&keys.shared)?, 0).await?;
         }
     }
     Ok(None)
-}
-
-fn status(Maintenance { machine, keys, backup_error }: &Maintenance) -> Result<MasterStatus> {
-    let first_end =
-        machine.certificates()?.summaries()?.iter().map(|(_, summary)| summary.not_after_unix_seconds).min();
-    Ok(MasterStatus {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        generation: keys.shared.generation,
-        certificates_expire: first_end.map(Timestamp::from_second).transpose()?,
-        // An unreadable directory fails the next backup, which is reported.
-        last_backup: backup::archives(machine).ok().and_then(|archives| Some(archives.last()?.taken)),
-        backup_error: backup_error.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-    })
 }

@@ -1,19 +1,20 @@
-//! The virtual IP: the leading master adds it to its interface and announces it by gratuitous ARP.
+//! The virtual IP. Masters whose link has a carrier campaign for it; the leader probes it, adds it to its interface and announces it.
 
-use std::{net::Ipv4Addr, os::fd::AsRawFd as _, time::Duration};
-
-use anyhow::{Context as _, Result};
-use ipnet::Ipv4Net;
-use netlink_packet_route::address::{AddressAttribute, CacheInfo};
-use nix::{
-    ifaddrs::getifaddrs,
-    sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket},
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::Duration,
 };
+
+use anyhow::{Result, ensure};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Handle};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Campaign, run_while_leading};
+use xebec_installer_core::{neighbor::Holder, settings::VIRTUAL_IP};
 
-use crate::machine::Machine;
+use super::State;
+use crate::machine::interface::{Interface, Neighbors};
 
 /// The name of the leadership, and of its Lease in `kube-system`.
 const LEADERSHIP: &str = "xebec-virtual-ip";
@@ -21,88 +22,159 @@ const LEADERSHIP: &str = "xebec-virtual-ip";
 /// the leadership's own lease.
 const ADDRESS_LIFETIME_SECONDS: u32 = 2;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+/// A host that answers for longer than this is not the previous leader, whose address has expired by then.
+const HANDOVER_MAX: Duration = Duration::from_secs(5);
+/// After a conflict, the other host must be silent for longer than a failover of its own cluster takes.
+const QUIET_MIN: Duration = Duration::from_secs(8);
+/// Two clusters can both hold the address when a partition heals. Each defends it against so many claims for each of its
+/// masters, so the smaller one gives way.
+const DEFENSES_PER_MASTER: usize = 3;
 
-/// The interface on whose subnet the virtual IP is.
-pub struct Interface {
-    link: LinkAddr,
-    mac: [u8; 6],
-}
-
-impl Interface {
-    pub fn of(address: Ipv4Addr) -> Result<Self> {
-        let entries: Vec<_> = getifaddrs()?.collect();
-        let on_subnet = entries.iter().find(|entry| {
-            let subnet = || {
-                let (own, mask) = (entry.address?.as_sockaddr_in()?.ip(), entry.netmask?.as_sockaddr_in()?.ip());
-                Ipv4Net::with_netmask(own, mask).ok().filter(|_| own != address)
-            };
-            subnet().is_some_and(|subnet| subnet.contains(&address))
-        });
-        let name = on_subnet.map(|entry| &entry.interface_name);
-        let mut links = entries.iter().filter(|entry| Some(&entry.interface_name) == name);
-        let link = links.find_map(|entry| entry.address?.as_link_addr().copied());
-        let found = link.and_then(|link| Some(Self { link, mac: link.addr()? }));
-        found.with_context(|| {
-            format!("the virtual IP {address} is on no subnet of this machine; choose one on the masters' subnet")
-        })
-    }
-
-    fn index(&self) -> Result<u32> {
-        Ok(u32::try_from(self.link.ifindex())?)
-    }
-
-    async fn claim(&self, netlink: &Handle, address: Ipv4Addr) -> Result<()> {
-        let mut lifetime = CacheInfo::default();
-        (lifetime.ifa_preferred, lifetime.ifa_valid) = (ADDRESS_LIFETIME_SECONDS, ADDRESS_LIFETIME_SECONDS);
-        let mut request = netlink.address().add(self.index()?, address.into(), 32).replace();
-        request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetime));
-        request.execute().await?;
-        // With every renewal: one lost announcement must not leave a neighbour with the old master's MAC.
-        let raw = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
-        sendto(raw.as_raw_fd(), &gratuitous_arp(self.mac, address), &self.link, MsgFlags::empty())?;
-        Ok(())
-    }
-
-    async fn release(&self, netlink: &Handle, address: Ipv4Addr) -> Result<()> {
-        let message = AddressMessageBuilder::<Ipv4Addr>::new().index(self.index()?).address(address, 32).build();
-        Ok(netlink.address().del(message).execute().await?)
-    }
-}
-
-/// Campaigns for the virtual IP until `stop`; returns at once if the cluster has none.
-pub(super) async fn hold_while_leading(machine: &Machine, stop: CancellationToken) -> Result<()> {
-    let Some(address) = machine.config.cluster.virtual_ip else { return Ok(()) };
+/// Campaigns until `stop`.
+pub(super) async fn run(state: &State, stop: &CancellationToken) -> Result<()> {
+    let Some(address) = state.machine.virtual_ip() else {
+        stop.cancelled().await;
+        return Ok(());
+    };
     let (connection, netlink, _) = rtnetlink::new_connection()?;
     tokio::spawn(connection);
-    let identity = machine.installation.name.clone();
-    let campaign = Campaign { connection: machine.connection().await?, name: LEADERSHIP.into(), identity };
-    let term = |_, lost: CancellationToken| {
-        let netlink = netlink.clone();
-        async move {
-            // Ending the term lets another master try.
-            if let Err(error) = hold(&netlink, address, &lost).await {
-                tracing::warn!(%address, error = format!("{error:#}"), "failed to hold the virtual IP");
+    let identity = state.machine.installation.name.clone();
+    let campaign = Campaign { connection: state.machine.connection().await?, name: LEADERSHIP.into(), identity };
+    let virtual_ip = &VirtualIp { state, netlink, address };
+
+    while stop.run_until_cancelled(virtual_ip.wait_until_eligible()).await.is_some() {
+        let resign = stop.child_token();
+        let watch = async {
+            while !resign.is_cancelled() && virtual_ip.check_eligible().is_ok() {
+                resign.run_until_cancelled(sleep(RENEWAL_INTERVAL)).await;
             }
-        }
-    };
-    run_while_leading(campaign, stop, term).await;
+            resign.cancel();
+        };
+        tokio::join!(watch, run_while_leading(campaign.clone(), resign.clone(), |_, lost| virtual_ip.lead(lost)));
+    }
     Ok(())
 }
 
-async fn hold(netlink: &Handle, address: Ipv4Addr, lost: &CancellationToken) -> Result<()> {
-    let interface = Interface::of(address)?;
-    loop {
-        interface.claim(netlink, address).await?;
-        if lost.run_until_cancelled(tokio::time::sleep(RENEWAL_INTERVAL)).await.is_none() {
-            return interface.release(netlink, address).await;
-        }
-    }
+struct VirtualIp<'a> {
+    state: &'a State,
+    netlink: Handle,
+    address: IpAddr,
 }
 
-/// An Ethernet frame with an ARP announcement (RFC 5227, section 2.3).
-fn gratuitous_arp(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
-    const BROADCAST: [u8; 6] = [0xff; 6];
-    /// The ARP EtherType; Ethernet and IPv4 with their address lengths; a request.
-    const HEADER: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
-    [&BROADCAST[..], &mac, &HEADER, &mac, &address.octets(), &[0; 6], &address.octets()].concat()
+impl VirtualIp<'_> {
+    fn check_eligible(&self) -> Result<()> {
+        let own = self.address.to_string();
+        let is_clusters =
+            self.state.cluster.borrow().settings.as_ref().is_none_or(|cluster| cluster.0.get(VIRTUAL_IP) == Some(&own));
+        ensure!(is_clusters, "not all masters run with {own} yet");
+        Interface::of(self.address)?.check_carrier()
+    }
+
+    async fn wait_until_eligible(&self) {
+        while let Err(error) = self.check_eligible() {
+            self.report(Some(format!("{error:#}")));
+            sleep(RENEWAL_INTERVAL).await;
+        }
+        self.report(None);
+    }
+
+    fn report(&self, error: Option<String>) {
+        let before = std::mem::replace(&mut self.state.report().virtual_ip_error, error.clone());
+        if error.is_some() && error != before {
+            tracing::warn!(address = %self.address, error, "failed to hold the virtual IP");
+        }
+    }
+
+    /// One term. An error ends it, which lets another master try.
+    async fn lead(&self, lost: CancellationToken) {
+        if let Err(error) = self.hold(&lost).await {
+            tracing::warn!(address = %self.address, error = format!("{error:#}"), "failed to hold the virtual IP");
+        }
+        self.report(None);
+    }
+
+    async fn hold(&self, lost: &CancellationToken) -> Result<()> {
+        let interface = Interface::of(self.address)?;
+        let index = interface.index();
+        let neighbors = interface.listen()?;
+
+        while let Some(probed) = lost.run_until_cancelled(self.wait_until_unused(&neighbors)).await {
+            probed?;
+            self.report(None);
+
+            let renewed = lost.run_until_cancelled(self.renew_until_conflict(index, &neighbors)).await;
+            let released = self.release(index).await;
+            self.report(renewed.transpose()?.map(|holder| holder.to_string()));
+            released?;
+
+            // Clusters of one size may give way together, and must not come back together.
+            lost.run_until_cancelled(sleep(rand::random_range(Duration::ZERO..HANDOVER_MAX))).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_until_unused(&self, neighbors: &Neighbors) -> Result<()> {
+        let started = Instant::now();
+        let mut quiet_until = started;
+        loop {
+            match neighbors.probe().await? {
+                None if Instant::now() >= quiet_until => return Ok(()),
+                Some(holder) if started.elapsed() > HANDOVER_MAX => {
+                    self.report(Some(holder.to_string()));
+                    quiet_until = Instant::now() + QUIET_MIN;
+                    sleep(RENEWAL_INTERVAL).await;
+                }
+                None | Some(_) => {}
+            }
+        }
+    }
+
+    /// Returns the host to which this master gives way.
+    async fn renew_until_conflict(&self, index: u32, neighbors: &Neighbors) -> Result<Holder> {
+        let mut claims = 0;
+        let mut last_claim = Instant::now();
+
+        loop {
+            self.add(index).await?;
+            // With every renewal: one lost announcement must not leave a neighbor with the old master's MAC.
+            neighbors.announce()?;
+            // A host that was given the address by hand does not announce it.
+            neighbors.send_probe()?;
+            sleep(RENEWAL_INTERVAL).await;
+
+            if let Some(holder) = neighbors.take_claim()? {
+                self.report(Some(holder.to_string()));
+                claims += 1;
+                last_claim = Instant::now();
+                if claims > DEFENSES_PER_MASTER * self.state.cluster.borrow().members.len() {
+                    return Ok(holder);
+                }
+            } else if last_claim.elapsed() > HANDOVER_MAX {
+                self.report(None);
+                claims = 0;
+            }
+        }
+    }
+
+    async fn add(&self, index: u32) -> Result<()> {
+        let mut lifetime = CacheInfo::default();
+        lifetime.ifa_valid = ADDRESS_LIFETIME_SECONDS;
+        // An IPv6 address that is not preferred is never the source of the master's own connections, which its peers would reject.
+        lifetime.ifa_preferred = if self.address.is_ipv4() { ADDRESS_LIFETIME_SECONDS } else { 0 };
+
+        let prefix_length = if self.address.is_ipv4() { 32 } else { 128 };
+        let mut request = self.netlink.address().add(index, self.address, prefix_length).replace();
+        request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetime));
+        // It was probed already.
+        request.message_mut().header.flags.set(AddressHeaderFlags::Nodad, self.address.is_ipv6());
+        Ok(request.execute().await?)
+    }
+
+    async fn release(&self, index: u32) -> Result<()> {
+        let message = match self.address {
+            IpAddr::V4(address) => AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build(),
+            IpAddr::V6(address) => AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build(),
+        };
+        Ok(self.netlink.address().del(message).execute().await?)
+    }
 }

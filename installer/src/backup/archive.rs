@@ -1,0 +1,148 @@
+//! A backup archive: a tar file of a store snapshot, the cluster's keys, the configuration and the files that it names.
+
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+use xebec_installer_core::survey::Member;
+
+use crate::{
+    files::{self, read_json, write_json},
+    machine::{
+        Machine, config,
+        config_file::ConfigFile,
+        keys::{KEYS_FILE, Keys},
+        named_files::NamedFiles,
+        program, survey,
+    },
+};
+
+/// The version of the layout. Additions that an earlier release can skip do not raise it.
+const FORMAT: u32 = 1;
+const MANIFEST_FILE: &str = "manifest.json";
+const NAMED_FILES_FILE: &str = "files.json";
+pub const SNAPSHOT_FILE: &str = "snapshot.db";
+/// In data that was moved aside: the store's data directory, in place of a snapshot.
+pub const STORE_DIR: &str = "store";
+const MEMBERS: [&str; 5] = [MANIFEST_FILE, config::FILE_NAME, KEYS_FILE, NAMED_FILES_FILE, SNAPSHOT_FILE];
+const PACKED_FILE: &str = "archive.tar.gz";
+
+/// What an archive says of itself. Release 0.2 wrote no address and no members.
+#[derive(Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u32,
+    pub version: String,
+    pub master: String,
+    pub taken: Timestamp,
+    pub address: Option<IpAddr>,
+    #[serde(default)]
+    pub members: Vec<Member>,
+}
+
+/// Everything but the store's data.
+pub struct Contents {
+    pub manifest: Manifest,
+    pub keys: Keys,
+    pub config: ConfigFile,
+    pub files: NamedFiles,
+}
+
+impl Contents {
+    /// With the configuration that the master runs with: an edit that no start has met may not fit the data.
+    pub fn of(machine: &Machine) -> Result<Self> {
+        let mut config = machine.running_config()?;
+        config.config.backup = machine.config.backup.clone();
+
+        let manifest = Manifest {
+            format: FORMAT,
+            version: xebec_machine::version::describe().to_owned(),
+            master: machine.installation.name.clone(),
+            taken: Timestamp::now(),
+            address: Some(machine.installation.address),
+            members: survey::last_known_members(machine),
+        };
+        let files = NamedFiles::read(&machine.with_config(config.clone())).files;
+        Ok(Self { manifest, keys: Keys::load(machine)?, config, files })
+    }
+
+    pub fn read(dir: &Path) -> Result<Self> {
+        let manifest: Manifest = read_json(&dir.join(MANIFEST_FILE))?.context("it has no manifest")?;
+        ensure!(
+            manifest.format == FORMAT,
+            "it has format {}; restore it with Xebec {}",
+            manifest.format,
+            manifest.version
+        );
+
+        Ok(Self {
+            manifest,
+            keys: read_json(&dir.join(KEYS_FILE))?.context("it has no keys")?,
+            config: ConfigFile::load(dir)?.context("it has no configuration")?,
+            files: read_json(&dir.join(NAMED_FILES_FILE))?.unwrap_or_default(),
+        })
+    }
+
+    pub fn write(&self, dir: &Path) -> Result<()> {
+        write_json(&dir.join(KEYS_FILE), &self.keys)?;
+        files::write(&dir.join(config::FILE_NAME), self.config.to_yaml()?)?;
+        write_json(&dir.join(NAMED_FILES_FILE), &self.files)?;
+        write_json(&dir.join(MANIFEST_FILE), &self.manifest)
+    }
+}
+
+/// Packs the files in `dir`, reads the result as a restore would, and encrypts it if there are recipients.
+pub async fn pack(dir: &Path, recipients: &[String]) -> Result<PathBuf> {
+    let packed = dir.join(PACKED_FILE);
+    program::run(Command::new("tar").current_dir(dir).args(["-czf", PACKED_FILE]).args(MEMBERS)).await?;
+
+    remove_unpacked(dir)?;
+    unpack(&packed, None, dir).await.context("the new archive cannot be read")?;
+    verify_snapshot(dir).await?;
+
+    if recipients.is_empty() {
+        return Ok(packed);
+    }
+    let encrypted = packed.with_added_extension("age");
+    let recipients = recipients.iter().map(|recipient| format!("--recipient={recipient}"));
+    program::run(Command::new("age").args(recipients).arg("-o").arg(&encrypted).arg(packed)).await?;
+    Ok(encrypted)
+}
+
+/// Unpacks an archive into `dir`. `identity` is the file of an age private key.
+pub async fn unpack(archive: &Path, identity: Option<&Path>, dir: &Path) -> Result<Contents> {
+    let mut packed = std::path::absolute(archive)?;
+    if archive.extension().is_some_and(|extension| extension == "age") || identity.is_some() {
+        let identity = identity.context("it is encrypted; pass its age private key with --identity")?;
+        let plain = dir.join(PACKED_FILE);
+        program::run(
+            Command::new("age").arg("--decrypt").arg("--identity").arg(identity).arg("-o").arg(&plain).arg(&packed),
+        )
+        .await?;
+        packed = plain;
+    }
+
+    // Only these names, so that tar cannot write anywhere else. Archives of release 0.2 have no named files.
+    let listed = program::run(Command::new("tar").arg("-tzf").arg(&packed)).await?;
+    let names =
+        MEMBERS.into_iter().filter(|name| *name != NAMED_FILES_FILE || listed.lines().any(|line| line == *name));
+    program::run(Command::new("tar").current_dir(dir).args(["--no-same-owner", "-xzf"]).arg(packed).args(names))
+        .await?;
+    Contents::read(dir)
+}
+
+pub fn remove_unpacked(dir: &Path) -> Result<()> {
+    MEMBERS.iter().try_for_each(|name| files::remove_file(&dir.join(name)))
+}
+
+/// Checks every page of the snapshot in `dir`.
+pub async fn verify_snapshot(dir: &Path) -> Result<()> {
+    program::run(program::store(&["snapshot", "status"]).arg(dir.join(SNAPSHOT_FILE)))
+        .await
+        .context("the snapshot is corrupt")
+        .map(drop)
+}

@@ -1,0 +1,164 @@
+//! Backup archives in an S3 bucket.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail};
+use futures::TryStreamExt as _;
+use object_store::{
+    ClientOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
+    aws::{AmazonS3, AmazonS3Builder},
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::directory::{Directory, checksum};
+use crate::{
+    files::{self, Staging},
+    machine::{
+        config::{S3, split_s3_url},
+        service::ENVIRONMENT_FILE,
+    },
+};
+
+/// Parts of an upload in flight, of 5 MiB each.
+const PARTS_IN_FLIGHT_MAX: usize = 4;
+const READ_BYTES: usize = 1024 * 1024;
+/// Retries of one request.
+const RETRIES_MAX: usize = 4;
+/// Time for one request that writes: a part at 20 kB/s.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A download may take any time while bytes keep arriving. It is resumed after an error within the second limit.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const RESUME_MAX: Duration = Duration::from_hours(24);
+
+/// The objects below a prefix.
+pub struct Bucket {
+    writer: AmazonS3,
+    reader: AmazonS3,
+    prefix: object_store::path::Path,
+    url: String,
+}
+
+impl Bucket {
+    pub fn open(settings: &S3) -> Result<Self> {
+        let (bucket, prefix) = split_s3_url(&settings.url).context("not an s3:// URL")?;
+        let client = |options| anyhow::Ok(builder(settings, options)?.with_bucket_name(bucket).build()?);
+        Ok(Self {
+            writer: client(ClientOptions::new().with_timeout(WRITE_TIMEOUT))?,
+            reader: client(ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT))?,
+            prefix: prefix.into(),
+            url: settings.url.trim_end_matches('/').to_owned(),
+        })
+    }
+
+    fn key(&self, file: &Path) -> object_store::path::Path {
+        self.prefix.clone().join(&*file.file_name().unwrap_or_default().to_string_lossy())
+    }
+
+    /// The objects' names.
+    pub async fn list(&self) -> Result<Vec<PathBuf>> {
+        let listed = self.reader.list_with_delimiter(Some(&self.prefix)).await;
+        let objects = listed.with_context(|| format!("failed to list {}", self.url))?.objects;
+        Ok(objects.iter().filter_map(|object| object.location.filename().map(PathBuf::from)).collect())
+    }
+
+    /// Uploads an archive of the backup directory by way of a local copy in `staging_dir`, and reads it back.
+    pub async fn upload_from(&self, directory: &Directory, archive: &Path, staging_dir: PathBuf) -> Result<()> {
+        let staging = Staging::create(staging_dir)?;
+        let copy = staging.0.join(archive.file_name().context("an archive has no name")?);
+        directory.fetch(archive.to_owned(), copy.clone()).await?;
+        let expected = checksum(&copy)?;
+        self.upload(&copy).await?;
+
+        match self.download(&copy).await {
+            // Write-only credentials are a common precaution.
+            Err(error) if matches!(error.downcast_ref(), Some(object_store::Error::PermissionDenied { .. })) => {
+                tracing::warn!(url = self.url, "failed to verify an upload: the credentials may not read it");
+                return Ok(());
+            }
+            downloaded => downloaded.with_context(|| format!("failed to read the archive back from {}", self.url))?,
+        }
+        if checksum(&copy)? != expected {
+            self.delete(&copy).await?;
+            bail!("the archive differs when it is read back from {}", self.url);
+        }
+        Ok(())
+    }
+
+    /// Uploads a file under its own name. The object appears only when it is complete.
+    async fn upload(&self, file: &Path) -> Result<()> {
+        let upload = async {
+            let mut source = tokio::fs::File::open(file).await?;
+            let mut parts = WriteMultipart::new(self.writer.put_multipart(&self.key(file)).await?);
+            if let Err(error) = copy(&mut source, &mut parts).await {
+                // S3 charges for the parts until then; the first error is the one to report.
+                parts.abort().await.ok();
+                return Err(error);
+            }
+            Ok(parts.finish().await.map(drop)?)
+        };
+        upload.await.with_context(|| format!("failed to upload {} to {}", file.display(), self.url))
+    }
+
+    /// Writes the object that has the file's name.
+    pub async fn download(&self, file: &Path) -> Result<()> {
+        let mut chunks = self.reader.get(&self.key(file)).await?.into_stream();
+        let mut target = tokio::fs::File::create(file).await?;
+        while let Some(chunk) = chunks.try_next().await? {
+            target.write_all(&chunk).await?;
+        }
+        Ok(target.flush().await?)
+    }
+
+    pub async fn delete(&self, name: &Path) -> Result<()> {
+        self.writer
+            .delete(&self.key(name))
+            .await
+            .with_context(|| format!("failed to delete {} from {}", name.display(), self.url))
+    }
+}
+
+fn builder(settings: &S3, options: ClientOptions) -> Result<AmazonS3Builder> {
+    let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RESUME_MAX, ..RetryConfig::default() };
+    let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
+
+    for (name, value) in aws_variables()? {
+        if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    if let Some(endpoint) = &settings.endpoint {
+        builder = builder.with_endpoint(endpoint).with_allow_http(endpoint.starts_with("http://"));
+    }
+    if let Some(region) = &settings.region {
+        builder = builder.with_region(region);
+    }
+    if let (Some(id), Some(secret)) = (&settings.access_key_id, &settings.secret_access_key) {
+        builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+    }
+    Ok(builder)
+}
+
+/// The `AWS_*` variables of the services' file, so that commands have the same credentials, and then those of this process.
+pub fn aws_variables() -> Result<Vec<(String, String)>> {
+    let file = files::read_optional(ENVIRONMENT_FILE.as_ref())?.unwrap_or_default();
+    let of_file = file.lines().filter_map(|line| line.split_once('='));
+    let of_file =
+        of_file.map(|(name, value)| (name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()));
+    let of_process =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    Ok(of_file.chain(of_process).filter(|(name, _)| name.starts_with("AWS_")).collect())
+}
+
+async fn copy(source: &mut tokio::fs::File, parts: &mut WriteMultipart) -> Result<()> {
+    let mut buffer = vec![0; READ_BYTES];
+    loop {
+        parts.wait_for_capacity(PARTS_IN_FLIGHT_MAX).await?;
+        match source.read(&mut buffer).await? {
+            0 => return Ok(()),
+            length => parts.write(&buffer[..length]),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Backups (`docs/backup-restore.md`): the [`archive`], the [`directory`] and the [`bucket`] that hold it, and taking one.
+
+pub mod archive;
+pub mod bucket;
+pub mod directory;
+mod take;
+
+pub use take::{Kind, take, take_now};

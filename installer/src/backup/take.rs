@@ -1,0 +1,99 @@
+//! Taking one backup.
+
+use std::{
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
+use xebec_installer_core::survey::Local;
+
+use super::{
+    archive::{self, Contents, SNAPSHOT_FILE},
+    bucket::Bucket,
+    directory::Directory,
+};
+use crate::{
+    files::{self, Staging},
+    machine::{Machine, STORE_CLIENT_PORT, keys::Keys, program, store_client::StoreClient, store_dir, survey, url},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Scheduled,
+    /// Retention leaves it alone.
+    Manual,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        if self == Self::Scheduled { "scheduled" } else { "manual" }
+    }
+
+    /// Beside the data, not in the backup directory: unencrypted keys must not pass through a disk that only gets encrypted ones.
+    pub fn staging_dir(self, machine: &Machine) -> PathBuf {
+        machine.config.data_dir.join(format!("backup-{}", self.name()))
+    }
+}
+
+/// Writes and verifies an archive, and returns its path.
+pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Result<PathBuf> {
+    let staging = Staging::create(kind.staging_dir(machine))?;
+    let contents = Contents::of(machine)?;
+    let named = contents.files.complete(&machine.with_config(contents.config.clone()));
+    named.require_for_master(false).context("the archive could not be restored")?;
+
+    save_snapshot(machine, kind, &staging.0.join(SNAPSHOT_FILE)).await?;
+    // Within one generation, a master has the key of everything in its store.
+    ensure!(
+        Keys::load(machine)?.shared.generation == contents.keys.shared.generation,
+        "the keys were rotated meanwhile; try again"
+    );
+
+    contents.write(&staging.0)?;
+    let packed = archive::pack(&staging.0, &machine.config.backup.recipients).await?;
+    directory.publish(packed, kind.name(), contents.manifest.taken).await
+}
+
+async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()> {
+    // A linearizable read: this member has every write that was acknowledged before now, and is not cut off.
+    if let Err(error) = StoreClient::local(machine)?.get("/").await {
+        // So has the only master, even if it cannot start.
+        if kind == Kind::Manual
+            && let Local::Stopped(own) = survey::thorough(machine).await.local
+            && own.members.len() == 1
+            && !own.is_removed
+        {
+            return store_dir::export(&machine.store_dir(), path).await;
+        }
+        return Err(error);
+    }
+
+    let file = |name: &str| machine.cert_dir().join(name);
+    let mut save =
+        program::store(&["snapshot", "save", "--endpoints", &url(Ipv4Addr::LOCALHOST.into(), STORE_CLIENT_PORT)]);
+    save.arg("--cacert").arg(file("etcd/ca.crt"));
+    save.arg("--cert").arg(file("apiserver-etcd-client.crt")).arg("--key").arg(file("apiserver-etcd-client.key"));
+    program::run(save.arg(path)).await.map(drop)
+}
+
+/// `xebec backup`: takes an archive, and prints its path.
+pub async fn take_now(machine: &Machine) -> Result<()> {
+    let _lock = files::lock(&machine.config.data_dir)?;
+    let directory = Directory::of(machine);
+    // Names have whole seconds, and no archive may replace another.
+    if directory.list().await?.iter().any(|archive| archive.taken.as_second() == Timestamp::now().as_second()) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    let path = take(machine, &directory, Kind::Manual).await?;
+    println!("{}", path.display());
+
+    if let Some(s3) = &machine.config.backup.s3 {
+        Bucket::open(s3)?.upload_from(&directory, &path, Kind::Manual.staging_dir(machine)).await?;
+        eprintln!("uploaded to {}", s3.url);
+    }
+    Ok(())
+}

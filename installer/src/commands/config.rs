@@ -1,0 +1,102 @@
+//! `xebec config`.
+
+use std::{net::Ipv4Addr, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::{Args, Subcommand};
+use xebec_installer_core::{encryption::readable_prefixes, settings::Settings};
+
+use super::{CheckArgs, Location, output::one_line};
+use crate::{
+    files,
+    machine::{
+        Installation, Machine, SETTINGS_FILE, config_check, config_file::ConfigFile, encryption, keys::Keys,
+        named_files::NamedFiles, records::SETTINGS_KEY, store_client::StoreClient,
+    },
+    provision::is_installed,
+    wait::within,
+};
+
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Flags of `xebec config`.
+#[derive(Args)]
+pub struct ConfigFlags {
+    #[command(flatten)]
+    location: Location,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Check that the services would start with config.yaml, and that it agrees with the cluster
+    Check,
+    /// Record the ranges and the domain in config.yaml as the cluster's. Existing pods and Services keep their addresses
+    Adopt {
+        /// Confirm that a range or the domain changes
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+pub(super) async fn run(flags: ConfigFlags, check_args: CheckArgs) -> Result<()> {
+    let dir = &flags.location.config_dir;
+    match flags.action {
+        Action::Check => println!("{}", check(dir, check_args).await.map_err(|error| anyhow!(one_line(&error)))?),
+        Action::Adopt { force } => adopt(&Machine::load(dir)?, force).await?,
+    }
+    Ok(())
+}
+
+/// Returns what was found to hold.
+pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static str> {
+    if !is_installed(dir) {
+        let file = ConfigFile::load(dir)?.with_context(|| format!("{} has no config.yaml", dir.display()))?;
+        check_args(&file.config)?;
+        let machine = Machine::new(dir, file, Installation::new(String::new(), Ipv4Addr::UNSPECIFIED.into())?);
+        NamedFiles::read(&machine).require_for_master(true)?;
+        return Ok("config.yaml is valid; this machine is in no cluster");
+    }
+
+    let machine = config_check::check_files(dir, check_args)?;
+    if machine.installation.master.is_some() && !check_secrets(&machine).await? {
+        return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
+    }
+    Ok("config.yaml is valid, and agrees with the cluster")
+}
+
+/// Fails if the configuration lacks the key of a stored Secret. Returns whether the store could be read.
+pub(super) async fn check_secrets(machine: &Machine) -> Result<bool> {
+    let readable = readable_prefixes(&encryption::effective_config(machine, &Keys::load(machine)?.shared.keyring)?);
+    let scan = async {
+        within(STORE_TIMEOUT, StoreClient::local(machine)?.get("/")).await?;
+        encryption::stored_secrets(machine, |prefix| !readable.contains(prefix)).await
+    };
+    let Ok(unreadable) = scan.await else { return Ok(false) };
+
+    let Some(first) = unreadable.first() else { return Ok(true) };
+    let needed = if first.prefix.is_empty() { "identity" } else { &first.prefix };
+    bail!(
+        "the encryption-provider-config lacks `{needed}`, which Secret {} needs ({} unreadable in all)",
+        first.name,
+        unreadable.len()
+    )
+}
+
+async fn adopt(machine: &Machine, force: bool) -> Result<()> {
+    ensure!(machine.installation.master.is_some(), "this machine is not a master; run the command on one");
+    let store = StoreClient::local(machine)?;
+    let own = machine.config_file().settings();
+
+    let conflict = store.get_json::<Settings>(SETTINGS_KEY).await?.and_then(|cluster| own.conflict(&cluster));
+    let conflict = conflict.context("the cluster has no other ranges or domain than config.yaml")?;
+    ensure!(force, "refused: {conflict}. --force overrides this check");
+
+    store.put(SETTINGS_KEY, serde_json::to_vec(&own)?).await?;
+    files::write_json(&machine.dir.join(SETTINGS_FILE), &own)?;
+    println!(
+        "recorded; give every machine these settings, restart the masters, and run `xebec join` again on the nodes"
+    );
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! `xebec init`.
+
+use std::net::IpAddr;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use ipnet::IpNet;
+use xebec_installer_core::plans::init::{self, Installed, Step};
+
+use super::{
+    CheckArgs,
+    install::{self, MachineFlags},
+    join_node,
+    output::{PlanFlags, carry_out},
+    token::{self, JoinRole},
+};
+use crate::{
+    files,
+    machine::{
+        Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, named_files::NamedFiles,
+        preflight,
+    },
+};
+
+/// Flags of `xebec init`.
+#[derive(Args)]
+pub struct Init {
+    #[command(flatten)]
+    machine: MachineFlags,
+    #[command(flatten)]
+    plan: PlanFlags,
+    /// A further DNS name or address for the API servers' certificates, such as a load balancer's. Repeatable
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    tls_san: Vec<String>,
+    /// An unused address on the masters' subnet, which one live master holds for clients
+    #[arg(long, value_name = "ADDRESS")]
+    virtual_ip: Option<IpAddr>,
+    /// CIDR range of pod addresses [default: 10.244.0.0/16]
+    #[arg(long, value_name = "CIDR")]
+    pod_cidr: Option<IpNet>,
+    /// CIDR range of Service ClusterIPs [default: 10.96.0.0/16]
+    #[arg(long, value_name = "CIDR")]
+    service_cidr: Option<IpNet>,
+    /// Unused addresses on the nodes' subnet for LoadBalancer Services: FIRST-LAST or a CIDR. Repeatable
+    #[arg(long, value_name = "RANGE", value_delimiter = ',')]
+    load_balancer_addresses: Vec<String>,
+}
+
+pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
+    let _lock = files::lock(&flags.machine.location.config_dir)?;
+    let found = flags.machine.machine(None)?;
+    let installed = match (&found.installation.master, &found.installation.node) {
+        (None, None) => Installed::Nothing,
+        (Some(master), _) if !master.joined => Installed::FirstMaster,
+        _ => Installed::Joined,
+    };
+
+    let mut machine = flags.machine.readdressed(&found.with_config(flags.config(&found)?));
+    let address = machine.installation.address;
+    ensure!(
+        installed != Installed::FirstMaster || address == found.installation.address,
+        "this master is installed at {}; to move the only master, run `xebec restore --from-this-master --address {address}`",
+        found.installation.address
+    );
+
+    let with_node = flags.machine.with_node;
+    let mut holder = None;
+    if installed != Installed::Joined {
+        check_args(&machine.config)?;
+        NamedFiles::read(&machine).require_for_master(with_node)?;
+        install::check_no_data(&machine)?;
+        preflight::check(&machine, true, with_node).await?;
+        holder = interface::find_holder(machine.virtual_ip()).await?;
+    }
+
+    let plan = init::plan(installed, holder, with_node, flags.plan.force)?;
+    carry_out(plan, flags.plan.dry_run, async |step| match step {
+        Step::CreateKeys => Keys::load_or_create(&machine).map(drop),
+        Step::WriteInstallation => {
+            machine.installation.master = Some(install::first_member(&machine)?);
+            machine.save()
+        }
+        Step::StartMaster => install::start_master(&mut machine).await,
+        Step::StartNode => join_node::beside_master(&mut machine).await,
+        Step::CreateTokens => print_join_commands(&machine).await,
+    })
+    .await
+}
+
+impl Init {
+    /// The machine's configuration with the flags applied.
+    fn config(&self, machine: &Machine) -> Result<ConfigFile> {
+        let mut file = machine.config_file();
+        file.set_virtual_ip(self.virtual_ip.or(file.virtual_ip()));
+
+        let cluster = &mut file.config.cluster;
+        for name in self.tls_san.iter().map(|name| name.trim().to_ascii_lowercase()) {
+            if !cluster.tls_sans.contains(&name) {
+                cluster.tls_sans.push(name);
+            }
+        }
+        cluster.pod_cidr = self.pod_cidr.unwrap_or(cluster.pod_cidr);
+        cluster.service_cidr = self.service_cidr.unwrap_or(cluster.service_cidr);
+        if !self.load_balancer_addresses.is_empty() {
+            cluster.cloud_provider = Some(CloudProvider::Metal);
+            cluster.load_balancer_addresses.clone_from(&self.load_balancer_addresses);
+        }
+
+        let is_consistent = ConfigFile::load(&machine.dir)?.is_none_or(|written| written == file);
+        ensure!(
+            is_consistent,
+            "the flags differ from {}/config.yaml; set them in that file instead",
+            machine.dir.display()
+        );
+        file.config.validate()?;
+        Ok(file)
+    }
+}
+
+async fn print_join_commands(machine: &Machine) -> Result<()> {
+    println!("export KUBECONFIG={}\n", machine.kubeconfig().display());
+    println!("# On each of two more masters; these tokens work once, within two hours:");
+    for role in [JoinRole::Master, JoinRole::Master, JoinRole::Node] {
+        if role == JoinRole::Node {
+            println!("# On any number of nodes, within a day:");
+        }
+        println!("{}", token::create_for(machine, role, role.default_ttl_hours()).await?.command(role));
+    }
+    Ok(())
+}

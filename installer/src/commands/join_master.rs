@@ -1,0 +1,210 @@
+//! `xebec join --role master`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use xebec_installer_core::{
+    args::{self, ENCRYPTION_FLAG, Move},
+    plans::join_master::{self, Observation, Step, unstarted_member},
+    survey::Response,
+};
+
+use super::{
+    CheckArgs, install,
+    join::{Target, adopt_config},
+    join_node,
+    output::{PlanFlags, carry_out},
+    token::JoinRole,
+};
+use crate::{
+    Role, files,
+    machine::{
+        Machine, MasterInstallation, STORE_PEER_PORT, keys::Keys, preflight, service::Service,
+        store_client::StoreClient, store_dir, survey, url,
+    },
+    maintenance::join_server::{self, Grant, Preview, Rejection, Request},
+    wait::retry,
+};
+
+/// The store rejects a new member until all others have been in contact for 5 s.
+const MEMBER_ADD_MAX: Duration = Duration::from_secs(30);
+
+/// One run of the command.
+pub(super) struct Joining {
+    /// The machine as it was found, and as it is to be.
+    pub installed: Machine,
+    pub machine: Machine,
+    pub target: Target,
+    pub with_node: bool,
+    pub check_args: CheckArgs,
+    pub grant: Option<Grant>,
+}
+
+impl Joining {
+    pub async fn run(mut self, flags: PlanFlags) -> Result<()> {
+        install::check_no_data(&self.machine)?;
+        let preview = join_server::request_preview(self.target.master, &self.target.ca_pem, self.request()).await;
+        let mut plan = join_master::plan(&self.observe(preview.as_ref().ok()).await?, flags.force)?;
+
+        // A master that has joined needs no token, which may have expired since.
+        if plan.steps.contains(&Step::FetchKeys) {
+            match preview {
+                Ok(preview) => {
+                    preflight::check(
+                        &adopt_config(&self.machine, preview.config, JoinRole::Master)?,
+                        true,
+                        self.with_node,
+                    )
+                    .await?
+                }
+                Err(error) if error.is::<Rejection>() => return Err(error),
+                Err(_) => {
+                    plan.warnings.push("the master did not check the token in advance; release 0.2 cannot".into())
+                }
+            }
+        }
+        carry_out(plan, flags.dry_run, async |step| self.perform(step).await).await
+    }
+
+    fn request(&self) -> Request {
+        Request {
+            token_id: self.target.token.id.clone(),
+            token_secret: self.target.token.secret.clone(),
+            name: self.machine.installation.name.clone(),
+            join_id: self.machine.installation.join_id.clone(),
+        }
+    }
+
+    async fn observe(&self, preview: Option<&Preview>) -> Result<Observation> {
+        let installed = &self.installed;
+        let is_foreign = match (Keys::load(installed), preview) {
+            (Ok(keys), Some(preview)) => keys.fingerprint() != preview.fingerprint,
+            _ => files::read_optional(&installed.cert_dir().join("ca.crt"))?
+                .is_some_and(|own| !own.contains(self.target.ca_pem.trim())),
+        };
+
+        let mut members = preview.map(|preview| preview.members.clone());
+        if members.is_none()
+            && let Response::Status(status) = survey::ask(installed, self.target.master).await
+            && status.has_quorum
+        {
+            members = Some(status.members);
+        }
+
+        Ok(Observation {
+            name: self.machine.installation.name.clone(),
+            address: self.machine.installation.address,
+            members,
+            survey: if installed.installation.master.is_some() {
+                Some(survey::thorough(installed).await)
+            } else {
+                None
+            },
+            is_foreign,
+            with_node: self.with_node,
+            // A Node that this machine runs already is its own, also under an old address.
+            existing_node: if installed.installation.node.is_some() {
+                None
+            } else {
+                preview.and_then(|preview| preview.node.clone())
+            },
+        })
+    }
+
+    async fn perform(&mut self, step: Step) -> Result<()> {
+        match step {
+            Step::FetchKeys => self.fetch_keys().await,
+            Step::StopMaster => Service::new(&self.installed, Role::Master).stop(),
+            Step::MoveStoreAside => store_dir::move_aside(&self.installed),
+            Step::WriteFiles => self.write_files(),
+            Step::AddMember => self.add_member().await,
+            Step::StartMaster => self.start().await,
+            Step::StartNode => join_node::beside_master(&mut self.machine).await,
+        }
+    }
+
+    async fn fetch_keys(&mut self) -> Result<()> {
+        // Saved first: a second run must present the same join ID.
+        self.installed.save_installation()?;
+        let grant = join_server::request_grant(self.target.master, &self.target.ca_pem, self.request()).await?;
+
+        let change =
+            Move { from: Some(self.target.master), to: self.machine.installation.address, is_same_name: false };
+        self.machine = adopt_config(&self.machine, grant.config.clone().moved(change), JoinRole::Master)?;
+        if let Some(path) = args::value(&grant.config.config.args.apiserver, ENCRYPTION_FLAG) {
+            ensure!(
+                args::value(&self.machine.config.args.apiserver, ENCRYPTION_FLAG).is_some(),
+                "this master could not read the cluster's Secrets; add `{ENCRYPTION_FLAG}={path}` to args.apiserver in config.yaml"
+            );
+        }
+
+        grant.files.complete(&self.machine).require_for_master(self.with_node)?;
+        install::check_no_data(&self.machine)?;
+        preflight::check(&self.machine, true, self.with_node).await?;
+        self.grant = Some(grant);
+        Ok(())
+    }
+
+    fn write_files(&self) -> Result<()> {
+        let grant = self.grant.as_ref().context("the keys were not fetched")?;
+        files::remove_dir_atomically(&self.machine.staged_restore_dir())?;
+        self.machine.forget_cluster()?;
+
+        grant.files.install(&self.machine)?;
+        (self.check_args)(&self.machine.config)?;
+        grant.keys.install(&self.machine)
+    }
+
+    async fn add_member(&mut self) -> Result<()> {
+        let machine = &self.machine;
+        let store = StoreClient::at(machine, self.target.master)?;
+        // The list is read before each attempt, since an earlier one may have succeeded without a response.
+        let added = retry(MEMBER_ADD_MAX, async || {
+            match unstarted_member(&store.members().await?, &machine.installation.name, machine.installation.address) {
+                Ok(None) => store.add_member(machine.peer_url()).await.map(Ok),
+                found => Ok(found.map(drop)),
+            }
+        });
+        added.await.context("failed to add this master to the store; see `xebec status` on a master")??;
+
+        // A rotation may have gone on since the keys were fetched. From now on it waits for this master.
+        let keys = Keys::load(machine)?;
+        let stored = retry(MEMBER_ADD_MAX, async || keys.fetch(&store).await).await?;
+        if let Some((shared, _)) = stored
+            && shared.generation > keys.shared.generation
+        {
+            Keys { shared, ..keys }.install(machine)?;
+        }
+
+        let initial_cluster = self.initial_cluster().await?;
+        self.machine.installation.master =
+            Some(MasterInstallation { initial_cluster, joined: true, ..install::first_member(machine)? });
+        self.machine.save()
+    }
+
+    async fn initial_cluster(&self) -> Result<String> {
+        let own = &self.machine.installation;
+        let members = StoreClient::at(&self.machine, self.target.master)?.members().await?;
+        let entries = members.iter().map(|member| {
+            let name = if member.address == own.address { own.name.clone() } else { member.label() };
+            format!("{name}={}", url(member.address, STORE_PEER_PORT))
+        });
+        Ok(entries.collect::<Vec<_>>().join(","))
+    }
+
+    /// A member's first start fails unless it names the current members, which another join or a removal may have changed.
+    async fn start(&mut self) -> Result<()> {
+        let Err(error) = install::start_master(&mut self.machine).await else { return Ok(()) };
+
+        match (self.initial_cluster().await, &mut self.machine.installation.master) {
+            (Ok(current), Some(master)) if !master.has_data && master.initial_cluster != current => {
+                master.initial_cluster = current
+            }
+            _ => return Err(error),
+        }
+        eprintln!("the member list has changed; starting again");
+        Service::new(&self.machine, Role::Master).stop()?;
+        self.machine.save_installation()?;
+        install::start_master(&mut self.machine).await
+    }
+}

@@ -1,0 +1,170 @@
+//! `xebec join` of a node, and the node on a master's machine.
+
+use std::{net::IpAddr, path::PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, NodeCondition};
+use kube::{
+    Api, Client,
+    api::{Patch, PatchParams},
+};
+use serde_json::json;
+use xebec_client::{ConnectOptions, Connection};
+use xebec_installer_core::plans::join_node::{self, Credentials, ExistingNode, Observation, Step};
+
+use super::{
+    install,
+    join::{Target, adopt_config},
+    output::{PlanFlags, carry_out},
+    token::{self, JoinRole, JoinToken},
+};
+use crate::{
+    Role, files,
+    machine::{
+        API_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile, interface,
+        named_files::NamedFiles, preflight, service::Service, url,
+    },
+};
+
+/// In the node's data directory: the masters that the agent has discovered.
+const DISCOVERED_MASTERS_FILE: &str = "masters";
+
+pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags: PlanFlags) -> Result<()> {
+    let found = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get(token::CLUSTER_CONFIG_MAP).await;
+    let found = found.context(
+        "the token is not a node's, has expired or was deleted; create one with `xebec token create --role node`",
+    )?;
+    let mut published = found.data.unwrap_or_default();
+    let cluster: serde_json::Value =
+        serde_json::from_str(published.get("cluster").context("the cluster's ConfigMap is empty")?)?;
+    let offered = ConfigFile::try_from(json!({"cluster": cluster}))?;
+    let fingerprint = published.remove("fingerprint");
+
+    // A node's own configuration file need not name it.
+    let virtual_ip = offered.virtual_ip();
+    let mut machine = adopt_config(&machine, offered, JoinRole::Node)?;
+    NamedFiles::read(&machine).require_for_node()?;
+    preflight::check(&machine, false, true).await?;
+
+    let existing = match find_node(client, &machine.installation.name).await {
+        Err(kube::Error::Api(status)) if status.code == 403 => {
+            eprintln!("warning: masters of release 0.2 do not tell whether this machine's name is taken");
+            None
+        }
+        found => found.context("failed to ask whether this machine's name is taken")?,
+    };
+    let credentials = match credentials(&machine, target.master).await {
+        Credentials::Rejected if !has_joined_before(&machine, target, fingerprint.as_ref())? => Credentials::Foreign,
+        found => found,
+    };
+    let plan = join_node::plan(
+        &Observation { existing, own_addresses: interface::own_addresses()?, credentials },
+        flags.force,
+    )?;
+
+    machine.installation.cluster_fingerprint = fingerprint;
+    carry_out(plan, flags.dry_run, async |step| perform(&mut machine, step, &target.token, virtual_ip).await).await
+}
+
+/// Starts or reconnects the node on a running master's machine.
+pub(super) async fn beside_master(machine: &mut Machine) -> Result<()> {
+    let token = token::create_for(machine, JoinRole::Node, 1).await?;
+    let virtual_ip = machine.virtual_ip();
+    for step in join_node::steps(credentials(machine, machine.installation.address).await) {
+        perform(machine, step, &token, virtual_ip).await?;
+    }
+
+    let label = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
+    Api::<Node>::all(machine.client().await?)
+        .patch(&machine.installation.name, &PatchParams::default(), &Patch::Merge(label))
+        .await?;
+    Ok(())
+}
+
+pub async fn find_node(client: Client, name: &str) -> kube::Result<Option<ExistingNode>> {
+    let Some(node) = Api::<Node>::all(client).get_opt(name).await? else { return Ok(None) };
+    let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    Ok(Some(ExistingNode {
+        name: name.to_owned(),
+        is_ready: ready_condition(&node).is_some_and(|ready| ready.status == "True"),
+        addresses: addresses.filter_map(|address| address.address.parse().ok()).collect(),
+    }))
+}
+
+fn ready_condition(node: &Node) -> Option<&NodeCondition> {
+    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready")
+}
+
+fn pki_dir(machine: &Machine) -> PathBuf {
+    machine.node_dir().join("pki")
+}
+
+/// The machine's Node, read with the agent's own certificate.
+pub(super) async fn own_node(machine: &Machine, servers: Vec<String>) -> Result<Option<Node>> {
+    let file = |name: &str| Some(pki_dir(machine).join(name));
+    let options = ConnectOptions {
+        servers,
+        ca_file: file("ca.crt"),
+        cert_file: file("kubelet-client.crt"),
+        key_file: file("kubelet-client.key"),
+        component: "join".into(),
+        ..Default::default()
+    };
+    Ok(Api::<Node>::all(Connection::open(options).await?.client()?).get_opt(&machine.installation.name).await?)
+}
+
+async fn credentials(machine: &Machine, master: IpAddr) -> Credentials {
+    if !pki_dir(machine).join("ca.crt").exists() {
+        Credentials::None
+    } else if own_node(machine, vec![url(master, API_PORT)]).await.is_ok() {
+        Credentials::Accepted
+    } else {
+        Credentials::Rejected
+    }
+}
+
+/// A node of release 0.2 has recorded no fingerprint, only CAs.
+fn has_joined_before(machine: &Machine, target: &Target, fingerprint: Option<&String>) -> Result<bool> {
+    let installation = &machine.installation;
+    let has_fingerprint = fingerprint.is_some() && fingerprint == installation.cluster_fingerprint.as_ref();
+    let had_ca = installation.node.as_ref().is_some_and(|node| node.ca_hash.ends_with(&target.token.ca_hash));
+    let has_ca =
+        files::read_optional(&pki_dir(machine).join("ca.crt"))?.is_some_and(|own| own.contains(target.ca_pem.trim()));
+    Ok(has_fingerprint || had_ca || has_ca)
+}
+
+async fn perform(machine: &mut Machine, step: Step, token: &JoinToken, virtual_ip: Option<IpAddr>) -> Result<()> {
+    match step {
+        Step::StopNode => Service::new(machine, Role::Worker).stop(),
+        Step::MoveCredentialsAside => {
+            let kept = files::unused_name(&pki_dir(machine).with_added_extension("replaced"));
+            files::move_dir(&pki_dir(machine), &kept)?;
+            eprintln!("moved the node's old certificates to {}", kept.display());
+            Ok(())
+        }
+        Step::StartNode => start(machine, token, virtual_ip).await,
+    }
+}
+
+async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAddr>) -> Result<()> {
+    let servers: Vec<_> =
+        token.masters.iter().copied().chain(virtual_ip).map(|address| url(address, API_PORT)).collect();
+    let ca_hash = format!("sha256:{}", token.ca_hash);
+    machine.installation.node =
+        Some(NodeInstallation { servers: servers.clone(), ca_hash, token: token.bootstrap_token() });
+    machine.save()?;
+
+    // Masters from before a restore may still run.
+    files::remove_file(&machine.node_dir().join(DISCOVERED_MASTERS_FILE))?;
+    if machine.installation.master.is_none() {
+        files::write_json(&machine.dir.join(SETTINGS_FILE), &machine.config_file().settings())?;
+    }
+
+    install::start(machine, Role::Worker, async || {
+        let node = own_node(machine, servers.clone()).await?.context("the Node is not registered")?;
+        let ready = ready_condition(&node).context("the Node has no status")?;
+        ensure!(ready.status == "True", "{}", ready.message.as_deref().unwrap_or_default());
+        Ok(())
+    })
+    .await
+}

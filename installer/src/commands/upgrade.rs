@@ -1,0 +1,134 @@
+//! `xebec upgrade`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::Args;
+use xebec_installer_core::{
+    plans::upgrade::{self, Step},
+    report::Report,
+    survey::Member,
+};
+
+use super::{
+    CheckArgs, Location, certs,
+    output::{PlanFlags, carry_out},
+    status,
+};
+use crate::{
+    backup,
+    machine::{
+        Machine,
+        records::{MASTERS_PREFIX, RESTART_REQUESTS_PREFIX},
+        store_client::StoreClient,
+        survey,
+    },
+    wait::retry,
+};
+
+/// Time for which a restarted master must stay up before the next one follows.
+const STABLE_MIN: Duration = Duration::from_secs(3);
+const STOPPED: &str =
+    "the upgrade has stopped; see `xebec status`, and \"A bad upgrade\" on the disaster recovery page";
+
+/// Flags of `xebec upgrade`.
+#[derive(Args)]
+pub struct Upgrade {
+    #[command(flatten)]
+    location: Location,
+    #[command(flatten)]
+    plan: PlanFlags,
+    /// Time for each master to restart and become healthy, in seconds
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..=86_400))]
+    timeout_seconds: u64,
+}
+
+pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
+    let machine = &Machine::load_master(&flags.location.config_dir)?;
+    let version = xebec_machine::version::describe();
+    let limit = Duration::from_secs(flags.timeout_seconds);
+
+    // The package may just have been installed.
+    tokio::time::sleep(status::REPORT_DELAY).await;
+    let (survey, reports) = status::before_restarts(machine, check_args).await?;
+    let plan = upgrade::plan(&survey, &reports, version, flags.plan.force)?;
+
+    carry_out(plan, flags.plan.dry_run, async |step| match step {
+        Step::Backup => backup::take_now(machine).await.context("failed to take a backup, so no master was restarted"),
+        Step::Restart(member) => restart(machine, &member, limit).await.context(STOPPED),
+        Step::RestartThroughKeyring => {
+            certs::restart_masters(machine, limit * u32::try_from(survey.members().len())?).await.context(STOPPED)
+        }
+    })
+    .await?;
+    if flags.plan.dry_run {
+        return Ok(());
+    }
+
+    for member in survey.members() {
+        let report = retry(limit, async || report_of(machine, member).await).await?;
+        ensure!(
+            flags.plan.force
+                || (report.version == version && report.program.is_some_and(|program| !program.is_replaced)),
+            "{} still runs {}; install the package there, and run `xebec upgrade` again",
+            member.name,
+            report.version
+        );
+    }
+    println!(
+        "the masters run their installed package; now install it on each node, and run `systemctl restart xebec-node` there"
+    );
+    Ok(())
+}
+
+async fn report_of(machine: &Machine, member: &Member) -> Result<Report> {
+    let key = format!("{MASTERS_PREFIX}{}", member.name);
+    StoreClient::local(machine)?.get_json(&key).await?.with_context(|| format!("{} has not reported", member.name))
+}
+
+fn run_id(report: &Report) -> String {
+    report.program.as_ref().map(|program| program.run_id.clone()).unwrap_or_default()
+}
+
+async fn restart(machine: &Machine, member: &Member, limit: Duration) -> Result<()> {
+    let name = &member.name;
+    let survey = survey::thorough(machine).await;
+    survey.require_all_healthy()?;
+    let old_run = run_id(&report_of(machine, member).await?);
+
+    // A handover is quicker than the election that follows otherwise.
+    if survey.leader() == Some(member)
+        && let Some(successor) = survey.voters().find(|other| *other != member)
+        && let Err(error) = StoreClient::at(machine, member.address)?.move_leader(successor.id).await
+    {
+        eprintln!("warning: failed to move the leadership first: {error:#}");
+    }
+
+    // It names the run, so it restarts the master once, and it expires if this command is interrupted.
+    let request = format!("{RESTART_REQUESTS_PREFIX}{name}");
+    let store = StoreClient::local(machine)?;
+    retry(limit, async || store.put_for(&request, old_run.clone().into_bytes(), limit).await).await?;
+
+    let healthy = retry(limit, async || {
+        let report = report_of(machine, member).await?;
+        if run_id(&report) == old_run {
+            let error = report.config_error.context("it has not come back from its restart")?;
+            store.delete(&request).await?;
+            return Ok(Err(anyhow!("it would not start again: {error}")));
+        }
+        check_stable(machine, member, &run_id(&report)).await.map(Ok)
+    });
+    healthy.await.flatten().with_context(|| format!("{name} did not become healthy"))
+}
+
+async fn check_stable(machine: &Machine, member: &Member, run: &str) -> Result<()> {
+    tokio::time::sleep(STABLE_MIN).await;
+    machine.get(member.address, "/readyz").await?;
+
+    let report = report_of(machine, member).await?;
+    ensure!(run_id(&report) == run, "it keeps restarting");
+    if let Some(child) = report.restarting_children.first() {
+        bail!("it keeps restarting its {} process: {}", child.name, child.last_exit);
+    }
+    Ok(())
+}

@@ -1,0 +1,228 @@
+//! Reading and writing config.yaml, and carrying it to another machine.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv6Addr},
+    path::Path,
+};
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned, ser::Error as _};
+use serde_json::{Value, json};
+use xebec_installer_core::{
+    args::{self, ENCRYPTION_FLAG, Move},
+    settings::{Settings, VIRTUAL_IP},
+};
+
+use super::config::{Args, Config, FILE_NAME};
+use crate::files;
+
+/// All that the file says: the released [`Config`] can hold only a virtual IP that is IPv4.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct ConfigFile {
+    pub config: Config,
+    pub virtual_ipv6: Option<Ipv6Addr>,
+}
+
+impl ConfigFile {
+    /// Reads the config.yaml in `dir`, if there is one.
+    pub fn load(dir: &Path) -> Result<Option<Self>> {
+        Self::read(&dir.join(FILE_NAME))
+    }
+
+    pub fn read(path: &Path) -> Result<Option<Self>> {
+        let parse = |text: String| Self::parse(&text).with_context(|| format!("{} is invalid", path.display()));
+        files::read_optional(path)?.map(parse).transpose()
+    }
+
+    pub fn parse(text: &str) -> Result<Self> {
+        let config: Config = from_yaml(text)?;
+        config.validate()?;
+        Ok(Self { config, virtual_ipv6: virtual_ipv6(&from_yaml(text)?) })
+    }
+
+    pub fn to_yaml(&self) -> Result<String> {
+        Ok(format!("# Xebec reads this file when its services start.\n{}", serde_saphyr::to_string(self)?))
+    }
+
+    /// Leaves a file alone that says the same, with the operator's comments.
+    pub fn save(&self, dir: &Path) -> Result<()> {
+        let path = dir.join(FILE_NAME);
+        if Self::load(dir).is_ok_and(|found| found.as_ref() == Some(self)) {
+            // The operator's editor may not have synced it.
+            return Ok(std::fs::File::open(path)?.sync_all()?);
+        }
+        files::replace(&path, self.to_yaml()?)
+    }
+
+    pub fn virtual_ip(&self) -> Option<IpAddr> {
+        self.config.cluster.virtual_ip.map(IpAddr::V4).or(self.virtual_ipv6.map(IpAddr::V6))
+    }
+
+    pub fn set_virtual_ip(&mut self, address: Option<IpAddr>) {
+        self.config.cluster.virtual_ip = if let Some(IpAddr::V4(address)) = address { Some(address) } else { None };
+        self.virtual_ipv6 = if let Some(IpAddr::V6(address)) = address { Some(address) } else { None };
+    }
+
+    /// The part that belongs to the cluster.
+    pub fn settings(&self) -> Settings {
+        let Config { cluster, args, .. } = &self.config;
+        let mut settings = BTreeMap::from([("cluster.domain".to_owned(), cluster.domain.clone())]);
+        settings.extend(self.virtual_ip().map(|address| (VIRTUAL_IP.to_owned(), address.to_string())));
+
+        for (key, range) in [
+            ("podCIDR", Some(cluster.pod_cidr)),
+            ("serviceCIDR", Some(cluster.service_cidr)),
+            ("secondaryPodCIDR", cluster.secondary_pod_cidr),
+            ("secondaryServiceCIDR", cluster.secondary_service_cidr),
+        ] {
+            settings.extend(range.map(|range| (format!("cluster.{key}"), range.trunc().to_string())));
+        }
+
+        // A component's flag overrides the section.
+        for (list, flag, range) in [
+            (&args.apiserver, "service-cluster-ip-range", cluster.service_cidr),
+            (&args.controllers, "cluster-cidr", cluster.pod_cidr),
+        ] {
+            if let Some(primary) = args::value(list, flag).and_then(|ranges| ranges.split(',').next())
+                && primary != range.to_string()
+            {
+                settings.insert(format!("the flag {flag}"), primary.to_owned());
+            }
+        }
+        Settings(settings)
+    }
+
+    /// The file for a machine with another name or address. Says which entries it leaves out.
+    pub fn moved(mut self, change: Move) -> Self {
+        for list in self.config.args.lists_mut() {
+            for arg in std::mem::take(list) {
+                match change.apply(&arg) {
+                    Some(arg) => list.push(arg),
+                    None => eprintln!(
+                        "warning: left out `{arg}`, which is another machine's; set this one's own in config.yaml"
+                    ),
+                }
+            }
+        }
+        self
+    }
+
+    /// A backup's configuration, under the keys that the machine's own file states as `local_yaml`.
+    pub fn under(self, local_yaml: &str, in_place: bool) -> Result<Self> {
+        let local = Self::parse(local_yaml)?;
+        let stated: Value = from_yaml(local_yaml)?;
+        let local_values = json!(local);
+
+        // A master that is rolled back keeps its file, without the keys that it has dropped since.
+        let mut values = json!(if in_place { &local } else { &self });
+        for section in ["cluster", "backup"] {
+            let section_values = values[section].as_object_mut().context("a section is not a map")?;
+            for key in stated[section].as_object().into_iter().flat_map(|keys| keys.keys()) {
+                match local_values[section].get(key) {
+                    Some(value) => section_values.insert(key.clone(), value.clone()),
+                    None => section_values.remove(key),
+                };
+            }
+        }
+
+        let mut merged = Self::try_from(values)?;
+        merged.config.data_dir = local.config.data_dir;
+        if stated.get("logFormat").is_some() {
+            merged.config.log_format = local.config.log_format;
+        }
+        merged.config.args = merge_args(local.config.args, self.config.args.clone(), in_place);
+
+        if let Some(conflict) = merged.settings().conflict(&self.settings()) {
+            bail!("refused: {conflict}. Give the file the backup's value");
+        }
+        merged.config.validate()?;
+        Ok(merged)
+    }
+}
+
+/// A new machine also gets the flags that only the backup has. Every machine gets the encryption that the data needs.
+fn merge_args(mut own: Args, mut archived: Args, in_place: bool) -> Args {
+    if let Some(path) = args::value(&archived.apiserver, ENCRYPTION_FLAG) {
+        own.apiserver.retain(|arg| args::split(arg).0 != ENCRYPTION_FLAG || args::split(arg).1 == path);
+    }
+
+    for (own, archived) in own.lists_mut().into_iter().zip(archived.lists_mut()) {
+        let is_taken = |flag: &str| args::value(own, flag).is_none() && (!in_place || flag == ENCRYPTION_FLAG);
+        archived.retain(|arg| is_taken(args::split(arg).0));
+        own.append(archived);
+    }
+    own
+}
+
+fn from_yaml<T: DeserializeOwned + Default>(text: &str) -> Result<T> {
+    let text = text.trim_start_matches('\u{feff}');
+    // A closing `---` starts no second document worth an error.
+    let text = text.trim_end().strip_suffix("\n---").unwrap_or(text);
+
+    // The rest of the message quotes the surrounding lines, which may hold secrets.
+    let parsed: Option<T> = serde_saphyr::from_str(text).map_err(|error| {
+        anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+    })?;
+    Ok(parsed.unwrap_or_default())
+}
+
+fn virtual_ipv6(file: &Value) -> Option<Ipv6Addr> {
+    file["cluster"]["virtualIP"].as_str()?.parse().ok()
+}
+
+impl TryFrom<Value> for ConfigFile {
+    type Error = serde_json::Error;
+
+    fn try_from(file: Value) -> Result<Self, Self::Error> {
+        Ok(Self { virtual_ipv6: virtual_ipv6(&file), config: serde_json::from_value(file)? })
+    }
+}
+
+impl Serialize for ConfigFile {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Some(address) = self.virtual_ipv6 else { return self.config.serialize(to) };
+
+        let mut file = serde_json::to_value(&self.config).map_err(S::Error::custom)?;
+        file["cluster"]["virtualIP"] = json!(address);
+        file.serialize(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ARCHIVED: &str = "cluster: {virtualIP: 'fd00::1', serviceCIDR: 10.43.0.0/16}\n\
+                            args: {apiserver: [encryption-provider-config=/e, audit-log-path=/a]}";
+
+    fn restored(local: &str, in_place: bool) -> Result<ConfigFile> {
+        ConfigFile::parse(ARCHIVED)?.under(local, in_place)
+    }
+
+    #[test]
+    fn an_ipv6_virtual_ip_survives_the_file_and_a_join() {
+        let file = ConfigFile::parse(ARCHIVED).unwrap();
+        assert_eq!(file.virtual_ip(), "fd00::1".parse().ok());
+        assert_eq!(ConfigFile::parse(&file.to_yaml().unwrap()).unwrap(), file);
+        assert_eq!(serde_json::from_value::<ConfigFile>(json!(file)).unwrap(), file);
+    }
+
+    #[test]
+    fn a_local_file_overrides_only_the_keys_that_it_states() {
+        let local = "dataDir: /data\nbackup: {s3: {url: 's3://b'}}";
+        assert_eq!(restored(local, false).unwrap(), ConfigFile::parse(&format!("{ARCHIVED}\n{local}")).unwrap());
+        assert_eq!(restored("cluster: {virtualIP: 192.0.2.1}", false).unwrap().virtual_ip(), "192.0.2.1".parse().ok());
+    }
+
+    #[test]
+    fn a_restore_never_changes_a_range_or_drops_the_encryption() {
+        for local in ["cluster: {serviceCIDR: 10.96.0.0/16}", "args: {controllers: [cluster-cidr=10.1.0.0/16]}"] {
+            assert!(restored(local, false).unwrap_err().to_string().contains("cannot change after `init`"));
+        }
+
+        let local = "cluster: {serviceCIDR: 10.43.0.0/16}\nargs: {apiserver: [a=b, encryption-provider-config=/new]}";
+        assert_eq!(restored(local, true).unwrap().config.args.apiserver, ["a=b", "encryption-provider-config=/e"]);
+    }
+}

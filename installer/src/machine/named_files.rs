@@ -1,0 +1,180 @@
+//! The files that config.yaml names, and those that they name in turn. They travel with backups and to joining masters.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use xebec_installer_core::args;
+
+use super::{Machine, encryption};
+use crate::files;
+
+const FILES_MAX: usize = 64;
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The stems of the files that each master derives from the keyring.
+const GENERATED: [&str; 13] = [
+    "ca",
+    "sa",
+    "front-proxy-ca",
+    "front-proxy-client",
+    "admin",
+    "apiserver",
+    "apiserver-etcd-client",
+    "apiserver-kubelet-client",
+    "scheduler",
+    "controller-manager",
+    "etcd/ca",
+    "etcd/server",
+    "etcd/peer",
+];
+
+/// Contents in base64, by path. It has no `Debug`: they hold keys.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedFiles(BTreeMap<PathBuf, String>);
+
+/// The files of a configuration that could be read, and why the others could not.
+pub struct Found {
+    pub files: NamedFiles,
+    master_errors: Vec<String>,
+    node_errors: Vec<String>,
+}
+
+impl NamedFiles {
+    /// The machine's own files.
+    pub fn read(machine: &Machine) -> Found {
+        Self::default().complete(machine)
+    }
+
+    /// The files that the machine has once these carried ones are installed. Its own stay, but for the EncryptionConfiguration,
+    /// which must be the one that the data was written with.
+    pub fn complete(&self, machine: &Machine) -> Found {
+        let entries = &machine.config.args;
+        let mut files = Self::default();
+        let master_errors = self.collect(machine, entries.of_master(), &mut files);
+        let node_errors = self.collect(machine, entries.node.iter(), &mut files);
+        Found { files, master_errors, node_errors }
+    }
+
+    fn collect<'a>(
+        &self,
+        machine: &Machine,
+        entries: impl Iterator<Item = &'a String>,
+        found: &mut Self,
+    ) -> Vec<String> {
+        let mut pending: Vec<_> = entries.flat_map(|arg| args::files(arg)).collect();
+        let mut errors = Vec::new();
+
+        while let Some(path) = pending.pop() {
+            if found.0.contains_key(&path) || is_generated(machine, &path) {
+                continue;
+            }
+            if found.0.len() + errors.len() >= FILES_MAX {
+                errors.push(format!("config.yaml names more than {FILES_MAX} files"));
+                break;
+            }
+
+            match self.content(machine, &path) {
+                Ok(content) => {
+                    // Certificates and token lists are not YAML, and name nothing.
+                    let document = serde_saphyr::from_slice(&content).unwrap_or_default();
+                    pending.extend(args::files_in_document(&document, path.parent().unwrap_or(&path)));
+                    found.0.insert(path, STANDARD.encode(content));
+                }
+                Err(error) => errors.push(format!("config.yaml needs {}: {error:#}", path.display())),
+            }
+        }
+        errors
+    }
+
+    fn content(&self, machine: &Machine, path: &Path) -> Result<Vec<u8>> {
+        if let Some(carried) = self.0.get(path)
+            && (!path.exists() || encryption::own_config(machine) == Some(path))
+        {
+            return Ok(STANDARD.decode(carried)?);
+        }
+
+        let mut content = Vec::new();
+        File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut content)?;
+        ensure!(content.len() as u64 <= FILE_BYTES_MAX, "it has more than {FILE_BYTES_MAX} bytes");
+        Ok(content)
+    }
+
+    /// Writes those of the files that the machine's configuration names.
+    pub fn install(&self, machine: &Machine) -> Result<()> {
+        for (path, content) in self.complete(machine).files.0 {
+            files::create_dir(path.parent().unwrap_or(&path), 0o755)?;
+            files::replace(&path, STANDARD.decode(content)?)?;
+        }
+        Ok(())
+    }
+}
+
+impl Found {
+    pub fn require_for_master(&self, with_node: bool) -> Result<()> {
+        ensure!(self.master_errors.is_empty(), "{}", self.master_errors.join("; "));
+        if with_node { self.require_for_node() } else { Ok(()) }
+    }
+
+    pub fn require_for_node(&self) -> Result<()> {
+        ensure!(self.node_errors.is_empty(), "{}", self.node_errors.join("; "));
+        Ok(())
+    }
+}
+
+fn is_generated(machine: &Machine, path: &Path) -> bool {
+    let dir = machine.cert_dir();
+    GENERATED.iter().any(|stem| path.with_extension("") == dir.join(stem))
+        || path == dir.join(xebec_pki::ENCRYPTION_FILE)
+        || path == machine.kubeconfig()
+}
+
+/// Reads a YAML or JSON file.
+///
+/// # Errors
+/// It is unreadable or invalid. The message quotes nothing of it.
+pub fn read_document(path: &Path) -> Result<Value> {
+    let content = fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+    serde_saphyr::from_slice(&content).map_err(|error| {
+        let line = error.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
+        anyhow!("{} is not valid YAML{line}", path.display())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn missing_files_arrive_and_only_the_encryption_config_replaces_a_machines_own() {
+        let (dir, machine) = testing::machine(
+            "args: {apiserver: [audit-webhook-config-file=DIR/hook, audit-policy-file=DIR/policy, \
+             encryption-provider-config=DIR/encryption, oidc-ca-file=DIR/pki/ca.crt]}",
+        );
+        let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+        write("hook", "users: [{user: {client-key: hook.key}}]");
+        for name in ["hook.key", "policy", "encryption"] {
+            write(name, "carried");
+        }
+        let mut carried = NamedFiles::read(&machine).files;
+        carried.0.insert(dir.path().join("unnamed"), String::new());
+
+        fs::remove_file(dir.path().join("hook.key")).unwrap();
+        write("policy", "own");
+        write("encryption", "own");
+        assert!(NamedFiles::read(&machine).require_for_master(false).unwrap_err().to_string().contains("hook.key"));
+        carried.complete(&machine).require_for_master(false).unwrap();
+
+        carried.install(&machine).unwrap();
+        let found = ["hook.key", "policy", "encryption"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
+        assert_eq!(found, ["carried", "own", "carried"]);
+        assert!(!dir.path().join("unnamed").exists());
+    }
+}

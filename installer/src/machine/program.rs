@@ -1,0 +1,37 @@
+//! Other programs that the installer runs, and further processes of its own.
+
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::process::Command;
+
+/// The running binary, also after a package upgrade has replaced its file.
+pub const THIS_PROGRAM: &str = "/proc/self/exe";
+
+/// `xebec store ARGS`, unaffected by the variables that an operator has set for etcdctl.
+pub fn store(args: &[&str]) -> Command {
+    let mut command = Command::new(THIS_PROGRAM);
+    command.arg("store").args(args).env("XEBEC_LOG", "off");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Runs a program, and returns its output. Its error output becomes the error.
+pub async fn run(command: &mut Command) -> Result<String> {
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    let output = command
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output()
+        .await
+        .with_context(|| format!("failed to run {program}"))?;
+
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(!errors.trim().is_empty(), "{program} failed: {}", output.status);
+        bail!("{}", errors.trim().trim_start_matches("xebec: "));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
