@@ -7,6 +7,7 @@ mod delay;
 mod deprecated;
 pub mod etcd;
 pub mod faults;
+mod installed;
 mod packet_filter;
 pub mod plane;
 pub mod run;

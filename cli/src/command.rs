@@ -72,7 +72,7 @@ enum Task {
     /// Run a TCP load balancer in front of the API servers
     Balancer(xebec_client::BalancerFlags),
     /// Inject faults into a store or control plane under load, and check the clients' history
-    Chaos(Box<xebec_chaos::run::Flags>),
+    Chaos(Box<xebec_chaos::run::CommandLine>),
 }
 
 /// Runs the subcommand; exits with code 1 if it fails.
@@ -135,7 +135,7 @@ async fn perform(task: Task) -> Result<()> {
         Task::Node(flags) => Ok(xebec_node::run(*flags, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
-        Task::Chaos(flags) => xebec_chaos::run::run(*flags, stop).await,
+        Task::Chaos(flags) => flags.run(stop).await,
         Task::Run(flags) => installed::run(flags, stop).await,
     }
 }

@@ -199,7 +199,7 @@ impl Flags {
     ///
     /// # Errors
     /// This program cannot find itself.
-    pub(super) fn program(&self) -> Result<PathBuf> {
+    pub(crate) fn program(&self) -> Result<PathBuf> {
         match &self.binary {
             Some(binary) => std::path::absolute(binary).context("cannot find the program"),
             None => std::env::current_exe().context("cannot find this program"),
@@ -223,7 +223,7 @@ impl Flags {
     }
 
     /// The command that repeats the run.
-    pub(super) fn command(&self, seed: u64) -> String {
+    pub(crate) fn command(&self, seed: u64) -> String {
         let mut command = format!("xebec chaos --time {}s --seed {seed}", self.time.as_secs());
         let mut add = |flag: &str, value: String| {
             if !value.is_empty() {

@@ -2,6 +2,7 @@
 
 mod check;
 mod cleanup;
+mod command_line;
 mod flags;
 mod live_checker;
 mod nemesis;
@@ -15,6 +16,7 @@ mod schedule;
 mod stall_detector;
 mod ticker;
 
+pub use command_line::CommandLine;
 pub use flags::{DiskNames, Flags};
 pub use recorder::{Counts, Recorder};
 pub use runner::run;

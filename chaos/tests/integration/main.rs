@@ -3,4 +3,5 @@
 mod chaos_run;
 mod dashboard;
 mod failure_domains;
+mod installed;
 mod reference_cluster;

@@ -1,0 +1,17 @@
+//! `xebec chaos --installed`: operators' commands on three installed masters, between and during faults.
+//!
+//! Each round begins with a healthy cluster, runs one [operation](operations) under one [fault](faults), heals the fault, and then
+//! [follows the advice](operator) of `xebec status` until that is content. A [client] writes Secrets throughout.
+
+mod client;
+mod cluster;
+mod faults;
+mod host;
+mod ledger;
+mod operations;
+mod operator;
+mod round;
+mod runner;
+mod schedule;
+
+pub(crate) use runner::run;

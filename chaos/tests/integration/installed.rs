@@ -1,0 +1,31 @@
+//! Operators' commands on installed masters.
+
+use std::{env, process::Command};
+
+use anyhow::{Context as _, Result, ensure};
+
+/// Runs `xebec chaos --installed` with one round for each operation. Returns whether it passed, and what it printed.
+fn chaos(binary_variable: &str, failpoint: &str, operations: &str) -> Result<(bool, String)> {
+    let binary =
+        env::var(binary_variable).with_context(|| format!("{binary_variable} is not set: run `cargo xtask test`"))?;
+    let out = tempfile::tempdir()?;
+
+    let mut command = Command::new(binary);
+    command.args(["chaos", "--installed", "--seed=1", "--time=1s", "--faults=power-loss", "--workload", operations]);
+    let output = command.arg("--out").arg(out.path()).env("XEBEC_INSTALLER_FAILPOINT", failpoint).output()?;
+    Ok((output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()))
+}
+
+#[test]
+fn mistakes_do_no_harm_and_a_restore_survives_a_power_loss() -> Result<()> {
+    let (has_passed, printed) = chaos("XEBEC_BINARY", "", "restore-stopped,reset-second,restore-survivor")?;
+    ensure!(has_passed && printed.contains("passed: 3 rounds"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn a_restore_that_asks_no_other_master_is_found() -> Result<()> {
+    let (has_passed, printed) = chaos("XEBEC_MUTABLE", "restore-without-asking", "restore-stopped")?;
+    ensure!(!has_passed && printed.contains("acknowledged writes, the first"), "{printed}");
+    Ok(())
+}
