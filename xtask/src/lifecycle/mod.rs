@@ -1,4 +1,4 @@
-//! `cargo xtask lifecycle`: a cluster is installed, repaired, rotated, backed up, destroyed and restored with the documented
+//! `cargo xtask lifecycle`: a cluster is installed, repaired, rotated, upgraded, backed up, destroyed and restored with the documented
 //! commands, while a client writes and a Service is polled.
 
 mod client;
@@ -136,6 +136,9 @@ impl Run {
         self.rotate(&masters[0])?;
         self.report("all certificates and keys were rotated")?;
 
+        masters[0].run("xebec upgrade")?;
+        self.report("the masters were restarted into their package")?;
+
         let acknowledged = self.client.history().acknowledged.clone();
         let archive = masters[1].run("xebec backup")?;
         let leaked =
@@ -213,7 +216,7 @@ impl Run {
 
 fn reset(host: &Host) -> Result<()> {
     // The logs are kept for a failed run.
-    host.run("cp /var/lib/xebec/*.log /var/log/; xebec reset --yes")?;
+    host.run("cp /var/lib/xebec/*.log /var/log/; xebec reset --yes --purge")?;
     let left = host.run(
         "ls -d /etc/xebec /var/lib/xebec /run/xebec/* /var/log/pods/* /var/log/containers/* /sys/fs/cgroup/*/xebec-lifecycle-$(hostname) 2>/dev/null
          nft list tables | grep xebec; ip route list proto 88; ip -o link | grep -v -e ' lo:' -e ' eth0@'; grep -l '[h]ttpd\\|[x]ebec.run' /proc/[0-9]*/cmdline; true",
