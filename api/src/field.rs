@@ -1,8 +1,22 @@
 //! Errors about one field of an object, worded as apimachinery `pkg/util/validation/field` words them.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde_json::Value;
+
+/// Longest key or path that errors quote whole, in bytes. Every error below a key repeats it.
+const QUOTED_BYTES_MAX: usize = 2048;
+
+/// `text`, without its middle if it is too long to quote.
+pub(crate) fn abbreviate(text: &str) -> Cow<'_, str> {
+    if text.len() <= QUOTED_BYTES_MAX {
+        return text.into();
+    }
+    let head = &text[..text.floor_char_boundary(QUOTED_BYTES_MAX / 2)];
+    let tail = &text[text.ceil_char_boundary(text.len() - QUOTED_BYTES_MAX / 2)..];
+    format!("{head}...{tail}").into()
+}
 
 /// Where a field is: `spec.containers[0].name`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -21,7 +35,8 @@ impl Path {
 
     /// The field `name` below this one.
     pub fn child(&self, name: &str) -> Self {
-        if self.0.is_empty() { Self(name.to_owned()) } else { Self([&self.0, ".", name].concat()) }
+        let name = abbreviate(name);
+        if self.0.is_empty() { Self(name.into_owned()) } else { Self([&*abbreviate(&self.0), ".", &name].concat()) }
     }
 
     /// Item `index` of this list.
@@ -31,7 +46,7 @@ impl Path {
 
     /// The entry `key` of this map.
     pub fn key(&self, key: &str) -> Self {
-        Self([&self.0, "[", key, "]"].concat())
+        Self([&*abbreviate(&self.0), "[", &abbreviate(key), "]"].concat())
     }
 
     /// As text, empty at the root.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::protobuf_write::integer;
 use super::scalar::{add_absent, is_omitted};
-use super::{Decoded, Error, decode_protobuf, decode_value, encode_protobuf};
+use super::{Budget, Decoded, Error, decode_protobuf, decode_value_within, encode_protobuf};
 use crate::gvk::GroupVersionKind;
 use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
 use crate::{Quantity, meta, time};
@@ -21,25 +21,37 @@ const WALK_DEPTH_MAX: usize = 24;
 /// # Errors
 /// Those of [`encode_protobuf`].
 pub fn canonicalize(gvk: &GroupVersionKind, value: &mut Value) -> Result<(), Error> {
-    if !in_place(gvk, value) {
+    if !in_place(gvk, value, &Budget::new(Budget::UNLIMITED)) {
         *value = decode_protobuf(gvk, &encode_protobuf(gvk, value)?)?;
     }
     Ok(())
 }
 
-/// [`decode_value`] for a value that the caller no longer needs.
+/// [`decode_value`](super::decode_value) for a value that the caller no longer needs.
 ///
 /// # Errors
 /// The same.
-pub fn decode_owned(gvk: &GroupVersionKind, mut value: Value) -> Result<Decoded, Error> {
-    if in_place(gvk, &mut value) { Ok(Decoded { value, strict: Vec::new() }) } else { decode_value(gvk, &value) }
+pub fn decode_owned(gvk: &GroupVersionKind, value: Value) -> Result<Decoded, Error> {
+    decode_owned_within(gvk, value, &Budget::of_kind(gvk))
+}
+
+/// [`decode_owned`] within the caller's budget. What stays in place is not charged.
+///
+/// # Errors
+/// The same.
+pub fn decode_owned_within(gvk: &GroupVersionKind, mut value: Value, budget: &Budget<'_>) -> Result<Decoded, Error> {
+    if in_place(gvk, &mut value, budget) {
+        Ok(Decoded { value, strict: Vec::new() })
+    } else {
+        decode_value_within(gvk, &value, budget)
+    }
 }
 
 /// Whether `value` is now what both JSON and protobuf decode to.
-fn in_place(gvk: &GroupVersionKind, value: &mut Value) -> bool {
+fn in_place(gvk: &GroupVersionKind, value: &mut Value, budget: &Budget<'_>) -> bool {
     let schema = built_in_schema();
     let is_done = match (schema.kind(gvk).filter(|ty| ty.has_type_meta()), value.as_object_mut()) {
-        (Some(ty), Some(map)) => structure(schema, ty, map, 0),
+        (Some(ty), Some(map)) => structure(schema, ty, map, 0, budget),
         _ => false,
     };
     if is_done {
@@ -48,7 +60,7 @@ fn in_place(gvk: &GroupVersionKind, value: &mut Value) -> bool {
     is_done
 }
 
-fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: usize) -> bool {
+fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: usize, budget: &Budget<'_>) -> bool {
     if depth > WALK_DEPTH_MAX {
         return false;
     }
@@ -62,7 +74,7 @@ fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: us
             }
         } else if value.is_null() {
             unset.push(field.name);
-        } else if !member(schema, field, value, depth) {
+        } else if !member(schema, field, value, depth, budget) {
             return false;
         } else if is_omitted(ty, field, value) {
             unset.push(field.name);
@@ -72,8 +84,7 @@ fn structure(schema: &Schema, ty: &Type, map: &mut Map<String, Value>, depth: us
         }
     }
     unset.into_iter().for_each(|name| drop(map.remove(name)));
-    add_absent(schema, ty, map);
-    true
+    budget.charge(add_absent(schema, ty, map)).is_ok()
 }
 
 fn is_empty_collection(field: &Field, value: &Value) -> bool {
@@ -84,8 +95,8 @@ fn is_empty_collection(field: &Field, value: &Value) -> bool {
     }
 }
 
-fn member(schema: &Schema, field: &Field, value: &mut Value, depth: usize) -> bool {
-    let one = |value: &mut Value| element(schema, field.element, value, depth);
+fn member(schema: &Schema, field: &Field, value: &mut Value, depth: usize, budget: &Budget<'_>) -> bool {
+    let one = |value: &mut Value| element(schema, field.element, value, depth, budget);
     match (field.container, value) {
         (Container::One | Container::Pointer, value) => one(value),
         (Container::List, Value::Array(items)) => items.iter_mut().all(one),
@@ -94,14 +105,14 @@ fn member(schema: &Schema, field: &Field, value: &mut Value, depth: usize) -> bo
     }
 }
 
-fn element(schema: &Schema, element: Element, value: &mut Value, depth: usize) -> bool {
+fn element(schema: &Schema, element: Element, value: &mut Value, depth: usize, budget: &Budget<'_>) -> bool {
     match (element, value) {
         (Element::Scalar(Scalar::String), value) => value.is_string(),
         (Element::Scalar(Scalar::Bool), value) => value.is_boolean(),
         (Element::Scalar(Scalar::Double | Scalar::Bytes | Scalar::Any), _) => false,
         (Element::Scalar(scalar), value) => integer(scalar, value).is_some(),
         (Element::Type(id), value) => match (schema.get(id).special, value) {
-            (None, Value::Object(map)) => structure(schema, schema.get(id), map, depth + 1),
+            (None, Value::Object(map)) => structure(schema, schema.get(id), map, depth + 1, budget),
             (Some(special), Value::String(text)) => is_canonical_text(special, text),
             (Some(Special::IntOrString), value) => integer(Scalar::Int32, value).is_some(),
             _ => false,
@@ -131,11 +142,11 @@ mod tests {
         let mut pod = json!({"metadata": {"name": "a", "labels": {}, "creationTimestamp": "2024-01-01T00:00:00Z"},
             "spec": {"hostNetwork": false, "affinity": null, "containers": [{"name": "c", "resources": {"limits": {"cpu": "1500m"}}}]},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-        let expected = decode_value(&gvk, &pod).unwrap().value;
-        assert!(in_place(&gvk, &mut pod));
+        let expected = crate::codec::decode_value(&gvk, &pod).unwrap().value;
+        assert!(in_place(&gvk, &mut pod, &Budget::new(Budget::OBJECT)));
         assert_eq!(pod, expected);
         pod["spec"]["containers"][0]["resources"]["limits"]["cpu"] = "1.5".into();
-        assert!(!in_place(&gvk, &mut pod));
+        assert!(!in_place(&gvk, &mut pod, &Budget::new(Budget::OBJECT)));
         assert_eq!(canonicalize(&gvk, &mut pod).map(|()| pod), Ok(expected));
     }
 }

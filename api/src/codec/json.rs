@@ -9,11 +9,11 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::{Map, Number, Value};
 
 use super::protobuf_read::whole_or_float;
-use super::scalar::{add_absent, complete, is_omitted, zero};
-use super::{Error, StrictError, base64, protobuf_write};
+use super::scalar::{add_absent, is_omitted, remove_unset, zero};
+use super::{Budget, Census, Error, StrictError, base64, protobuf_write};
 use crate::gvk::GroupVersionKind;
 use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
-use crate::{meta, time};
+use crate::{field, meta, time};
 
 /// Unknown and duplicate fields reported for one object (`sigs.k8s.io/json` stops counting there, too).
 const STRICT_ERRORS_MAX: usize = 100;
@@ -41,26 +41,38 @@ pub fn peek_type(bytes: &[u8]) -> Result<(String, String), Error> {
     Ok((peeked.api_version.unwrap_or_default(), peeked.kind.unwrap_or_default()))
 }
 
-/// Decodes JSON as an object of this kind.
+/// Decodes trusted JSON as an object of this kind.
 pub fn decode_json(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Decoded, Error> {
+    decode_json_within(gvk, bytes, &Budget::new(Budget::UNLIMITED))
+}
+
+/// [`decode_json`] for a client's JSON.
+pub fn decode_json_within(gvk: &GroupVersionKind, bytes: &[u8], budget: &Budget<'_>) -> Result<Decoded, Error> {
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let decoded = decode(gvk, &mut deserializer)?;
+    let decoded = decode(gvk, &mut deserializer, budget)?;
     deserializer.end().map_err(|error| Error::Syntax(error.to_string()))?;
     Ok(decoded)
 }
 
-/// Brings a value (the result of a patch, of YAML) into the same form as [`decode_json`].
+/// Brings a value (the result of a patch, of YAML) into the same form as [`decode_json`]. A single object is limited to
+/// [`Budget::OBJECT`].
 pub fn decode_value(gvk: &GroupVersionKind, value: &Value) -> Result<Decoded, Error> {
-    decode(gvk, value)
+    decode(gvk, value, &Budget::of_kind(gvk))
+}
+
+/// [`decode_value`] within the caller's budget.
+pub fn decode_value_within(gvk: &GroupVersionKind, value: &Value, budget: &Budget<'_>) -> Result<Decoded, Error> {
+    decode(gvk, value, budget)
 }
 
 fn decode<'de, D: Deserializer<'de, Error = serde_json::Error>>(
     gvk: &GroupVersionKind,
     deserializer: D,
+    budget: &Budget<'_>,
 ) -> Result<Decoded, Error> {
     let schema = built_in_schema();
     let id = schema.kind_id(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
-    let mut context = Context::new(schema);
+    let mut context = Context::new(schema, budget);
     let node = Node { context: &mut context, expected: Expected::Element(Element::Type(id), None) };
     let mut value = node.deserialize(deserializer).map_err(|error| Error::Syntax(error.to_string()))?;
     if let Some(error) = context.error {
@@ -77,7 +89,12 @@ fn decode<'de, D: Deserializer<'de, Error = serde_json::Error>>(
 
 /// Decodes JSON without a schema, as custom resources are: everything is kept, duplicates are reported.
 pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, Error> {
-    let mut context = Context::new(built_in_schema());
+    decode_untyped_within(bytes, &Budget::new(Budget::UNLIMITED))
+}
+
+/// [`decode_untyped`] for a client's JSON.
+pub fn decode_untyped_within(bytes: &[u8], budget: &Budget<'_>) -> Result<Decoded, Error> {
+    let mut context = Context::new(built_in_schema(), budget);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let node = Node { context: &mut context, expected: Expected::Anything };
     let value = node.deserialize(&mut deserializer).map_err(|error| Error::Syntax(error.to_string()))?;
@@ -96,7 +113,8 @@ pub fn strict_decoding_message(errors: &[StrictError]) -> String {
     format!("strict decoding error: {}", words.join(", "))
 }
 
-struct Context {
+struct Context<'b> {
+    budget: &'b Budget<'b>,
     schema: &'static Schema,
     strict: Vec<StrictError>,
     /// The first type error; decoding goes on so that syntax errors are found, as in Go.
@@ -109,15 +127,35 @@ struct Context {
     structure: &'static str,
 }
 
-impl Context {
-    fn new(schema: &'static Schema) -> Self {
-        Self { schema, strict: Vec::new(), error: None, path: String::new(), fields: String::new(), structure: "" }
+impl<'b> Context<'b> {
+    fn new(schema: &'static Schema, budget: &'b Budget<'b>) -> Self {
+        Self {
+            budget,
+            schema,
+            strict: Vec::new(),
+            error: None,
+            path: String::new(),
+            fields: String::new(),
+            structure: "",
+        }
+    }
+
+    fn charge<E: serde::de::Error>(&self, built: Census) -> Result<(), E> {
+        self.budget.charge(built).map_err(E::custom)
+    }
+
+    /// What a null item of a list or map reads as.
+    fn or_zero<E: serde::de::Error>(&self, expected: Expected, item: Value) -> Result<Value, E> {
+        let (Expected::Element(element, _), Value::Null) = (expected, &item) else { return Ok(item) };
+        let zero = zero(self.schema, element);
+        self.charge(Census::of_zero(&zero))?;
+        Ok(zero)
     }
 
     fn report(&mut self, make: impl Fn(String) -> StrictError, name: &str) {
         if self.strict.len() < STRICT_ERRORS_MAX {
-            let path = if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) };
-            self.strict.push(make(path));
+            let path = field::Path::new(field::abbreviate(&self.path)).child(name);
+            self.strict.push(make(path.as_str().to_owned()));
         }
     }
 
@@ -204,20 +242,21 @@ fn element_type(schema: &Schema, element: Element, named: Option<&'static str>) 
 }
 
 /// Reads one value; null stands for what Go would leave at zero.
-struct Node<'c> {
-    context: &'c mut Context,
+struct Node<'c, 'b> {
+    context: &'c mut Context<'b>,
     expected: Expected,
 }
 
-impl<'de> DeserializeSeed<'de> for Node<'_> {
+impl<'de> DeserializeSeed<'de> for Node<'_, '_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.context.charge(Census::VALUE)?;
         deserializer.deserialize_any(self)
     }
 }
 
-impl Node<'_> {
+impl Node<'_, '_> {
     fn mismatch(self, found: &str) -> Value {
         let wanted = self.expected.go_type(self.context.schema);
         self.context.mismatch(found, &wanted);
@@ -348,7 +387,7 @@ impl Node<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Node<'_> {
+impl<'de> Visitor<'de> for Node<'_, '_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -414,10 +453,12 @@ impl<'de> Visitor<'de> for Node<'_> {
             write!(self.context.path, "[{}]", items.len()).expect("writing to a String does not fail");
             let item = seq.next_element_seed(Node { context: &mut *self.context, expected })?;
             self.context.path.truncate(length);
-            match item {
-                None => return Ok(Value::Array(items)),
-                Some(item) => items.push(or_zero(self.context.schema, expected, item)),
+            let Some(item) = item else { return Ok(Value::Array(items)) };
+            // An empty item counts as a map: defaults or a patch will fill it.
+            if item.as_object().is_some_and(Map::is_empty) {
+                self.context.charge(Census::MAP)?;
             }
+            items.push(self.context.or_zero(expected, item)?);
         }
     }
 
@@ -464,23 +505,20 @@ fn drain<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
     Ok(())
 }
 
-/// What a null item of a list or map reads as.
-fn or_zero(schema: &Schema, expected: Expected, item: Value) -> Value {
-    match expected {
-        Expected::Element(element, _) if item.is_null() => zero(schema, element),
-        _ => item,
-    }
-}
-
-fn entries<'de, A: MapAccess<'de>>(context: &mut Context, expected: Expected, mut map: A) -> Result<Value, A::Error> {
+fn entries<'de, A: MapAccess<'de>>(
+    context: &mut Context<'_>,
+    expected: Expected,
+    mut map: A,
+) -> Result<Value, A::Error> {
     let mut entries = Map::new();
     while let Some(key) = map.next_key::<String>()? {
-        if entries.contains_key(&key) {
+        if entries.is_empty() {
+            context.charge(Census::MAP)?;
+        } else if entries.contains_key(&key) {
             context.report(StrictError::DuplicateField, &key);
         }
-        let schema = context.schema;
         let value = context.within(&key, |context| map.next_value_seed(Node { context, expected }))?;
-        entries.insert(key, or_zero(schema, expected, value));
+        entries.insert(key, context.or_zero(expected, value)?);
     }
     Ok(Value::Object(entries))
 }
@@ -508,7 +546,11 @@ impl Visitor<'_> for Key {
     }
 }
 
-fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, mut map: A) -> Result<Value, A::Error> {
+fn structure<'de, A: MapAccess<'de>>(
+    context: &mut Context<'_>,
+    ty: &'static Type,
+    mut map: A,
+) -> Result<Value, A::Error> {
     let (mut object, mut has_unset) = (Map::new(), false);
     let outer = std::mem::replace(&mut context.structure, ty.name.rsplit('.').next().unwrap_or(ty.name));
     while let Some(key) = map.next_key_seed(Key(ty))? {
@@ -518,7 +560,9 @@ fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, m
                 map.next_value::<IgnoredAny>()?;
             }
             Ok(field) => {
-                if object.contains_key(field.name) {
+                if object.is_empty() {
+                    context.charge(Census::MAP)?;
+                } else if object.contains_key(field.name) {
                     context.report(StrictError::DuplicateField, field.name);
                 }
                 let length = push(&mut context.fields, field.name);
@@ -534,9 +578,8 @@ fn structure<'de, A: MapAccess<'de>>(context: &mut Context, ty: &'static Type, m
     }
     context.structure = outer;
     if has_unset {
-        complete(context.schema, ty, &mut object)
-    } else {
-        add_absent(context.schema, ty, &mut object)
+        remove_unset(context.schema, ty, &mut object);
     }
+    context.charge(add_absent(context.schema, ty, &mut object))?;
     Ok(Value::Object(object))
 }

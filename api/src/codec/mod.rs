@@ -7,6 +7,7 @@
 //! `kind` and the object's own bytes (apimachinery `pkg/runtime/serializer/protobuf/protobuf.go`).
 
 mod base64;
+mod budget;
 mod canonical;
 mod census;
 mod envelope;
@@ -21,7 +22,8 @@ mod wire;
 
 #[allow(deprecated)]
 pub use crate::deprecated::sign;
-pub use canonical::{canonicalize, decode_owned};
+pub use budget::Budget;
+pub use canonical::{canonicalize, decode_owned, decode_owned_within};
 pub use census::Census;
 pub use envelope::{
     CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, encode_envelope,
@@ -29,10 +31,11 @@ pub use envelope::{
 };
 pub use error::{Error, StrictError};
 pub use json::{
-    Decoded, decode_json, decode_untyped, decode_value, peek_type, strict_decoding_message, validate_fields,
+    Decoded, decode_json, decode_json_within, decode_untyped, decode_untyped_within, decode_value, decode_value_within,
+    peek_type, strict_decoding_message, validate_fields,
 };
 pub use protobuf_partial::{decode_outline, decode_without, is_same_at, protobuf_to_json};
-pub use protobuf_read::decode_protobuf;
+pub use protobuf_read::{decode_protobuf, decode_protobuf_within};
 pub use protobuf_write::encode_protobuf;
 pub use stored_json::decode_stored_json;
 

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::protobuf_read::{element, entry, field_into, is_varint, message};
+use super::protobuf_read::{Limits, element, entry, field_into, is_varint, message};
 use super::scalar::{absent_value, add_absent, is_omitted};
 use super::wire::{Reader, Wire};
 use super::{DEPTH_MAX, Error, decode_envelope};
@@ -69,8 +69,12 @@ fn outline(schema: &Schema, ty: &Type, bytes: &[u8], whole: &[&str], is_top: boo
         let Some(field) = ty.numbered(number).filter(|field| !field.inline) else { continue };
         let is_single = matches!(field.container, Container::One | Container::Pointer);
         match field.element {
-            _ if whole.contains(&field.name) => field_into(schema, (ty, field), wire, &mut map, true, DEPTH_MAX - 1)?,
-            Element::Scalar(_) if is_single => field_into(schema, (ty, field), wire, &mut map, true, DEPTH_MAX - 1)?,
+            _ if whole.contains(&field.name) => {
+                field_into(schema, (ty, field), wire, &mut map, true, Limits::trusted(DEPTH_MAX - 1))?
+            }
+            Element::Scalar(_) if is_single => {
+                field_into(schema, (ty, field), wire, &mut map, true, Limits::trusted(DEPTH_MAX - 1))?
+            }
             Element::Type(id) if is_single && is_top && schema.get(id).special.is_none() => {
                 map.insert(field.name.to_owned(), outline(schema, schema.get(id), message(wire)?, whole, false)?);
             }
@@ -93,7 +97,7 @@ fn fields_without(
         let Some(field) = ty.numbered(number).filter(|field| !skipped.contains(&field.name)) else { continue };
         let below = field.element_type().filter(|below| below.special.is_none() && field.container != Container::Map);
         let Some(below) = below else {
-            field_into(built_in_schema(), (ty, field), wire, map, true, depth)?;
+            field_into(built_in_schema(), (ty, field), wire, map, true, Limits::trusted(depth))?;
             continue;
         };
         let read_into = |map: &mut _| fields_without(below, message(wire)?, skipped, map, depth);
@@ -171,7 +175,8 @@ impl<'a> Writer<'a> {
                 Some(())
             }
             (Container::Map, _, entries) => {
-                let pair = |(_, wire): &(u32, Wire<'_>)| entry(schema, field.element, message(*wire)?, depth);
+                let pair =
+                    |(_, wire): &(u32, Wire<'_>)| entry(schema, field.element, message(*wire)?, Limits::trusted(depth));
                 self.value(field, &Value::Object(entries.iter().map(pair).collect::<Result<_, _>>().ok()?))
             }
             (_, _, &[(_, wire)]) if self.is_printed_as_it_is(field.element, wire) => {
@@ -180,7 +185,7 @@ impl<'a> Writer<'a> {
                 self.out.push(b',');
                 Some(())
             }
-            (_, _, &[(_, wire)]) => match element(schema, field.element, wire, None, depth).ok()? {
+            (_, _, &[(_, wire)]) => match element(schema, field.element, wire, None, Limits::trusted(depth)).ok()? {
                 Value::Null => self.absent(field),
                 value if is_omitted(ty, field, &value) => Some(()),
                 value => self.value(field, &value),
@@ -221,7 +226,7 @@ impl<'a> Writer<'a> {
             }
             _ => {}
         }
-        serde_json::to_writer(&mut self.out, &element(self.schema, of, wire, None, depth).ok()?).ok()
+        serde_json::to_writer(&mut self.out, &element(self.schema, of, wire, None, Limits::trusted(depth)).ok()?).ok()
     }
 
     fn absent(&mut self, field: &Field) -> Option<()> {

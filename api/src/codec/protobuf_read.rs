@@ -4,20 +4,69 @@ use serde_json::{Map, Number, Value};
 
 use super::scalar::{add_absent, is_omitted, zero};
 use super::wire::{Reader, Wire};
-use super::{DEPTH_MAX, Error};
+use super::{Budget, Census, DEPTH_MAX, Error};
 use crate::gvk::GroupVersionKind;
 use crate::schema::{Container, Element, Field, Scalar, Schema, Special, Type, built_in_schema};
 use crate::{meta, time};
 
 const WRONG_WIRE: Error = Error::Protobuf("wrong wireType");
 
-/// Decodes a bare message (no envelope) of this kind, and gives it `apiVersion` and `kind`.
+/// What bounds the decoding of one message.
+#[derive(Clone, Copy)]
+pub(super) struct Limits<'a> {
+    levels_left: usize,
+    source: Source<'a>,
+}
+
+/// Where a message comes from, which decides what its raw fields may hold.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    /// From a client. Raw fields are JSON, and are charged like the rest.
+    Request(&'a Budget<'a>),
+    /// From the store or an API server. A raw field may also be an envelope, as in a `WatchEvent`.
+    Trusted,
+    /// From such an envelope. Raw fields are JSON.
+    Embedded,
+}
+
+impl Limits<'_> {
+    pub(super) fn trusted(levels_left: usize) -> Self {
+        Self { levels_left, source: Source::Trusted }
+    }
+
+    fn descend(self) -> Result<Self, Error> {
+        Ok(Self { levels_left: self.levels_left.checked_sub(1).ok_or(Error::TooDeep)?, ..self })
+    }
+
+    fn charge(self, built: Census) -> Result<(), Error> {
+        match self.source {
+            Source::Request(budget) => budget.charge(built),
+            Source::Trusted | Source::Embedded => Ok(()),
+        }
+    }
+
+    /// Charges an entry that is about to be added to `map`.
+    fn charge_entry(self, map: &Map<String, Value>) -> Result<(), Error> {
+        self.charge(Census { maps: usize::from(map.is_empty()), values: 1 })
+    }
+}
+
+/// Decodes a trusted bare message (no envelope) of this kind, and gives it `apiVersion` and `kind`.
 pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Error> {
+    object(gvk, bytes, Limits::trusted(DEPTH_MAX))
+}
+
+/// [`decode_protobuf`] for a client's message.
+pub fn decode_protobuf_within(gvk: &GroupVersionKind, bytes: &[u8], budget: &Budget<'_>) -> Result<Value, Error> {
+    object(gvk, bytes, Limits { levels_left: DEPTH_MAX, source: Source::Request(budget) })
+}
+
+fn object(gvk: &GroupVersionKind, bytes: &[u8], limits: Limits<'_>) -> Result<Value, Error> {
     let schema = built_in_schema();
     let ty = schema.kind(gvk).ok_or_else(|| Error::UnknownKind(gvk.clone()))?;
     let mut map = Map::new();
-    fields(schema, ty, bytes, &mut map, DEPTH_MAX)?;
-    add_absent(schema, ty, &mut map);
+    fields(schema, ty, bytes, &mut map, limits)?;
+    limits.charge(add_absent(schema, ty, &mut map))?;
     let mut value = Value::Object(map);
     if ty.has_type_meta() {
         meta::set_gvk(&mut value, gvk);
@@ -26,8 +75,14 @@ pub fn decode_protobuf(gvk: &GroupVersionKind, bytes: &[u8]) -> Result<Value, Er
 }
 
 /// Reads the fields of a message into `map`, without the zero values that Go leaves out.
-fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
-    let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
+fn fields(
+    schema: &Schema,
+    ty: &Type,
+    bytes: &[u8],
+    map: &mut Map<String, Value>,
+    limits: Limits<'_>,
+) -> Result<(), Error> {
+    let limits = limits.descend()?;
     let mut reader = Reader::new(bytes)?;
     // Go writes fields in the order of their numbers, which spares looking for an earlier occurrence.
     let mut highest = if map.is_empty() { 0 } else { u32::MAX };
@@ -37,8 +92,8 @@ fn fields(schema: &Schema, ty: &Type, bytes: &[u8], map: &mut Map<String, Value>
         // Unknown fields are skipped, as gogo's generated code does: they come from newer versions.
         let Some(field) = ty.numbered(number) else { continue };
         match (field.inline, field.element) {
-            (true, Element::Type(id)) => fields(schema, schema.get(id), message(wire)?, map, depth)?,
-            _ => field_into(schema, (ty, field), wire, map, may_repeat, depth)?,
+            (true, Element::Type(id)) => fields(schema, schema.get(id), message(wire)?, map, limits)?,
+            _ => field_into(schema, (ty, field), wire, map, may_repeat, limits)?,
         }
     }
     Ok(())
@@ -57,13 +112,14 @@ pub(super) fn field_into(
     wire: Wire<'_>,
     map: &mut Map<String, Value>,
     may_repeat: bool,
-    depth: usize,
+    limits: Limits<'_>,
 ) -> Result<(), Error> {
     match field.container {
         Container::One | Container::Pointer => {
             let before = if may_repeat { map.remove(field.name) } else { None };
-            let value = element(schema, field.element, wire, before, depth)?;
+            let value = element(schema, field.element, wire, before, limits)?;
             if !value.is_null() && !is_omitted(ty, field, &value) {
+                limits.charge_entry(map)?;
                 map.insert(field.name.to_owned(), value);
             }
         }
@@ -71,18 +127,33 @@ pub(super) fn field_into(
         Container::List if matches!((field.element, wire), (Element::Scalar(of), Wire::Bytes([])) if is_varint(of)) => {
         }
         Container::List => {
+            limits.charge_entry(map)?;
             let list = map.entry(field.name).or_insert_with(|| Value::Array(Vec::new()));
             let Value::Array(items) = list else { return Err(WRONG_WIRE) };
             match (field.element, wire) {
                 // Packed numbers are read though never written.
-                (Element::Scalar(scalar), Wire::Bytes(bytes)) if is_varint(scalar) => packed(scalar, bytes, items)?,
-                _ => items.push(element(schema, field.element, wire, None, depth)?),
+                (Element::Scalar(scalar), Wire::Bytes(bytes)) if is_varint(scalar) => {
+                    packed(scalar, bytes, items, limits)?
+                }
+                _ => {
+                    let item = element(schema, field.element, wire, None, limits)?;
+                    // An empty item counts as a map: defaults will fill it.
+                    if item.as_object().is_some_and(Map::is_empty) {
+                        limits.charge(Census::MAP)?;
+                    }
+                    items.push(item);
+                }
             }
         }
         Container::Map => {
-            let (key, value) = entry(schema, field.element, message(wire)?, depth)?;
+            let (key, value) = entry(schema, field.element, message(wire)?, limits)?;
+            if map.is_empty() {
+                limits.charge(Census::MAP)?;
+            }
             let entries = map.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
-            entries.as_object_mut().ok_or(WRONG_WIRE)?.insert(key, value);
+            let entries = entries.as_object_mut().ok_or(WRONG_WIRE)?;
+            limits.charge_entry(entries)?;
+            entries.insert(key, value);
         }
     }
     Ok(())
@@ -92,7 +163,7 @@ pub(super) fn is_varint(scalar: Scalar) -> bool {
     matches!(scalar, Scalar::Int32 | Scalar::Int64 | Scalar::Uint32 | Scalar::Uint64 | Scalar::Bool)
 }
 
-fn packed(scalar: Scalar, bytes: &[u8], items: &mut Vec<Value>) -> Result<(), Error> {
+fn packed(scalar: Scalar, bytes: &[u8], items: &mut Vec<Value>, limits: Limits<'_>) -> Result<(), Error> {
     let mut rest = bytes;
     while !rest.is_empty() {
         let end = rest.iter().position(|byte| *byte < 0x80).ok_or(Error::Protobuf("unexpected EOF"))?;
@@ -100,6 +171,7 @@ fn packed(scalar: Scalar, bytes: &[u8], items: &mut Vec<Value>) -> Result<(), Er
             return Err(Error::Protobuf("integer overflow"));
         }
         let number = rest[..=end].iter().rev().fold(0_u64, |sum, byte| sum << 7 | u64::from(byte & 0x7f));
+        limits.charge(Census::VALUE)?;
         items.push(varint(scalar, number));
         rest = &rest[end + 1..];
     }
@@ -127,21 +199,21 @@ pub(super) fn element(
     element: Element,
     wire: Wire<'_>,
     before: Option<Value>,
-    depth: usize,
+    limits: Limits<'_>,
 ) -> Result<Value, Error> {
     match element {
         Element::Type(id) => {
             let ty = schema.get(id);
             let bytes = message(wire)?;
             if let Some(special) = ty.special {
-                return special_value(schema, ty, special, bytes, depth);
+                return special_value(schema, ty, special, bytes, limits);
             }
             let mut map = match before {
                 Some(Value::Object(map)) => map,
                 _ => Map::new(),
             };
-            fields(schema, ty, bytes, &mut map, depth)?;
-            add_absent(schema, ty, &mut map);
+            fields(schema, ty, bytes, &mut map, limits)?;
+            limits.charge(add_absent(schema, ty, &mut map))?;
             Ok(Value::Object(map))
         }
         Element::Scalar(Scalar::String) => Ok(Value::String(text(message(wire)?))),
@@ -166,36 +238,52 @@ pub(super) fn whole_or_float(number: Number) -> Value {
     }
 }
 
-pub(super) fn entry(schema: &Schema, kind: Element, bytes: &[u8], depth: usize) -> Result<(String, Value), Error> {
-    let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
+pub(super) fn entry(
+    schema: &Schema,
+    kind: Element,
+    bytes: &[u8],
+    limits: Limits<'_>,
+) -> Result<(String, Value), Error> {
+    let limits = limits.descend()?;
     let mut reader = Reader::new(bytes)?;
     let (mut key, mut value) = (String::new(), None);
     while let Some((number, wire)) = reader.next()? {
         match number {
             1 => key = text(message(wire)?),
-            2 => value = Some(element(schema, kind, wire, None, depth)?),
+            2 => value = Some(element(schema, kind, wire, None, limits)?),
             _ => {}
         }
     }
-    let absent = || match kind {
+    if let Some(value) = value {
+        return Ok((key, value));
+    }
+
+    let absent = match kind {
         Element::Scalar(Scalar::Bytes) => Value::from(""),
         other => zero(schema, other),
     };
-    Ok((key, value.unwrap_or_else(absent)))
+    limits.charge(Census::of_zero(&absent))?;
+    Ok((key, absent))
 }
 
-fn special_value(schema: &Schema, ty: &Type, special: Special, bytes: &[u8], depth: usize) -> Result<Value, Error> {
+fn special_value(
+    schema: &Schema,
+    ty: &Type,
+    special: Special,
+    bytes: &[u8],
+    limits: Limits<'_>,
+) -> Result<Value, Error> {
     match special {
-        Special::Raw => raw(bytes),
+        Special::Raw => raw(bytes, limits.source),
         Special::Quantity => quantity(bytes),
         Special::Items => {
             let mut map = Map::new();
-            fields(schema, ty, bytes, &mut map, depth)?;
+            fields(schema, ty, bytes, &mut map, limits)?;
             Ok(map.remove("items").unwrap_or_else(|| Value::Array(Vec::new())))
         }
         Special::SchemaOrBool | Special::SchemaOrArray | Special::SchemaOrStrings => {
             let mut map = Map::new();
-            fields(schema, ty, bytes, &mut map, depth)?;
+            fields(schema, ty, bytes, &mut map, limits)?;
             let schema = map.remove("schema").filter(|schema| !schema.is_null());
             Ok(match special {
                 Special::SchemaOrBool => {
@@ -209,26 +297,32 @@ fn special_value(schema: &Schema, ty: &Type, special: Special, bytes: &[u8], dep
     }
 }
 
-fn raw(bytes: &[u8]) -> Result<Value, Error> {
+fn raw(bytes: &[u8], source: Source<'_>) -> Result<Value, Error> {
     let mut reader = Reader::new(bytes)?;
     let mut value = Value::Null;
     while let Some((number, wire)) = reader.next()? {
         if number == 1 {
             let json = message(wire)?;
             if !json.is_empty() {
-                value = raw_json(json)?;
+                value = raw_content(json, source)?;
             }
         }
     }
     Ok(value)
 }
 
-/// Raw bytes are JSON, or an object's own envelope as in the `WatchEvent`s of protobuf watches.
-fn raw_json(json: &[u8]) -> Result<Value, Error> {
-    if json.starts_with(super::MAGIC) {
-        return super::decode_any(json);
+fn raw_content(content: &[u8], source: Source<'_>) -> Result<Value, Error> {
+    match source {
+        Source::Request(budget) => Ok(super::decode_untyped_within(content, budget)?.value),
+        Source::Trusted if content.starts_with(super::MAGIC) => {
+            let unknown = super::decode_envelope(content)?;
+            if unknown.content_type == "application/json" {
+                return unknown.decode();
+            }
+            object(&unknown.gvk()?, unknown.raw, Limits { levels_left: DEPTH_MAX, source: Source::Embedded })
+        }
+        Source::Trusted | Source::Embedded => super::decode_stored_json(content),
     }
-    super::decode_stored_json(json)
 }
 
 fn quantity(bytes: &[u8]) -> Result<Value, Error> {

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::Census;
 use crate::schema::{Container, Element, Field, Presence, Scalar, Schema, Special, Type};
 
 /// The zero value of an element as JSON prints it.
@@ -31,37 +32,32 @@ pub(super) fn zero(schema: &Schema, element: Element) -> Value {
     }
 }
 
-/// Turns what was read of an object into what Go would print of it: zero values that are printed are added, those that
-/// are left out removed.
-pub(super) fn complete(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
+/// Removes nulls, and the zero values that Go leaves out.
+pub(super) fn remove_unset(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
     for field in &ty.fields {
         if let (true, Element::Type(id)) = (field.inline, field.element) {
-            complete(schema, schema.get(id), map);
-            continue;
-        }
-        match map.get(field.name) {
-            Some(value) if !value.is_null() && !is_omitted(ty, field, value) => {}
-            Some(value) if !value.is_null() => drop(map.remove(field.name)),
-            found => match absent_value(schema, field) {
-                Some(zero) => drop(map.insert(field.name.to_owned(), zero)),
-                None if found.is_some() => drop(map.remove(field.name)),
-                None => {}
-            },
+            remove_unset(schema, schema.get(id), map);
+        } else if map.get(field.name).is_some_and(|value| value.is_null() || is_omitted(ty, field, value)) {
+            map.remove(field.name);
         }
     }
 }
 
-/// [`complete`] for a map without nulls and omitted values, in the time of the few fields that are always printed.
-pub(super) fn add_absent(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) {
+/// Adds the zero values that Go always prints, and counts them.
+pub(super) fn add_absent(schema: &Schema, ty: &Type, map: &mut Map<String, Value>) -> Census {
+    let mut added = Census::default();
     for field in ty.printed.iter().map(|index| &ty.fields[usize::from(*index)]) {
         if let (true, Element::Type(id)) = (field.inline, field.element) {
-            add_absent(schema, schema.get(id), map);
+            added = added.plus(add_absent(schema, schema.get(id), map));
         } else if !map.contains_key(field.name)
             && let Some(zero) = absent_value(schema, field)
         {
+            added = added.plus(Census::of_zero(&zero));
+            added.maps += usize::from(map.is_empty());
             map.insert(field.name.to_owned(), zero);
         }
     }
+    added
 }
 
 /// Whether Go leaves this value of a field out.

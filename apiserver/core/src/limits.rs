@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 use xebec_api::Status;
-use xebec_api::codec::{Census, MAGIC};
+use xebec_api::codec::{self, Budget, Census, MAGIC};
 
 /// Deepest nesting of an object, in levels of maps and lists, its `managedFields` not counted.
 pub const OBJECT_DEPTH_MAX: usize = 100;
@@ -13,10 +13,10 @@ pub const OBJECT_DEPTH_MAX: usize = 100;
 pub const STORED_DEPTH_MAX: usize = 112;
 /// Largest request body, and largest result of a patch or mutation, in bytes of JSON (upstream's `MaxRequestBodyBytes`).
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Maps in a request body. The largest CRDs in common use have about 10,000.
-pub const BODY_MAPS_MAX: usize = 65_536;
+/// Maps in a request body.
+pub const BODY_MAPS_MAX: usize = Budget::BODY.maps;
 /// Values in a request body.
-pub const BODY_VALUES_MAX: usize = 500_000;
+pub const BODY_VALUES_MAX: usize = Budget::BODY.values;
 /// Bytes that a decoded map takes at least, and any other value.
 const MAP_BYTES: usize = 640;
 const VALUE_BYTES: usize = 64;
@@ -28,10 +28,17 @@ const COPIES: usize = 6;
 ///
 /// # Errors
 /// 413 if it has too many maps or values.
+#[deprecated(note = "decode within a `codec::Budget`")]
+#[allow(deprecated)]
 pub fn check_body(body: &[u8]) -> Result<usize, Status> {
     let census = if body.starts_with(MAGIC) { Census::of_envelope(body) } else { Census::of_json(body) };
     check_counts(census, 1)?;
     Ok(Extent { depth: 0, bytes: body.len(), census }.write_memory_bytes())
+}
+
+/// Parses JSON that came inside a string, such as an annotation, within the limits of a body.
+pub(crate) fn parse_embedded_json(json: impl AsRef<[u8]>) -> Result<Value, codec::Error> {
+    Ok(codec::decode_untyped_within(json.as_ref(), &Budget::new(Budget::BODY))?.value)
 }
 
 fn check_counts(census: Census, factor: usize) -> Result<(), Status> {
@@ -138,7 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn a_body_of_tiny_values_is_rejected_before_it_is_decoded() {
+    #[allow(deprecated)]
+    fn a_body_of_tiny_values_is_rejected() {
         let list = |item: &str, count: usize| format!("[{}]", vec![item; count].join(",")).into_bytes();
         assert!(check_body(&list("{}", 1000)).expect("small") > 1000 * MAP_BYTES);
         assert!(check_body(&list("{}", BODY_MAPS_MAX + 1)).expect_err("too many").message.ends_with("65536 maps"));

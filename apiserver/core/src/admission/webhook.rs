@@ -180,7 +180,7 @@ impl Webhook {
 
 fn decode_patch(encoded: &str) -> Result<Value, String> {
     let bytes = STANDARD.decode(encoded).map_err(|error| format!("response.patch is not base64: {error}"))?;
-    match serde_json::from_slice(&bytes) {
+    match crate::limits::parse_embedded_json(bytes) {
         Ok(patch @ (Value::Array(_) | Value::Null)) => Ok(patch),
         Ok(_) => Err("response.patch is not a list of operations".into()),
         Err(error) => Err(format!("response.patch is not JSON: {error}")),

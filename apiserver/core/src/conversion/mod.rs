@@ -76,7 +76,8 @@ fn rename(object: &mut Value, names: [(&str, &str); 7]) {
 fn store_autoscaler(object: &mut Value) {
     for (annotation, path) in AUTOSCALER_ANNOTATIONS {
         let text = annotations(object).and_then(|map| map.remove(annotation));
-        let value = text.as_ref().and_then(Value::as_str).and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let value =
+            text.as_ref().and_then(Value::as_str).and_then(|text| crate::limits::parse_embedded_json(text).ok());
         let value = value.map(|value| autoscaler_annotations::convert(split(path).1, value, true));
         match (value.filter(|value| fits_autoscaler(path, value)), text) {
             (Some(value), _) => set(object, path, value),

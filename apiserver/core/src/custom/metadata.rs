@@ -2,7 +2,7 @@
 //! `pkg/apiserver/schema/objectmeta`).
 
 use serde_json::Value;
-use xebec_api::codec::{self, StrictError};
+use xebec_api::codec::{self, Budget, StrictError};
 use xebec_api::{GroupVersionKind, field::Path};
 
 use super::limits::{ERRORS_MAX, path_key};
@@ -12,12 +12,17 @@ use super::schema::Schema;
 ///
 /// # Errors
 /// Returns Go's error message if a field has the wrong type.
-pub(super) fn coerce(object: &mut Value, at: &Path, unknown: &mut Vec<StrictError>) -> Result<(), String> {
+pub(super) fn coerce(
+    object: &mut Value,
+    at: &Path,
+    unknown: &mut Vec<StrictError>,
+    budget: &Budget<'_>,
+) -> Result<(), String> {
     let Some(metadata) = object.get_mut("metadata").filter(|metadata| !metadata.is_null()) else { return Ok(()) };
     // The one kind that is nothing but metadata.
     let gvk = GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
     let partial = Value::from_iter([("metadata", metadata.take())]);
-    let mut decoded = codec::decode_owned(&gvk, partial).map_err(|error| error.to_string())?;
+    let mut decoded = codec::decode_owned_within(&gvk, partial, budget).map_err(|error| error.to_string())?;
     let placed = |path: String| at.child(&path).as_str().to_owned();
     unknown.extend(decoded.strict.into_iter().take(ERRORS_MAX.saturating_sub(unknown.len())).map(
         |error| match error {
@@ -42,24 +47,25 @@ pub(super) fn coerce_embedded(
     schema: &Schema,
     at: &Path,
     unknown: &mut Vec<StrictError>,
+    budget: &Budget<'_>,
 ) -> Result<(), String> {
     if !schema.has_embedded {
         return Ok(());
     }
     if schema.embedded && value.is_object() {
-        coerce(value, at, unknown)?;
+        coerce(value, at, unknown, budget)?;
     }
     match value {
         Value::Object(map) => {
             for (key, value) in map {
                 let Some(below) = schema.field(key) else { continue };
-                coerce_embedded(value, below, &at.child(path_key(key)), unknown)?;
+                coerce_embedded(value, below, &at.child(path_key(key)), unknown, budget)?;
             }
         }
         Value::Array(items) => {
             let Some(below) = &schema.items else { return Ok(()) };
             for (index, item) in items.iter_mut().enumerate() {
-                coerce_embedded(item, below, &at.index(index), unknown)?;
+                coerce_embedded(item, below, &at.index(index), unknown, budget)?;
             }
         }
         _ => {}

@@ -212,7 +212,7 @@ fn owners(target: Target<'_>, live: &Value, ctx: &RequestContext) -> Vec<Entry> 
 /// The fields that still have the value of the last client-side apply: kubectl takes them over without a conflict.
 fn client_side_applied(target: Target<'_>, live: &Value, writer: Writer<'_>) -> FieldSet {
     let text = meta::annotation(live, LAST_APPLIED).filter(|_| writer.manager == KUBECTL);
-    let last = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
+    let last = text.and_then(|text| crate::limits::parse_embedded_json(text).ok());
     let Some(last) = last.filter(|last| meta::api_version(last) == target.gvk.api_version()) else {
         return FieldSet::default();
     };

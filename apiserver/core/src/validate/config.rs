@@ -67,7 +67,7 @@ fn secret(secret: &Cursor<'_>) {
 }
 
 fn json_entry(entry: &Cursor<'_>) {
-    let parsed = STANDARD.decode(entry.str()).ok().and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+    let parsed = STANDARD.decode(entry.str()).ok().and_then(|bytes| crate::limits::parse_embedded_json(bytes).ok());
     if entry.value.is_null() {
         entry.required("");
     } else if !parsed.is_some_and(|value| value.is_object()) {

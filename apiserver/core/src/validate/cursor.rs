@@ -7,8 +7,12 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{Quantity, meta};
 
+use crate::limits::Extent;
+
 /// Errors reported for one object. A small body can hold a million invalid items.
 pub(crate) const ERRORS_MAX: usize = 1000;
+/// Memory of the errors after which no more are reported. Each may quote the same large value.
+const ERRORS_BYTES_MAX: usize = 16 << 20;
 
 static EMPTY_STRING: Value = Value::String(String::new());
 static ZERO: LazyLock<Value> = LazyLock::new(|| 0.into());
@@ -18,6 +22,7 @@ static ZERO: LazyLock<Value> = LazyLock::new(|| 0.into());
 pub(super) struct Report {
     errors: RefCell<Vec<Error>>,
     count: Cell<usize>,
+    bytes: Cell<usize>,
 }
 
 impl Report {
@@ -175,8 +180,13 @@ impl<'a> Cursor<'a> {
 
     /// Errors are built lazily: past the limit, each would still copy its value.
     pub fn report(&self, error: impl FnOnce(&Path) -> Error) {
-        if self.report.count.replace(self.report.count.get() + 1) < ERRORS_MAX {
+        if self.report.count.replace(self.report.count.get() + 1) < ERRORS_MAX
+            && self.report.bytes.get() < ERRORS_BYTES_MAX
+        {
             let error = error(&self.path);
+            let quoted = error.bad_value.as_ref().map(Extent::of).unwrap_or_default();
+            let extent = Extent { bytes: quoted.bytes + error.detail.len(), ..quoted };
+            self.report.bytes.update(|bytes| bytes + extent.write_memory_bytes());
             self.report.errors.borrow_mut().push(error);
         }
     }

@@ -1,31 +1,62 @@
 //! Request and response bodies in audit events. Events hold JSON, whatever went over the wire.
 
-use bytes::Bytes;
+use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use http::{Extensions, HeaderMap};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::io::Read as _;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use xebec_api::codec;
 
 /// A larger body, which only a list can be, is left out of its event.
 const RECORDED_BYTES_MAX: usize = 8 << 20;
 
-/// The extension of an audited request in which its handler leaves the body. Auditing never reads a body itself: that
-/// would happen before authorization and fairness.
-#[derive(Clone, Default)]
-pub struct RequestBody(pub(super) Arc<OnceLock<Bytes>>);
+/// The extension of an audited request in which its handler leaves the object that it decoded. Auditing never decodes a
+/// request itself: a client could then write a body that only the handler understands.
+#[derive(Clone)]
+pub struct RequestBody(Arc<Mutex<Recorded>>);
+
+#[derive(Default)]
+struct Recorded {
+    is_wanted: bool,
+    /// `None` until the handler has read the body.
+    read_bytes: Option<usize>,
+    object: Option<Value>,
+}
 
 impl RequestBody {
-    /// Keeps the body for the request's audit event, if it has one.
-    pub fn record(extensions: &Extensions, body: &Bytes) {
-        if let Some(Self(slot)) = extensions.get() {
-            slot.get_or_init(|| body.clone());
-        }
+    /// The object is copied only if it `is_wanted`.
+    pub(super) fn new(is_wanted: bool) -> Self {
+        Self(Arc::new(Mutex::new(Recorded { is_wanted, ..Recorded::default() })))
+    }
+
+    /// Notes that the handler has read a body of this length.
+    pub fn note_read(&self, bytes: usize) {
+        self.0.lock().read_bytes = Some(bytes);
+    }
+
+    /// Keeps the decoded object or patch for the request's audit event.
+    pub fn record(&self, object: &Value) {
+        let mut recorded = self.0.lock();
+        recorded.object = recorded.is_wanted.then(|| object.clone());
+    }
+
+    pub(super) fn was_read(&self) -> bool {
+        self.0.lock().read_bytes.is_some()
+    }
+
+    /// Whether the event is incomplete without the object.
+    pub(super) fn is_expected(&self) -> bool {
+        let recorded = self.0.lock();
+        recorded.is_wanted && recorded.read_bytes.is_some_and(|bytes| bytes > 0)
+    }
+
+    pub(super) fn take(&self) -> Option<Value> {
+        self.0.lock().object.take()
     }
 }
 
-/// A copy of a body, with what is needed to decode it.
+/// A copy of a response's body, with what is needed to decode it.
 pub(super) struct BodyCopy {
     is_yaml: bool,
     is_gzip: bool,
@@ -38,11 +69,6 @@ impl BodyCopy {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (is_yaml, is_gzip) = (header(CONTENT_TYPE).contains("yaml"), header(CONTENT_ENCODING) == "gzip");
         Self { is_yaml, is_gzip, bytes: Some(Vec::new()) }
-    }
-
-    /// The server does not decompress request bodies, so neither does their audit.
-    pub(super) fn of_request(headers: &HeaderMap) -> Self {
-        Self { is_gzip: false, ..Self::new(headers) }
     }
 
     pub(super) fn extend(&mut self, data: &[u8]) {

@@ -32,7 +32,6 @@ struct Audited {
     recorder: Arc<Recorder>,
     event: Event,
     request_body: RequestBody,
-    request_copy: Option<BodyCopy>,
     response_copy: Option<BodyCopy>,
     has_response: bool,
     is_complete: bool,
@@ -58,9 +57,8 @@ impl RequestAudit {
         let audited = self.0.insert(Box::new(Audited {
             auditor: Arc::clone(auditor),
             recorder: Arc::clone(&exchange.recorder),
-            request_copy: event.wants_request_object().then(|| BodyCopy::of_request(request.headers())),
+            request_body: RequestBody::new(event.wants_request_object()),
             event,
-            request_body: RequestBody::default(),
             response_copy: None,
             has_response: false,
             is_complete: false,
@@ -92,7 +90,7 @@ impl RequestAudit {
         audited.has_response = true;
         match &result {
             Ok(reply) => audited.event.set_response_code(reply.status().as_u16()),
-            Err(status) => audited.event.set_failure(status, audited.request_body.0.get().is_some()),
+            Err(status) => audited.event.set_failure(status, audited.request_body.was_read()),
         }
         if is_long_running {
             auditor.emit(audited.encode(Stage::ResponseStarted)).await;
@@ -140,21 +138,17 @@ impl Audited {
     /// The last event, with the bodies.
     fn complete(&mut self, stage: Stage) -> Option<Arc<str>> {
         self.is_complete = true;
-        if let (Some(copy), Some(body)) = (&mut self.request_copy, self.request_body.0.get()) {
-            copy.extend(body);
-        }
-        let decode = |copy: Option<BodyCopy>| {
-            let object = copy.filter(|copy| !copy.is_empty())?.decode();
-            if object.is_none() {
-                self.recorder.annotate(TRUNCATED_ANNOTATION, "true");
+        if self.request_body.is_expected() {
+            match self.request_body.take() {
+                Some(object) => self.event.set_request_object(object),
+                None => self.recorder.annotate(TRUNCATED_ANNOTATION, "true"),
             }
-            object
-        };
-        if let Some(object) = decode(self.request_copy.take()) {
-            self.event.set_request_object(object);
         }
-        if let Some(object) = decode(self.response_copy.take()) {
-            self.event.set_response_object(object);
+        if let Some(copy) = self.response_copy.take_if(|copy| !copy.is_empty()) {
+            match copy.decode() {
+                Some(object) => self.event.set_response_object(object),
+                None => self.recorder.annotate(TRUNCATED_ANNOTATION, "true"),
+            }
         }
         self.encode(stage)
     }
@@ -168,8 +162,6 @@ impl Drop for Audited {
         let is_panic = std::thread::panicking();
         if is_panic {
             self.event.set_failure(&Status::internal_error("the handler panicked"), false);
-            // The body may be what caused the panic, and a second one would abort the process.
-            self.request_copy = None;
         } else if !self.has_response {
             self.event.set_failure(&Status::timeout("the client closed the connection before the response", 0), false);
         }

@@ -4,6 +4,10 @@ use super::keys::VerifyingKey;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
+use xebec_api::codec::{self, Budget, Census};
+
+/// Limit on a header or the claims, which are decoded before the signature is verified.
+const PART_LIMIT: Census = Census { maps: 1024, values: 32_768 };
 use xebec_api::meta;
 
 /// A decoded token. Nothing in it can be trusted before its signature is verified.
@@ -21,7 +25,9 @@ impl<'a> Jws<'a> {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
         let object = |part: &str| {
-            serde_json::from_slice::<Value>(&URL_SAFE_NO_PAD.decode(part).ok()?).ok().filter(Value::is_object)
+            let decoded =
+                codec::decode_untyped_within(&URL_SAFE_NO_PAD.decode(part).ok()?, &Budget::new(PART_LIMIT)).ok()?;
+            Some(decoded.value).filter(Value::is_object)
         };
         Some(Self {
             header: object(header).filter(|header| header.get("crit").is_none())?,

@@ -1,19 +1,23 @@
 //! Decoding request bodies.
 
+use super::memory::RequestMemory;
 use super::{ResourceRequest, yaml};
+use crate::audit::RequestBody;
 use crate::http;
 use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderMap, Request};
 use bytes::Bytes;
 use serde_json::Value;
-use xebec_api::codec::{self, Decoded};
+use xebec_api::codec::{self, Budget, Census, Decoded};
 use xebec_api::{GroupVersionKind, Status, meta};
-use xebec_apiserver_core::limits;
+use xebec_apiserver_core::limits::Extent;
 use xebec_apiserver_core::registry::ResourceDescriptor;
 use xebec_apiserver_core::request::{FieldValidation, MediaType, negotiate_input};
 
 /// Warnings sent for one request; upstream bounds them by size instead.
 const WARNINGS_MAX: usize = 64;
+/// Bytes of YAML for which the memory of one value is reserved before they are parsed.
+const YAML_BYTES_PER_VALUE: usize = 4;
 
 /// A request's body.
 pub struct Payload {
@@ -21,19 +25,52 @@ pub struct Payload {
     pub bytes: Bytes,
     /// Content-Type as given.
     pub content_type: String,
+    memory: RequestMemory,
+    /// Absent if the request is not audited.
+    audit: Option<RequestBody>,
 }
 
 impl Payload {
-    /// Reads the body of a request, and reserves the memory that decoding and admitting it will take.
+    /// Reads the body of a request.
     pub async fn read(request: &ResourceRequest, http_request: Request<hyper::body::Incoming>) -> Result<Self, Status> {
         let content_type = content_type(http_request.headers()).to_owned();
         let mut memory = request.app.bodies.reserve(&request.ctx.user.name);
         let (head, body) = http_request.into_parts();
         let bytes = http::read_body(body, &mut memory).await?;
-        memory.grow_to(limits::check_body(&bytes)?)?;
-        crate::audit::RequestBody::record(&head.extensions, &bytes);
-        *request.memory.lock() = memory;
-        Ok(Self { bytes, content_type })
+        request.memory.replace(memory);
+
+        let audit = head.extensions.get::<RequestBody>().cloned();
+        if let Some(audit) = &audit {
+            audit.note_read(bytes.len());
+        }
+        Ok(Self { bytes, content_type, memory: request.memory.clone(), audit })
+    }
+
+    /// Runs a decoder within the limits of a body, as [`RequestMemory::decode`] does.
+    pub fn decode<T>(&self, decoder: impl FnOnce(&Budget<'_>) -> T) -> Result<T, Status> {
+        self.memory.decode(self.bytes.len(), Budget::BODY, decoder)
+    }
+
+    /// The body as YAML, with the error about its duplicate keys. `context` begins the message of a 400.
+    pub fn yaml(&self, context: &str) -> Result<(Value, Option<String>), Status> {
+        if let Some(value) = self.decode(|budget| yaml::plain_json(&self.bytes, budget))? {
+            return Ok((value, None));
+        }
+
+        // The YAML reader enforces the same limits, but does not report its progress.
+        let census = Census { maps: 0, values: self.bytes.len() / YAML_BYTES_PER_VALUE };
+        self.memory.reserve_for(Extent { depth: 0, bytes: self.bytes.len(), census })?;
+        let (value, duplicates) =
+            yaml::read(&self.bytes).map_err(|error| Status::bad_request(format!("{context}: {error}")))?;
+        self.memory.reserve_for(Extent::of(&value))?;
+        Ok((value, duplicates))
+    }
+
+    /// Hands what the body was decoded to over to the request's audit event.
+    pub fn audit(&self, decoded: &Value) {
+        if let Some(audit) = &self.audit {
+            audit.record(decoded);
+        }
     }
 
     /// The object of the call's kind, with warnings about fields.
@@ -67,13 +104,14 @@ impl Payload {
                 return Err(Status::unsupported_media_type(&["application/json", "application/yaml"]));
             }
             MediaType::Yaml => {
-                let (value, duplicates) = yaml::read(&self.bytes)
-                    .map_err(|error| Status::bad_request(format!("error converting YAML to JSON: {error}")))?;
+                let (value, duplicates) = self.yaml("error converting YAML to JSON")?;
                 found.extend(duplicates);
                 value
             }
             MediaType::Json => {
-                let Decoded { value, strict } = codec::decode_untyped(&self.bytes).map_err(|error| refused(&error))?;
+                let Decoded { value, strict } = self
+                    .decode(|budget| codec::decode_untyped_within(&self.bytes, budget))?
+                    .map_err(|error| refused(&error))?;
                 found.extend(strict.iter().map(ToString::to_string));
                 value
             }
@@ -85,9 +123,9 @@ impl Payload {
         expect_kind(&descriptor.gvk, meta::api_version(&value), kind)?;
         let Decoded { mut value, strict } = descriptor.decode_owned(value).map_err(|error| refused(&error))?;
         found.extend(strict.iter().map(ToString::to_string));
-        let warnings = check_strict(&descriptor.gvk, &found, validation)?;
         meta::set_gvk(&mut value, &descriptor.gvk);
-        Ok((value, warnings))
+        self.audit(&value);
+        Ok((value, check_strict(&descriptor.gvk, &found, validation)?))
     }
 
     /// An object of this kind, with warnings about fields.
@@ -101,29 +139,30 @@ impl Payload {
         if media == MediaType::Protobuf {
             let unknown = codec::decode_envelope(&self.bytes).map_err(bad)?;
             expect_kind(gvk, unknown.api_version, unknown.kind)?;
-            let mut object = codec::decode_protobuf(gvk, unknown.raw).map_err(bad)?;
+            let mut object =
+                self.decode(|budget| codec::decode_protobuf_within(gvk, unknown.raw, budget))?.map_err(bad)?;
             meta::set_gvk(&mut object, gvk);
+            self.audit(&object);
             return Ok((object, Vec::new()));
         }
         let mut found = Vec::new();
         let Decoded { mut value, strict } = match media {
             MediaType::Yaml => {
-                let (value, duplicates) = yaml::read(&self.bytes)
-                    .map_err(|error| Status::bad_request(format!("error converting YAML to JSON: {error}")))?;
+                let (value, duplicates) = self.yaml("error converting YAML to JSON")?;
                 expect_kind(gvk, meta::api_version(&value), meta::kind(&value))?;
                 found.extend(duplicates);
-                codec::decode_value(gvk, &value).map_err(bad)?
+                self.decode(|budget| codec::decode_value_within(gvk, &value, budget))?.map_err(bad)?
             }
             _ => {
                 let (api_version, kind) = codec::peek_type(&self.bytes).map_err(bad)?;
                 expect_kind(gvk, &api_version, &kind)?;
-                codec::decode_json(gvk, &self.bytes).map_err(bad)?
+                self.decode(|budget| codec::decode_json_within(gvk, &self.bytes, budget))?.map_err(bad)?
             }
         };
         found.extend(strict.iter().map(ToString::to_string));
-        let warnings = check_strict(gvk, &found, validation)?;
         meta::set_gvk(&mut value, gvk);
-        Ok((value, warnings))
+        self.audit(&value);
+        Ok((value, check_strict(gvk, &found, validation)?))
     }
 }
 

@@ -6,6 +6,7 @@ mod connect;
 mod continue_token;
 mod delete;
 mod list_body;
+mod memory;
 mod patch;
 mod patch_body;
 mod pods;
@@ -25,13 +26,13 @@ use crate::admission::{Freshness, Scope};
 use crate::app::App;
 use crate::cache::{Entry, IndexKey, NODE_NAME};
 use crate::filters::Exchange;
-use crate::http::{Reply, Reservation};
+use crate::http::Reply;
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
 use crate::storage::commit;
 use http::{HeaderMap, Request};
 use hyper::body::Incoming;
-use parking_lot::Mutex;
+use memory::RequestMemory;
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
@@ -80,7 +81,7 @@ pub struct ResourceRequest {
     /// How far the caches must be for its admission.
     pub freshness: Arc<Freshness>,
     /// Its part of the memory for large requests.
-    memory: Mutex<Reservation>,
+    memory: RequestMemory,
 }
 
 impl ResourceRequest {
@@ -116,7 +117,7 @@ impl ResourceRequest {
         };
         let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
         let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());
-        let memory = Mutex::new(exchange.app.bodies.reserve(&user.name));
+        let memory = RequestMemory::new(exchange.app.bodies.reserve(&user.name));
         let ctx = RequestContext {
             now: jiff::Timestamp::now(),
             uid: uuid::Uuid::new_v4().to_string(),
@@ -164,7 +165,7 @@ impl ResourceRequest {
             user: User::new("system:apiserver", &["system:masters", "system:authenticated"]),
             field_manager: "kube-apiserver".into(),
         };
-        let memory = Mutex::new(app.bodies.reserve(&ctx.user.name));
+        let memory = RequestMemory::new(app.bodies.reserve(&ctx.user.name));
         Self {
             app: Arc::clone(app),
             info,
@@ -211,7 +212,7 @@ impl ResourceRequest {
     /// patches make a large object from a small body.
     pub fn check_limits(&self, object: &Value, old: Option<&Value>) -> Result<(), Status> {
         limits::check_object(object, old)?;
-        self.memory.lock().grow_to(Extent::of(object).write_memory_bytes())
+        self.memory.reserve_for(Extent::of(object))
     }
 
     /// Options of a write; `kind` names them in errors.

@@ -7,6 +7,7 @@ use super::{ResourceRequest, respond};
 use crate::http::Reply;
 use crate::storage::{ObjectUpdater, prefetch, update_object};
 use serde_json::Value;
+use xebec_api::codec::{self, Budget, Decoded};
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::patch::apply::apply;
 use xebec_apiserver_core::patch::{
@@ -32,13 +33,23 @@ struct Patch<'a> {
 }
 
 impl Patch<'_> {
+    /// Decodes the result of the patch. `malformed` makes the error for one that is no object of its kind.
+    fn decode(&self, result: Value, malformed: fn(&str) -> Status) -> Result<Decoded, Status> {
+        let descriptor = &self.request.served.descriptor;
+        if descriptor.custom.is_some() {
+            return descriptor.decode_owned(result).map_err(|error| malformed(&error));
+        }
+        let decoder = |budget: &Budget<'_>| codec::decode_owned_within(&descriptor.gvk, result, budget);
+        self.request.memory.decode(0, Budget::OBJECT, decoder)?.map_err(|error| malformed(&error.to_string()))
+    }
+
     /// The result of a server-side apply, decoded like a body.
     fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
         let (request, descriptor) = (self.request, &self.request.served.descriptor);
         let mut merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
         // They were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
-        let mut new = descriptor.decode_owned(merged).map_err(Status::bad_request)?.value;
+        let mut new = self.decode(merged, |error| Status::bad_request(error))?.value;
         managed_fields.into_iter().for_each(|entries| meta::set(&mut new, &["metadata", "managedFields"], entries));
         meta::set_gvk(&mut new, &descriptor.gvk);
         Ok(new)
@@ -79,7 +90,7 @@ impl Patch<'_> {
         let validation = self.options.field_validation;
         // Decoding drops an empty list, which here asks to clear the managed fields.
         let clears_managed_fields = patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty);
-        let decoded = descriptor.decode_owned(patched).map_err(|error| invalid_patch(&error))?;
+        let decoded = self.decode(patched, invalid_patch)?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
         self.request
             .recorder

@@ -11,6 +11,8 @@ use xebec_apiserver_core::request::{FieldValidation, OptionsError, WriteOptions}
 
 /// The members of a JSON Patch operation.
 const OPERATION: [&str; 4] = ["op", "path", "from", "value"];
+/// Unknown members of operations that are reported for one patch.
+const UNKNOWN_MEMBERS_MAX: usize = 100;
 
 /// A patch as sent.
 pub struct PatchBody {
@@ -48,10 +50,13 @@ impl PatchBody {
             let why = "may not be specified for non-apply patch";
             return Err(OptionsError::forbidden("PatchOptions", "force", why).to_status());
         }
-        let Decoded { value, strict } = codec::decode_untyped(&payload.bytes)
+        let Decoded { value, strict } = payload
+            .decode(|budget| codec::decode_untyped_within(&payload.bytes, budget))?
             .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))?;
+        payload.audit(&value);
         let strict = if kind == PatchType::Json {
             unknown_members(&value)
+                .take(UNKNOWN_MEMBERS_MAX)
                 .chain(strict.iter().map(ToString::to_string))
                 .map(|e| format!("json patch {e}"))
                 .collect()
@@ -81,14 +86,13 @@ fn applied(
         let why = "is required for apply patch";
         return Err(OptionsError::required("PatchOptions", "fieldManager", why).to_status());
     }
-    let (value, duplicates) =
-        yaml::read(&payload.bytes).map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
+    let (value, duplicates) = payload.yaml("error decoding YAML")?;
+    payload.audit(&value);
     let descriptor = &request.served.descriptor;
-    let decoded = if *gvk == descriptor.gvk {
+    let decoded = if *gvk == descriptor.gvk && descriptor.custom.is_some() {
         descriptor.decode(&value)
     } else {
-        // A Scale, say.
-        codec::decode_value(gvk, &value).map_err(|error| error.to_string())
+        payload.decode(|budget| codec::decode_value_within(gvk, &value, budget))?.map_err(|error| error.to_string())
     };
     let decoded = decoded.map_err(Status::bad_request)?;
     check_applied(request, gvk, &value)?;

@@ -1,22 +1,20 @@
 //! YAML request bodies. Of a key's values the last one counts, and strict decoding reports the others.
 
 use serde_json::Value;
+use xebec_api::codec::{self, Budget};
 
 /// How go-yaml begins a list of errors. Each is a line of its own.
 const ERRORS_PREFIX: &str = "yaml: unmarshal errors:\n  ";
 
 /// Reads a document, with the error that go-yaml's strict decoding has for its duplicate keys.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), xebec_yaml::Error> {
-    if let Some(value) = plain_json(bytes) {
-        return Ok((value, None));
-    }
     let xebec_yaml::Document { value, duplicate_keys } = xebec_yaml::read(bytes)?;
     Ok((value, (!duplicate_keys.is_empty()).then(|| format!("{ERRORS_PREFIX}{}", duplicate_keys.join("\n  ")))))
 }
 
 /// client-go sends JSON as `application/apply-patch+yaml`, and a JSON parser reads that several times as fast. `None` where
 /// YAML might read it otherwise: duplicate keys, floats, characters beyond printable ASCII.
-fn plain_json(bytes: &[u8]) -> Option<Value> {
+pub fn plain_json(bytes: &[u8], budget: &Budget<'_>) -> Option<Value> {
     fn has_float(value: &Value) -> bool {
         match value {
             Value::Array(items) => items.iter().any(has_float),
@@ -27,7 +25,7 @@ fn plain_json(bytes: &[u8]) -> Option<Value> {
     if !bytes.starts_with(b"{") || !bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\n')) {
         return None;
     }
-    let decoded = xebec_api::codec::decode_untyped(bytes).ok()?;
+    let decoded = codec::decode_untyped_within(bytes, budget).ok()?;
     (decoded.strict.is_empty() && !has_float(&decoded.value)).then_some(decoded.value)
 }
 
@@ -44,10 +42,12 @@ mod tests {
     #[test]
     fn json_is_read_as_yaml_reads_it() {
         let plain = r#"{"a": [1, -2, 18446744073709551615, null, true], "on": "0644", "b": {"c": "\u00e9\n\"<"}}"#;
-        assert!(plain_json(plain.as_bytes()).is_some());
+        let as_json = |text: &str| plain_json(text.as_bytes(), &Budget::new(Budget::BODY));
+        assert!(as_json(plain).is_some());
         for text in [plain, r#"{"a": 1.0, "b": 1e3}"#, r#"{"a": 1, "a": 2}"#, "{a: on}", r#"{"<<": {"a": 1}}"#] {
             let yaml = xebec_yaml::read(text.as_bytes()).unwrap();
-            let (value, duplicates) = read(text.as_bytes()).unwrap();
+            let (value, duplicates) =
+                as_json(text).map_or_else(|| read(text.as_bytes()).unwrap(), |value| (value, None));
             assert_eq!((value, duplicates.is_none()), (yaml.value, yaml.duplicate_keys.is_empty()), "{text}");
         }
     }
