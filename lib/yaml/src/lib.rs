@@ -7,10 +7,12 @@
 
 mod builder;
 mod encoding;
+mod indentation;
 mod scalar;
 #[cfg(test)]
 mod tests;
 
+pub use indentation::is_indentable;
 use serde_json::Value;
 
 /// Deepest nesting of maps and lists, aliases expanded.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use xebec_api::codec::StrictError;
+use xebec_api::codec::{Budget, StrictError};
 use xebec_api::field::{Error, ErrorType, Path};
 use xebec_api::{GroupVersionKind, meta};
 
@@ -89,7 +89,9 @@ impl Kind {
             return Err("json: cannot unmarshal into Go value of type map[string]interface {}".into());
         }
         let mut unknown = Vec::new();
-        metadata::coerce(&mut object, &Path::root(), &mut unknown)?;
+        // One budget for the metadata of the object and of all that it embeds.
+        let budget = Budget::new(Budget::OBJECT);
+        metadata::coerce(&mut object, &Path::root(), &mut unknown, &budget)?;
         let schema = self.schema.as_deref();
         if !self.preserves_unknown {
             let mut pruned = Unknown::default();
@@ -99,7 +101,7 @@ impl Kind {
             pruning::drop_nulls(&mut object, schema);
         }
         if let Some(schema) = schema {
-            metadata::coerce_embedded(&mut object, schema, &Path::root(), &mut unknown)?;
+            metadata::coerce_embedded(&mut object, schema, &Path::root(), &mut unknown, &budget)?;
         }
         Ok((object, unknown))
     }

@@ -139,7 +139,10 @@ fn pretty_list(Form { head, items_key, item }: Form, entries: Vec<Arc<Entry>>) -
     let head = format!("{},\n  \"{items_key}\": [", &head[..head.len() - 2]);
     let tail = if entries.is_empty() { "]\n}\n" } else { "\n  ]\n}\n" };
     let items = entries.into_iter().enumerate().map(move |(index, entry)| {
-        let text = format!("{}\n{:#}", if index > 0 { "," } else { "" }, item(&entry));
+        let item = item(&entry);
+        let comma = if index > 0 { "," } else { "" };
+        let text =
+            if xebec_yaml::is_indentable(&item) { format!("{comma}\n{item:#}") } else { format!("{comma}\n{item}") };
         Bytes::from(text.replace('\n', "\n    "))
     });
     Box::new(once(head.into()).chain(items).chain(once(tail.into())))
@@ -147,7 +150,7 @@ fn pretty_list(Form { head, items_key, item }: Form, entries: Vec<Arc<Entry>>) -
 
 fn yaml_list(Form { head, items_key, item }: Form, entries: Vec<Arc<Entry>>) -> Pieces {
     // JSON is YAML, so it can stand in for what the YAML writer rejects.
-    let yaml = |value: &Value| serde_saphyr::to_string(value).ok();
+    let yaml = |value: &Value| xebec_yaml::is_indentable(value).then(|| serde_saphyr::to_string(value).ok()).flatten();
     let head = yaml(&head).unwrap_or_else(|| {
         head.as_object().into_iter().flatten().map(|(key, value)| format!("{key}: {value}\n")).collect()
     });

@@ -59,11 +59,14 @@ pub fn written(request: &ResourceRequest, written: Written) -> Result<Reply, Sta
 pub fn value(request: &ResourceRequest, code: StatusCode, value: &Value) -> Result<Reply, Status> {
     let failed = |error: &dyn std::fmt::Display| Status::internal_error(&error.to_string());
     match request.wanted.media {
-        MediaType::Json if request.wanted.pretty => {
+        MediaType::Json if request.wanted.pretty && xebec_yaml::is_indentable(value) => {
             let text = serde_json::to_string_pretty(value).map_err(|error| failed(&error))?;
             Ok(bytes_reply(code, "application/json", format!("{text}\n")))
         }
         MediaType::Json => Ok(json_reply(code, value)),
+        MediaType::Yaml if !xebec_yaml::is_indentable(value) => {
+            Ok(bytes_reply(code, "application/yaml", format!("{value}\n")))
+        }
         MediaType::Yaml => {
             let text = serde_saphyr::to_string(value).map_err(|error| failed(&error))?;
             Ok(bytes_reply(code, "application/yaml", text))
