@@ -14,11 +14,12 @@ use k8s_openapi::api::{
 use crate::{
     Failure,
     action::Action,
+    batch::Batch,
     claim::claim,
     deployment::resolve_percent,
     meta, node,
     pods::{self, Availability},
-    replicaset::{BURST_PODS_MAX, count},
+    replicaset::count,
     selector,
     set_revision::{self, REVISION_LABEL},
 };
@@ -92,7 +93,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let (creates, deletes) = place(observed, spec, &by_node, &revisions.hash);
     let settled = creates.is_empty() && deletes.is_empty();
     actions.extend(deletes);
-    actions.extend(creates.into_iter().take(BURST_PODS_MAX));
+    actions.extend(Batch::first_of(creates.into_iter().map(|node| make(observed, spec, node, &revisions.hash))));
     if settled {
         actions.extend(replace(observed, spec, &by_node, &revisions.hash));
     }
@@ -120,9 +121,9 @@ fn wants(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     let Some(pod) = &spec.template.spec else { return (false, false) };
     let selected = selector::node_matches(pod, meta::name(node), node.metadata.labels.as_ref())
         && pod.node_name.as_ref().is_none_or(|name| name.is_empty() || name == meta::name(node));
-    let mut tolerations = pod.tolerations.clone().unwrap_or_default();
-    tolerations.extend(daemon_tolerations(pod.host_network == Some(true)));
-    let tolerated = |taint: &&Taint| tolerations.iter().any(|t| node::tolerates(t, taint));
+    let own = daemon_tolerations(pod.host_network == Some(true));
+    let tolerated =
+        |taint: &&Taint| own.iter().chain(pod.tolerations.iter().flatten()).any(|t| node::tolerates(t, taint));
     let taints = || node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let run = taints().filter(|t| t.effect != "PreferNoSchedule").all(|t| tolerated(&t));
     let stay = taints().filter(|t| t.effect == "NoExecute").all(|t| tolerated(&t));
@@ -168,8 +169,13 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     Action::create(&pod)
 }
 
-/// Creations and deletions that put exactly one live pod on every node that wants one.
-fn place(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str) -> (Vec<Action>, Vec<Action>) {
+/// The nodes that lack a pod, and the deletions that leave one live pod on every node that wants one.
+fn place<'a>(
+    observed: &'a Observed,
+    spec: &DaemonSetSpec,
+    by_node: &ByNode,
+    hash: &str,
+) -> (Vec<&'a str>, Vec<Action>) {
     let (mut creates, mut deletes) = (Vec::new(), Vec::new());
     let none = Vec::new();
     for node in &observed.nodes {
@@ -196,7 +202,7 @@ fn place(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str
         }
         // A terminating pod is not replaced yet: both would use the node's host ports.
         if run && live.is_empty() && ended.is_empty() {
-            creates.push(make(observed, spec, name, hash));
+            creates.push(name);
         }
         // The oldest pod stays; while surging, the oldest of the current revision and the oldest of the others.
         let mut kept = BTreeSet::new();
@@ -244,6 +250,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     let none = Vec::new();
     let (mut unavailable, mut actions, mut candidates) = (0, Vec::new(), Vec::new());
     let (mut surging, mut surge_candidates) = (0, Vec::new());
+    let mut surge_now = Vec::new();
     for node in nodes {
         let here = by_node.get(meta::name(&**node)).unwrap_or(&none);
         let old = here.iter().find(|pod| !is_new(pod) && !meta::is_deleting(&***pod));
@@ -254,7 +261,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
             (Some(_), Some(_)) => surging += 1,
             (Some(old), None) if surges(spec) && is_available(old) => surge_candidates.push(meta::name(&**node)),
             // A node whose old pod is unavailable gets its new one whatever `maxSurge` says, as upstream.
-            (Some(_), None) if surges(spec) => actions.push(make(observed, spec, meta::name(&**node), hash)),
+            (Some(_), None) if surges(spec) => surge_now.push(meta::name(&**node)),
             (Some(old), None) if is_available(old) => candidates.push(old),
             // An old pod that does not serve costs nothing to replace.
             (Some(old), None) => {
@@ -269,7 +276,8 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     let max_surge = rolling(spec).and_then(|rolling| rolling.max_surge.as_ref());
     let max_surge = max_surge.map_or(0, |value| resolve_percent(value, total, true));
     let room = usize::try_from(max_surge - surging).unwrap_or(0);
-    actions.extend(surge_candidates.into_iter().take(room).map(|node| make(observed, spec, node, hash)));
+    surge_now.extend(surge_candidates.into_iter().take(room));
+    actions.extend(Batch::first_of(surge_now.into_iter().map(|node| make(observed, spec, node, hash))));
     actions
 }
 

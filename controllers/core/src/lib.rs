@@ -9,6 +9,7 @@
 pub mod action;
 pub mod attach_detach;
 pub mod autoscaler;
+mod batch;
 pub mod bootstrap_signer;
 pub mod claim;
 pub mod cloud;

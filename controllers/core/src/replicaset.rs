@@ -17,6 +17,7 @@ use serde::Serialize;
 use crate::{
     Failure,
     action::Action,
+    batch::Batch,
     claim::claim,
     meta::{self, Object},
     pods::{self, Availability},
@@ -175,8 +176,7 @@ where
     let want = usize::try_from(owner.replicas()).unwrap_or(0);
     if active.len() < want {
         let pod = pods::from_template(&owner.template(), owner);
-        let missing = (want - active.len()).min(BURST_PODS_MAX);
-        actions.extend((0..missing).map(|_| Action::create(&pod)));
+        actions.extend(Batch::first_of((active.len()..want).map(|_| Action::create(&pod))));
         return;
     }
     let surplus = (active.len() - want).min(BURST_PODS_MAX);
@@ -262,4 +262,9 @@ fn conditions(
 
 pub(crate) fn count(n: usize) -> i32 {
     i32::try_from(n).unwrap_or(i32::MAX)
+}
+
+/// A number of pods as the API can hold it.
+pub(crate) fn saturated(pods: i64) -> i32 {
+    i32::try_from(pods.max(0)).unwrap_or(i32::MAX)
 }

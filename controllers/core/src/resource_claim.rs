@@ -1,6 +1,6 @@
 //! Creates a pod's ResourceClaims from their templates (upstream `pkg/controller/resourceclaim`).
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use k8s_openapi::{
     api::{
@@ -11,7 +11,7 @@ use k8s_openapi::{
 };
 use serde_json::json;
 
-use crate::{Action, meta, pods};
+use crate::{Action, batch::Batch, meta, pods};
 
 /// The annotation that names the entry of `spec.resourceClaims` for which a claim was created.
 const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
@@ -26,15 +26,17 @@ pub fn templates_of(pod: &Pod) -> impl Iterator<Item = (&str, &str)> {
 /// are those that the pod owns, and `templates` those of its namespace.
 #[must_use]
 pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<ResourceClaimTemplate>]) -> Vec<Action> {
-    let generated =
-        |entry: &str| claims.iter().find(|claim| meta::annotation(&***claim, POD_CLAIM_NAME) == Some(entry));
+    let by_entry: HashMap<_, _> =
+        claims.iter().rev().filter_map(|claim| Some((meta::annotation(&**claim, POD_CLAIM_NAME)?, claim))).collect();
+    let generated = |entry: &str| by_entry.get(entry).copied();
     if !pods::is_active(pod) {
         let live =
             templates_of(pod).filter_map(|(entry, _)| generated(entry)).filter(|claim| !meta::is_deleting(&***claim));
         return live.filter(|_| pods::is_terminated(pod)).map(|claim| Action::delete(&**claim)).collect();
     }
     let before = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
-    let (mut statuses, mut actions) = (before.clone(), Vec::new());
+    let mut statuses = before.clone();
+    let mut batch = Batch::default();
     for (entry, template_name) in templates_of(pod) {
         if let Some(claim) = generated(entry) {
             let status =
@@ -44,12 +46,13 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
                 statuses.push(status);
             }
         } else if let Some(template) = templates.iter().find(|template| meta::name(&***template) == template_name) {
-            actions.push(Action::create(&from_template(pod, entry, template)));
+            batch.fill(std::iter::once_with(|| Action::create(&from_template(pod, entry, template))));
         } else {
             let message = format!("PodResourceClaim {entry}: resource claim template {template_name:?} not found");
-            actions.push(Action::event(pod, true, "FailedResourceClaimCreation", message));
+            batch.fill([Action::event(pod, true, "FailedResourceClaimCreation", message)]);
         }
     }
+    let mut actions = batch.finish();
     if statuses != before {
         actions.push(Action::patch_status(pod, json!({ "resourceClaimStatuses": statuses })));
     }

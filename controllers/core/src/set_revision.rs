@@ -49,7 +49,7 @@ pub fn settle<O: Object>(
         Some(present) => {
             if present.revision < newest {
                 let mut copy = (**present).clone();
-                copy.revision = newest + 1;
+                copy.revision = newest.saturating_add(1);
                 actions.push(Action::update(&copy));
             }
             let hash = meta::label(&**present, REVISION_LABEL).unwrap_or_default().to_owned();
@@ -71,7 +71,7 @@ pub fn settle<O: Object>(
                     ..ObjectMeta::default()
                 },
                 data: Some(RawExtension(data)),
-                revision: newest + 1,
+                revision: newest.saturating_add(1),
             }));
             (name, hash)
         }

@@ -139,3 +139,16 @@ fn a_pending_stateful_pod_gets_its_deleted_claim_back() {
     let spec = json!({ "replicas": 1, "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] });
     assert_eq!(created(&stateful_set(spec, &[pod]), "PersistentVolumeClaim")[0]["metadata"]["name"], "data-s-0");
 }
+
+#[test]
+fn a_stateful_set_of_the_largest_numbers_gets_one_batch_of_pods() {
+    let mut terminating = old_pod("s-0", "n1");
+    terminating["metadata"]["deletionTimestamp"] = json!(NOW);
+    for (replicas, count) in [(0, 0), (2, 2), (i32::MAX, 500)] {
+        let spec =
+            json!({ "replicas": replicas, "ordinals": { "start": i32::MAX }, "podManagementPolicy": "Parallel" });
+        let pods = created(&stateful_set(spec, std::slice::from_ref(&terminating)), "Pod");
+        assert_eq!(pods.len(), count);
+        assert!(pods.get(1).is_none_or(|pod| pod["metadata"]["name"] == "s-2147483648"));
+    }
+}

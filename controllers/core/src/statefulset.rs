@@ -2,7 +2,10 @@
 
 mod retention;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -13,6 +16,7 @@ use k8s_openapi::api::{
 use crate::{
     Failure,
     action::Action,
+    batch::Batch,
     claim::claim,
     deployment::resolve_percent,
     meta,
@@ -46,16 +50,20 @@ struct Plan<'a> {
     observed: &'a Observed,
     spec: &'a StatefulSetSpec,
     /// Pods by ordinal.
-    pods: BTreeMap<i32, Arc<Pod>>,
-    start: i32,
-    end: i32,
+    pods: BTreeMap<i64, Arc<Pod>>,
+    /// The namespace's claims by name.
+    claims: BTreeMap<&'a str, &'a PersistentVolumeClaim>,
+    replicas: i32,
+    /// The ordinals that should have a pod. Wider than the API's integers, of which the end is a sum.
+    start: i64,
+    end: i64,
     /// Revision new pods below the partition are made from.
     current: String,
     /// Revision of the present template.
     update: String,
 }
 
-/// One step: the first thing that must happen before anything else may; with parallel management, all at once.
+/// One step: the first thing that must happen before anything else may; with parallel management, a whole batch.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let set = &*observed.set;
@@ -78,13 +86,16 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         name == present.as_deref() || claimed.owned.iter().any(|pod| meta::label(&**pod, REVISION_LABEL) == name)
     });
     actions.extend(revisions.actions);
-    let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
+    let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).map_or(0, i64::from);
+    let replicas = spec.replicas.unwrap_or(1).max(0);
     let plan = Plan {
         observed,
         spec,
         pods: claimed.owned.into_iter().filter_map(|pod| Some((ordinal(set, &pod)?, pod))).collect(),
+        claims: observed.volume_claims.iter().map(|claim| (meta::name(&**claim), &**claim)).collect(),
+        replicas,
         start,
-        end: start + spec.replicas.unwrap_or(1),
+        end: start + i64::from(replicas),
         current: present.unwrap_or_else(|| revisions.name.clone()),
         update: revisions.name,
     };
@@ -100,9 +111,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     actions
 }
 
-fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i32> {
+fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i64> {
     let rest = meta::name(pod).strip_prefix(meta::name(set))?.strip_prefix('-')?;
-    rest.parse().ok().filter(|ordinal: &i32| *ordinal >= 0 && rest == ordinal.to_string())
+    rest.parse().ok().filter(|ordinal: &i64| *ordinal >= 0 && rest == ordinal.to_string())
 }
 
 impl Plan<'_> {
@@ -119,29 +130,34 @@ impl Plan<'_> {
     }
 
     /// The lowest ordinal that a rolling update replaces. The partition counts from the first ordinal.
-    fn partition(&self) -> i32 {
+    fn partition(&self) -> i64 {
         let strategy = self.spec.update_strategy.as_ref();
-        self.start.saturating_add(strategy.and_then(|s| s.rolling_update.as_ref()?.partition).unwrap_or(0))
+        self.start + strategy.and_then(|s| s.rolling_update.as_ref()?.partition).map_or(0, i64::from)
     }
 
     fn steps(&self) -> Vec<Action> {
-        let mut actions = Vec::new();
+        let mut batch = Batch::default();
         // Missing and ended pods, lowest first.
         for ordinal in self.start..self.end {
+            if batch.is_full() {
+                return batch.finish();
+            }
             let waits = match self.pods.get(&ordinal) {
                 None => {
-                    actions.extend(self.make(ordinal));
+                    let pod = self.make(ordinal);
+                    batch.fill(self.missing_claims(meta::name(&pod)));
+                    batch.fill([Action::create(&pod)]);
                     true
                 }
                 Some(pod) if pods::is_terminated(pod) && !meta::is_deleting(&**pod) => {
                     let stays = pods::stays_for(pod, self.observed.now);
-                    actions.push(stays.map_or_else(|| Action::delete(&**pod), |after| Action::Wake { after }));
+                    batch.fill([stays.map_or_else(|| Action::delete(&**pod), |after| Action::Wake { after })]);
                     true
                 }
                 Some(pod) => {
                     // A pod whose claim was deleted before it was scheduled would stay pending for ever.
                     if pods::phase(pod) == "Pending" && !meta::is_deleting(&**pod) {
-                        actions.extend(self.missing_claims(meta::name(&**pod)));
+                        batch.fill(self.missing_claims(meta::name(&**pod)));
                     }
                     !self.is_healthy(pod)
                 }
@@ -149,8 +165,8 @@ impl Plan<'_> {
             if waits && !self.is_parallel() {
                 // A pod of an old template that never becomes healthy must not hold up its own replacement
                 // (upstream's known deadlock, kubernetes#67250, is kept out by looking at it here).
-                actions.extend(self.replace_stuck(ordinal));
-                return actions;
+                batch.fill(self.replace_stuck(ordinal));
+                return batch.finish();
             }
         }
         // Pods beyond the size, highest first.
@@ -162,19 +178,19 @@ impl Plan<'_> {
         for (ordinal, pod) in surplus {
             let is_held = !self.is_healthy(pod) && lowest_unhealthy != Some(*ordinal);
             if !meta::is_deleting(&**pod) && (self.is_parallel() || !is_held) {
-                actions.push(Action::delete(&**pod));
+                batch.fill([Action::delete(&**pod)]);
             }
             if !self.is_parallel() {
-                return actions;
+                return batch.finish();
             }
         }
-        if actions.is_empty() {
-            actions.extend(self.roll());
+        if batch.is_empty() {
+            batch.fill(self.roll());
         }
-        actions
+        batch.finish()
     }
 
-    fn is_old(&self, ordinal: i32, pod: &Pod) -> bool {
+    fn is_old(&self, ordinal: i64, pod: &Pod) -> bool {
         ordinal >= self.partition() && meta::label(pod, REVISION_LABEL) != Some(&self.update)
     }
 
@@ -183,7 +199,7 @@ impl Plan<'_> {
         strategy != Some("OnDelete")
     }
 
-    fn replace_stuck(&self, ordinal: i32) -> Option<Action> {
+    fn replace_stuck(&self, ordinal: i64) -> Option<Action> {
         let pod = self.pods.get(&ordinal)?;
         let stuck = self.rolls()
             && self.is_old(ordinal, pod)
@@ -202,7 +218,7 @@ impl Plan<'_> {
         }
         let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
         let given = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
-        let limit = given.map_or(1, |value| resolve_percent(value, self.end - self.start, false)).max(1);
+        let limit = given.map_or(1, |value| resolve_percent(value, self.replicas, false)).max(1);
         let pods = self.pods.range(self.start..self.end);
         // Without the field, upstream does not wait for unavailable pods of lower ordinals.
         let mut unavailable = count(pods.clone().filter(|(_, pod)| given.is_some() && !self.is_healthy(pod)).count());
@@ -230,7 +246,7 @@ impl Plan<'_> {
         serde_json::from_value(template).ok()
     }
 
-    fn make(&self, ordinal: i32) -> Vec<Action> {
+    fn make(&self, ordinal: i64) -> Pod {
         let set = &*self.observed.set;
         let old = ordinal < self.partition() && self.current != self.update && self.rolls();
         let (revision, template) = match self.template(&self.current).filter(|_| old) {
@@ -248,32 +264,25 @@ impl Plan<'_> {
         let spec = pod.spec.get_or_insert_default();
         spec.hostname = Some(name.clone());
         spec.subdomain = self.spec.service_name.clone().filter(|service| !service.is_empty());
-        let mut actions = self.missing_claims(&name);
-        for template in self.spec.volume_claim_templates.iter().flatten() {
-            let volume = meta::name(template).to_owned();
-            let wanted = format!("{volume}-{name}");
-            let volumes = spec.volumes.get_or_insert_default();
-            volumes.retain(|have| have.name != volume);
-            volumes.push(Volume {
-                name: volume,
-                persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-                    claim_name: wanted,
-                    read_only: Some(false),
-                }),
-                ..Volume::default()
-            });
+
+        let claimed: BTreeSet<&str> = self.spec.volume_claim_templates.iter().flatten().map(meta::name).collect();
+        if let Some(volumes) = &mut spec.volumes {
+            volumes.retain(|volume| !claimed.contains(volume.name.as_str()));
         }
-        actions.push(Action::create(&pod));
-        actions
+        for volume in claimed {
+            let source =
+                PersistentVolumeClaimVolumeSource { claim_name: format!("{volume}-{name}"), read_only: Some(false) };
+            let volume = Volume { name: volume.to_owned(), persistent_volume_claim: Some(source), ..Volume::default() };
+            spec.volumes.get_or_insert_default().push(volume);
+        }
+        pod
     }
 
-    fn missing_claims(&self, pod: &str) -> Vec<Action> {
-        let create = |template: &PersistentVolumeClaim| {
+    fn missing_claims(&self, pod: &str) -> impl Iterator<Item = Action> {
+        self.spec.volume_claim_templates.iter().flatten().filter_map(move |template| {
             let name = format!("{}-{pod}", meta::name(template));
-            let exists = self.observed.volume_claims.iter().any(|claim| meta::name(&**claim) == name);
-            (!exists).then(|| Action::create(&self.volume_claim(template, &name)))
-        };
-        self.spec.volume_claim_templates.iter().flatten().filter_map(create).collect()
+            (!self.claims.contains_key(name.as_str())).then(|| Action::create(&self.volume_claim(template, &name)))
+        })
     }
 
     fn volume_claim(&self, template: &PersistentVolumeClaim, name: &str) -> PersistentVolumeClaim {
@@ -316,7 +325,7 @@ impl Plan<'_> {
             && self.current != self.update
             && updated == status.replicas
             && ready == status.replicas
-            && status.replicas == self.end - self.start;
+            && status.replicas == self.replicas;
         if complete {
             current = updated;
         }

@@ -12,7 +12,7 @@ use k8s_openapi::{
 };
 
 use super::{MANAGED_BY, SERVICE_NAME, slice::ENDPOINTS_PER_SLICE_MAX};
-use crate::{action::Action, meta};
+use crate::{action::Action, batch::Batch, meta};
 
 /// Our value of the `managed-by` label.
 pub const MIRROR: &str = "endpointslicemirroring-controller.k8s.io";
@@ -44,15 +44,15 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             && meta::label(&***endpoints, SKIP) != Some("true")
             && meta::annotation(&***endpoints, LEADER).is_none()
     });
-    let mut wanted = mirrored.map(|endpoints| slices(endpoints)).unwrap_or_default().into_iter();
-    let mut actions = Vec::new();
+    let mut wanted = mirrored.into_iter().flat_map(|endpoints| slices(endpoints)).peekable();
+    let mut changes = Batch::default();
     let mut have: Vec<_> = observed.slices.iter().filter(|slice| !meta::is_deleting(&***slice)).collect();
     have.sort_by_key(|slice| meta::name(&***slice).to_owned());
     for slice in have {
         // The family of a slice's addresses is for life.
-        let next = wanted.as_slice().first().filter(|next| next.address_type == slice.address_type);
+        let next = wanted.peek().filter(|next| next.address_type == slice.address_type);
         if next.is_none() {
-            actions.push(Action::delete(&**slice));
+            changes.fill([Action::delete(&**slice)]);
             continue;
         }
         let Some(next) = wanted.next() else { continue };
@@ -60,20 +60,22 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         (copy.endpoints, copy.ports) = (next.endpoints, next.ports);
         (copy.metadata.labels, copy.metadata.annotations) = (next.metadata.labels, next.metadata.annotations);
         if copy != **slice {
-            actions.push(Action::update(&copy));
+            changes.fill([Action::update(&copy)]);
         }
     }
-    let created = wanted.map(|slice| Action::create(&slice)).collect::<Vec<_>>();
-    created.into_iter().chain(actions).collect()
+    let mut actions = Batch::first_of(wanted.map(|slice| Action::create(&slice)));
+    actions.extend(changes.finish());
+    actions
 }
 
-fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
+/// Lazy, since every slice copies the labels, the annotations and its subset's ports.
+fn slices(endpoints: &Endpoints) -> impl Iterator<Item = EndpointSlice> {
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(MANAGED_BY.to_owned(), MIRROR.to_owned());
     labels.insert(SERVICE_NAME.to_owned(), meta::name(endpoints).to_owned());
     let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
     annotations.retain(|name, _| !OWN_ANNOTATIONS.contains(&name.as_str()));
-    let make = |family: &str, subset: &EndpointSubset, chunk: &[Endpoint]| EndpointSlice {
+    let make = move |family: &str, subset: &EndpointSubset, chunk: Vec<Endpoint>| EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", meta::name(endpoints))),
             namespace: endpoints.metadata.namespace.clone(),
@@ -83,10 +85,10 @@ fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
             ..ObjectMeta::default()
         },
         address_type: family.to_owned(),
-        endpoints: chunk.to_vec(),
+        endpoints: chunk,
         ports: Some(ports(subset)),
     };
-    let mut slices = Vec::new();
+    let mut chunks = Vec::new();
     for subset in endpoints.subsets.iter().flatten() {
         let mut families: BTreeMap<&str, Vec<Endpoint>> = BTreeMap::new();
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
@@ -96,10 +98,10 @@ fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
             families.entry(if ip.is_ipv4() { "IPv4" } else { "IPv6" }).or_default().push(endpoint(address, ready));
         }
         for (family, endpoints) in families {
-            slices.extend(endpoints.chunks(ENDPOINTS_PER_SLICE_MAX).map(|chunk| make(family, subset, chunk)));
+            chunks.extend(endpoints.chunks(ENDPOINTS_PER_SLICE_MAX).map(|chunk| (family, subset, chunk.to_vec())));
         }
     }
-    slices
+    chunks.into_iter().map(move |(family, subset, chunk)| make(family, subset, chunk))
 }
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {

@@ -1,6 +1,8 @@
 //! The owner of a StatefulSet's claims (`persistentVolumeClaimRetentionPolicy`, KEP-1847): none, a pod that is scaled down, or
 //! the set. The garbage collector deletes them.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::apis::meta::v1::OwnerReference,
@@ -14,18 +16,19 @@ impl Plan<'_> {
     /// Gives every pod's claims the owner that they are to go with.
     pub(super) fn retention(&self) -> Vec<Action> {
         let mut actions = Vec::new();
+        let templates: BTreeSet<&str> = self.spec.volume_claim_templates.iter().flatten().map(meta::name).collect();
         for (ordinal, pod) in &self.pods {
             let owner = self.claims_owner(*ordinal, pod);
-            for template in self.spec.volume_claim_templates.iter().flatten() {
-                let name = format!("{}-{}", meta::name(template), meta::name(&**pod));
-                let claim = self.observed.volume_claims.iter().find(|claim| meta::name(&***claim) == name);
+            for template in &templates {
+                let name = format!("{template}-{}", meta::name(&**pod));
+                let claim = self.claims.get(name.as_str());
                 actions.extend(claim.and_then(|claim| self.hand(claim, pod, owner.as_ref())));
             }
         }
         actions
     }
 
-    fn claims_owner(&self, ordinal: i32, pod: &Pod) -> Option<OwnerReference> {
+    fn claims_owner(&self, ordinal: i64, pod: &Pod) -> Option<OwnerReference> {
         let policy = self.spec.persistent_volume_claim_retention_policy.as_ref()?;
         let surplus = !(self.start..self.end).contains(&ordinal);
         if surplus && policy.when_scaled.as_deref() == Some("Delete") {
