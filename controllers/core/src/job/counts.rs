@@ -9,7 +9,8 @@ use k8s_openapi::api::{
 };
 
 use super::{
-    TRACKING, index_of, indexes,
+    TRACKING, index_of,
+    indexes::Indexes,
     policy::{self, PolicyAction},
 };
 use crate::{meta, pods, replicaset::count};
@@ -30,8 +31,8 @@ pub(super) struct PodCounts<'a> {
     pub(super) failed: i32,
     /// Noted, to be counted when their finalizer is off.
     pub(super) uncounted: UncountedTerminatedPods,
-    pub(super) completed: BTreeSet<i32>,
-    pub(super) failed_indexes: BTreeSet<i32>,
+    pub(super) completed: Indexes,
+    pub(super) failed_indexes: Indexes,
     pub(super) to_untrack: Vec<Arc<Pod>>,
     /// The Job's outcome is known, and its pods are going.
     ending: bool,
@@ -50,8 +51,14 @@ impl<'a> PodCounts<'a> {
             succeeded: status.succeeded.unwrap_or(0),
             failed: status.failed.unwrap_or(0),
             uncounted: UncountedTerminatedPods::default(),
-            completed: indexes::parse(status.completed_indexes.as_deref().unwrap_or_default()),
-            failed_indexes: indexes::parse(status.failed_indexes.as_deref().unwrap_or_default()),
+            completed: Indexes::parse(
+                status.completed_indexes.as_deref().unwrap_or_default(),
+                spec.completions.unwrap_or(0),
+            ),
+            failed_indexes: Indexes::parse(
+                status.failed_indexes.as_deref().unwrap_or_default(),
+                spec.completions.unwrap_or(0),
+            ),
             to_untrack: Vec::new(),
             ending,
         };
@@ -64,7 +71,7 @@ impl<'a> PodCounts<'a> {
             if tracked(&uid) {
                 counts.uncounted.succeeded.get_or_insert_default().push(uid.clone());
             } else if !counts.is_indexed() {
-                counts.succeeded += 1;
+                counts.succeeded = counts.succeeded.saturating_add(1);
             }
             known.insert(uid);
         }
@@ -72,7 +79,7 @@ impl<'a> PodCounts<'a> {
             if tracked(&uid) {
                 counts.uncounted.failed.get_or_insert_default().push(uid.clone());
             } else {
-                counts.failed += 1;
+                counts.failed = counts.failed.saturating_add(1);
             }
             known.insert(uid);
         }
@@ -80,7 +87,7 @@ impl<'a> PodCounts<'a> {
             counts.note(pod, &known);
         }
         if counts.is_indexed() {
-            counts.succeeded = count(counts.completed.len());
+            counts.succeeded = counts.completed.count();
         }
         counts
     }
@@ -128,7 +135,7 @@ impl<'a> PodCounts<'a> {
         let verdict = policy::evaluate(self.spec.pod_failure_policy.as_ref(), pod);
         let worn_out = self.spec.backoff_limit_per_index.is_some_and(|limit| failures_before(pod) >= limit);
         if verdict == PolicyAction::FailIndex || verdict == PolicyAction::Count && worn_out {
-            self.failed_indexes.extend(index.filter(|index| !self.completed.contains(index)));
+            self.failed_indexes.extend(index.filter(|index| !self.completed.contains(*index)));
         }
         if verdict != PolicyAction::Ignore {
             self.uncounted.failed.get_or_insert_default().push(uid);
@@ -146,7 +153,7 @@ impl<'a> PodCounts<'a> {
                 && meta::uid(&**other) != meta::uid(pod)
                 && !self.has_failed(other)
         });
-        !replaced && !self.completed.contains(&index) && !self.failed_indexes.contains(&index)
+        !replaced && !self.completed.contains(index) && !self.failed_indexes.contains(index)
     }
 
     /// Failures, without the pods that were taken away because they were not needed: those lose their finalizer first.
@@ -163,11 +170,11 @@ impl<'a> PodCounts<'a> {
 
     pub(super) fn all_succeeded(&self) -> i32 {
         let uncounted = self.uncounted.succeeded.as_ref().map_or(0, |list| count(list.len()));
-        if self.is_indexed() { self.succeeded } else { self.succeeded + uncounted }
+        if self.is_indexed() { self.succeeded } else { self.succeeded.saturating_add(uncounted) }
     }
 
     pub(super) fn all_failed(&self) -> i32 {
-        self.failed + self.uncounted.failed.as_ref().map_or(0, |list| count(list.len()))
+        self.failed.saturating_add(self.uncounted.failed.as_ref().map_or(0, |list| count(list.len())))
     }
 
     /// Pods that failed since the last one succeeded, and when the last of them did.

@@ -10,7 +10,6 @@ use k8s_openapi::api::{
 use super::{
     Observed,
     counts::PodCounts,
-    indexes,
     policy::{self, PolicyAction},
 };
 use crate::{action::Action, meta, pods, replicaset::count};
@@ -69,12 +68,12 @@ impl PodCounts<'_> {
         {
             return Some(End::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"));
         }
-        let failed = count(self.failed_indexes.len());
+        let failed = self.failed_indexes.count();
         if spec.max_failed_indexes.is_some_and(|most| failed > most) {
             let message = "Job has exceeded the specified maximal number of failed indexes";
             return Some(End::new(true, "MaxFailedIndexesExceeded", message));
         }
-        let over = failed > 0 && failed + self.all_succeeded() >= spec.completions.unwrap_or(0);
+        let over = failed > 0 && failed.saturating_add(self.all_succeeded()) >= spec.completions.unwrap_or(0);
         over.then(|| End::new(true, "FailedIndexes", "Job has failed indexes"))
     }
 
@@ -88,7 +87,7 @@ impl PodCounts<'_> {
         let containers = statuses.flat_map(|status| {
             status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten())
         });
-        let restarts: i32 = containers.map(|container| container.restart_count).sum();
+        let restarts: i32 = containers.map(|container| container.restart_count).fold(0, i32::saturating_add);
         restarts > 0 && restarts >= limit
     }
 
@@ -159,8 +158,8 @@ impl PodCounts<'_> {
             terminating: Some(count(going)),
             succeeded: positive(self.succeeded),
             failed: positive(self.failed),
-            completed_indexes: Some(indexes::write(&self.completed)).filter(|text| !text.is_empty()),
-            failed_indexes: per_index.then(|| indexes::write(&self.failed_indexes)),
+            completed_indexes: Some(self.completed.to_string()).filter(|text| !text.is_empty()),
+            failed_indexes: per_index.then(|| self.failed_indexes.to_string()),
             conditions: Some(conditions).filter(|conditions| !conditions.is_empty()),
             completion_time,
             start_time,

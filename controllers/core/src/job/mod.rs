@@ -306,4 +306,15 @@ mod tests {
         let complete = json!([{ "type": "Complete", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z" }]);
         assert_eq!(actions(complete), ["delete jobs.batch j"]);
     }
+
+    #[test]
+    fn indexes_beyond_lowered_completions_do_not_complete_the_job() {
+        let spec =
+            json!({ "selector": {}, "template": {}, "completionMode": "Indexed", "completions": 2, "parallelism": 2 });
+        for (completed, creates) in [("2,3", 2), ("1-3", 1), ("0-3", 0)] {
+            let job = crate::testing::parse(json!({ "spec": spec, "status": { "completedIndexes": completed } }));
+            let actions = reconcile(&Observed { job, pods: Vec::new(), failure: None, now: Timestamp::UNIX_EPOCH });
+            assert_eq!(actions.iter().filter(|action| matches!(action, Action::Create { .. })).count(), creates);
+        }
+    }
 }

@@ -1,13 +1,11 @@
 //! `podFailurePolicy` and `successPolicy`: what single pods and indexes mean for the whole Job.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::api::{
     batch::v1::{JobSpec, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule},
     core::v1::Pod,
 };
 
-use super::indexes;
+use super::indexes::Indexes;
 use crate::meta;
 
 /// What a failed pod means.
@@ -68,13 +66,15 @@ fn has_code(wanted: &PodFailurePolicyOnExitCodesRequirement, code: i32) -> bool 
 }
 
 /// Which rule declares the Job successful with these indexes, if one does.
-pub(super) fn success(spec: &JobSpec, succeeded: &BTreeSet<i32>) -> Option<String> {
-    let rules = &spec.success_policy.as_ref().filter(|_| !succeeded.is_empty())?.rules;
-    let met = rules.iter().position(|rule| {
-        let wanted = rule.succeeded_indexes.as_deref().map(indexes::parse);
-        let have = wanted.as_ref().map_or(succeeded.len(), |wanted| wanted.intersection(succeeded).count());
-        let enough = rule.succeeded_count.and_then(|count| usize::try_from(count).ok());
-        enough.or(wanted.map(|wanted| wanted.len())).is_some_and(|enough| have >= enough)
+pub(super) fn success(spec: &JobSpec, succeeded: &Indexes) -> Option<String> {
+    if succeeded.count() == 0 {
+        return None;
+    }
+    let completions = spec.completions.unwrap_or(i32::MAX);
+    let met = spec.success_policy.as_ref()?.rules.iter().position(|rule| {
+        let wanted = rule.succeeded_indexes.as_deref().map(|text| Indexes::parse(text, completions));
+        let have = wanted.as_ref().map_or(succeeded.count(), |wanted| wanted.count_shared(succeeded));
+        have > 0 && rule.succeeded_count.or(wanted.map(|wanted| wanted.count())).is_some_and(|enough| have >= enough)
     })?;
     Some(format!("Matched rules at index {met}"))
 }
@@ -111,7 +111,9 @@ mod tests {
         let check = |rule: serde_json::Value, succeeded: &[i32], met: bool| {
             let spec = json!({ "template": {}, "successPolicy": { "rules": [rule] } });
             let spec: JobSpec = serde_json::from_value(spec).unwrap();
-            assert_eq!(success(&spec, &succeeded.iter().copied().collect()).is_some(), met, "{succeeded:?}");
+            let mut indexes = Indexes::default();
+            indexes.extend(succeeded.iter().copied());
+            assert_eq!(success(&spec, &indexes).is_some(), met, "{succeeded:?}");
         };
         check(json!({ "succeededIndexes": "0,2" }), &[0, 1], false);
         check(json!({ "succeededIndexes": "0,2" }), &[0, 2], true);

@@ -1,6 +1,6 @@
 //! As many pods as a Job still needs, no more.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EnvVar, Pod};
@@ -12,11 +12,7 @@ use super::{
     policy::{self, PolicyAction},
     untrack,
 };
-use crate::{
-    action::Action,
-    meta, pods,
-    replicaset::{BURST_PODS_MAX, count},
-};
+use crate::{action::Action, batch::Batch, meta, pods, replicaset::count};
 
 /// First pause after a failed pod; it doubles with each failure.
 const BACKOFF_SECONDS_MIN: i64 = 10;
@@ -28,7 +24,9 @@ impl PodCounts<'_> {
     pub(super) fn run(&self, observed: &Observed, active: &[Arc<Pod>]) -> Vec<Action> {
         let parallelism = self.spec.parallelism.unwrap_or(1);
         let remaining = match self.spec.completions {
-            Some(wanted) => (wanted - self.all_succeeded() - count(self.failed_indexes.len())).max(0),
+            Some(wanted) => {
+                wanted.saturating_sub(self.all_succeeded()).saturating_sub(self.failed_indexes.count()).max(0)
+            }
             None if self.all_succeeded() > 0 => count(active.len()),
             None => parallelism,
         };
@@ -49,7 +47,7 @@ impl PodCounts<'_> {
             actions.extend(delete_excess(&surplus[..active.len() - want]));
             return actions;
         }
-        let missing = want.saturating_sub(active.len() + self.held_by_ending()).min(BURST_PODS_MAX);
+        let missing = want.saturating_sub(active.len() + self.held_by_ending());
         if missing == 0 {
             return actions;
         }
@@ -63,7 +61,7 @@ impl PodCounts<'_> {
         if self.is_indexed() {
             actions.extend(self.next_indexes(observed, active, missing));
         } else {
-            actions.extend((0..missing).map(|_| Action::create(&self.pod())));
+            actions.extend(Batch::first_of((0..missing).map(|_| Action::create(&self.pod()))));
         }
         actions
     }
@@ -82,27 +80,25 @@ impl PodCounts<'_> {
 
     fn next_indexes(&self, observed: &Observed, active: &[Arc<Pod>], missing: usize) -> Vec<Action> {
         let going = self.owned.iter().filter(|pod| self.waits_for_ends() && !pods::is_terminated(pod));
-        let taken: BTreeSet<i32> = active.iter().chain(going).filter_map(|pod| index_of(pod)).collect();
-        let free = (0..self.spec.completions.unwrap_or(0)).filter(|index| {
-            !self.completed.contains(index) && !self.failed_indexes.contains(index) && !taken.contains(index)
+        let mut taken = self.completed.union(&self.failed_indexes);
+        taken.extend(active.iter().chain(going).filter_map(|pod| index_of(pod)));
+
+        let mut wake: Option<Duration> = None;
+        let due = taken.missing(self.spec.completions.unwrap_or(0)).filter(|index| {
+            let left = self.index_pause(*index, observed.now);
+            wake = wake.into_iter().chain(left).min();
+            left.is_none()
         });
-        let (mut actions, mut wake): (Vec<Action>, Option<Duration>) = (Vec::new(), None);
-        for index in free {
-            // Indexes that fail on their own also wait on their own.
-            if let Some(last) = self.last_failed(index).filter(|_| self.spec.backoff_limit_per_index.is_some()) {
-                let failures = u32::try_from(failures_before(last) + 1).unwrap_or(1);
-                if let Some(after) = pause(observed.now, failures, Some(ended_at(last))) {
-                    wake = Some(wake.map_or(after, |earlier| earlier.min(after)));
-                    continue;
-                }
-            }
-            if actions.len() == missing {
-                break;
-            }
-            actions.push(Action::create(&self.indexed_pod(index)));
-        }
+        let mut actions = Batch::first_of(due.take(missing).map(|index| Action::create(&self.indexed_pod(index))));
         actions.extend(wake.map(|after| Action::Wake { after }));
         actions
+    }
+
+    /// Indexes that fail on their own also wait on their own.
+    fn index_pause(&self, index: i32, now: Timestamp) -> Option<Duration> {
+        self.spec.backoff_limit_per_index?;
+        let last = self.last_failed(index)?;
+        pause(now, u32::try_from(failures_before(last)).unwrap_or(0) + 1, Some(ended_at(last)))
     }
 
     fn pod(&self) -> Pod {
@@ -119,7 +115,7 @@ impl PodCounts<'_> {
         if self.spec.backoff_limit_per_index.is_some() {
             let failures = self.last_failed(index).map_or(0, |last| {
                 let ignored = policy::evaluate(self.spec.pod_failure_policy.as_ref(), last) == PolicyAction::Ignore;
-                failures_before(last) + i32::from(!ignored)
+                failures_before(last).saturating_add(i32::from(!ignored))
             });
             annotations.insert(INDEX_FAILURES.to_owned(), failures.to_string());
         }
