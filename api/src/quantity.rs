@@ -105,7 +105,10 @@ impl Quantity {
 
     /// The outcome of an operation with another quantity, whose format counts when this is 0.
     fn combined(self, nanos: i128, other: Self) -> Self {
-        Self { nanos, format: if self.is_zero() { other.format } else { self.format } }
+        Self {
+            nanos: nanos.clamp(-NANOS_MAX, NANOS_MAX),
+            format: if self.is_zero() { other.format } else { self.format },
+        }
     }
 }
 

@@ -123,12 +123,12 @@ fn expected(observed: &Observed) -> Result<(i32, i32), String> {
                 Owner::Unscaled(why) => return Err(why.clone()),
             }
         }
-        Ok(scales.values().sum())
+        Ok(scales.into_values().fold(0, i32::saturating_add))
     };
     match (&spec.max_unavailable, &spec.min_available) {
         (Some(most), _) => {
             let all = all()?;
-            Ok((all, (all - resolve_percent(most, all, true)).max(0)))
+            Ok((all, all.saturating_sub(resolve_percent(most, all, true)).max(0)))
         }
         (None, Some(IntOrString::Int(least))) => Ok((count(observed.pods.len()), *least)),
         (None, Some(least)) => {

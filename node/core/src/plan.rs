@@ -243,7 +243,7 @@ fn renew_sandbox(actual: &Actual) -> Vec<Action> {
         actual.alive().map(|container| kill(container, GRACE_MIN_SECONDS, KillReason::SandboxGone)).collect();
     let standing = actual.sandboxes.iter().filter(|sandbox| sandbox.ready);
     actions.extend(standing.map(|sandbox| Action::StopSandbox { id: sandbox.id.clone() }));
-    let attempt = actual.sandboxes.iter().map(|sandbox| sandbox.attempt + 1).max().unwrap_or(0);
+    let attempt = actual.sandboxes.iter().map(|sandbox| sandbox.attempt.saturating_add(1)).max().unwrap_or(0);
     actions.push(Action::CreateSandbox { attempt });
     actions
 }
@@ -396,7 +396,7 @@ impl Run<'_> {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
                     // A new image deserves a start without back-off.
                     let is_same = newest.hash.is_empty() || newest.hash == container_hash(spec);
-                    self.start(spec, newest.restart_count + 1, (here && is_same).then_some(ended_at));
+                    self.start(spec, newest.restart_count.saturating_add(1), (here && is_same).then_some(ended_at));
                 }
             }
         }

@@ -90,7 +90,10 @@ fn requested(pod: &Pod) -> [i64; 2] {
 /// Rejects a resize that does not fit beside the other pods, given the node's allocatable CPU and memory.
 pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [i64; 2]) -> Option<Refusal> {
     let wanted = requested(pod);
-    let used = others.into_iter().map(requested).fold([0, 0], |sum, pod| [sum[0] + pod[0], sum[1] + pod[1]]);
+    let used = others
+        .into_iter()
+        .map(requested)
+        .fold([0, 0], |sum, pod| [pod[0].saturating_add(sum[0]), pod[1].saturating_add(sum[1])]);
     ["cpu", "memory"].into_iter().enumerate().find_map(|(index, name)| {
         let (wanted, used, capacity) = (wanted[index], used[index], node[index]);
         if wanted > capacity {
@@ -98,7 +101,7 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [
                 format!("Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}");
             return Some(Refusal { reason: "Infeasible", message });
         }
-        (wanted + used > capacity).then(|| Refusal {
+        (wanted.saturating_add(used) > capacity).then(|| Refusal {
             reason: "Deferred",
             message: format!(
                 "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"

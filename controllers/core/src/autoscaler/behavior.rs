@@ -119,7 +119,7 @@ impl ScaleHistory {
         };
         let limits = policies.into_iter().map(|(kind, value, seconds)| {
             let recent = self.changes.iter().filter(|(at, _)| meta::after_seconds(*at, seconds) > now);
-            let start = current - recent.map(|(_, by)| by).sum::<i32>();
+            let start = recent.map(|(_, by)| *by).fold(current, i32::saturating_sub);
             let part = f64::from(start) * f64::from(value) / 100.0;
             match (kind, way) {
                 ("Percent", Way::Up) => (f64::from(start) + part).ceil() as i32,

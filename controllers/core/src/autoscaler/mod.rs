@@ -102,7 +102,7 @@ pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
                 actions.push(Action::event(autoscaler, false, "SuccessfulRescale", message));
                 let message = format!("the HPA controller was able to update the target scale to {desired}");
                 status.set("AbleToScale", true, "SucceededRescale", &message);
-                past.note_change(observed.now, desired - current);
+                past.note_change(observed.now, desired.saturating_sub(current));
                 scaled = true;
             }
         }

@@ -2,7 +2,7 @@ use super::{
     revision::{self, DESIRED_REPLICAS, MAX_REPLICAS},
     rollout::Rollout,
 };
-use crate::meta;
+use crate::{meta, replicaset::saturated};
 
 impl Rollout<'_> {
     /// Scales in the middle of a rollout, so that the risk stays as it was: every ReplicaSet in use gets its share
@@ -45,36 +45,35 @@ impl Rollout<'_> {
     }
 
     fn share_out(&mut self, mut active: Vec<usize>) {
-        let allowed = if self.replicas() > 0 { self.replicas() + self.max_surge() } else { 0 };
-        let total: i32 = active.iter().map(|index| self.members[*index].size()).sum();
-        let to_add = allowed - total;
+        let allowed = if self.replicas() > 0 { self.size_max() } else { 0 };
+        let to_add = i64::from(allowed) - self.total();
         // Members are sorted by age. Growth prefers the newest of equal size, shrinking the oldest.
         if to_add > 0 {
             active.reverse();
         }
         active.sort_by_key(|index| -self.members[*index].size());
         let mut added = 0;
-        let mut sizes: Vec<i32> = Vec::with_capacity(active.len());
+        let mut sizes: Vec<i64> = Vec::with_capacity(active.len());
         for index in &active {
             let size = self.members[*index].size();
             let share = self.share(*index, to_add, added);
             added += share;
-            sizes.push(size + share);
+            sizes.push(i64::from(size) + share);
         }
         if let Some(first) = sizes.first_mut() {
             *first = (*first + to_add - added).max(0);
         }
         for (index, size) in active.into_iter().zip(sizes) {
-            self.scale(index, size.max(0));
+            self.scale(index, saturated(size));
         }
     }
 
-    fn share(&self, index: usize, to_add: i32, added: i32) -> i32 {
+    fn share(&self, index: usize, to_add: i64, added: i64) -> i64 {
         let left = to_add - added;
         if left == 0 {
             return 0;
         }
-        let fraction = self.fraction(index);
+        let fraction = i64::from(self.fraction(index));
         if to_add > 0 { fraction.min(left) } else { fraction.max(left) }
     }
 
@@ -86,13 +85,13 @@ impl Rollout<'_> {
         }
         let status = || self.deployment().status.as_ref().and_then(|status| status.replicas).unwrap_or(0);
         let before = revision::size_annotation(&member.set, MAX_REPLICAS).unwrap_or_else(status);
-        if before == 0 || meta::is_deleting(&member.set) {
+        if before <= 0 || meta::is_deleting(&member.set) {
             return 0;
         }
-        let after = i64::from(self.replicas() + self.max_surge());
+        let after = i64::from(self.size_max());
         let scaled = i64::from(member.size()) * after;
         let before = i64::from(before);
-        let rounded = (2 * scaled + before) / (2 * before);
-        i32::try_from(rounded).unwrap_or(i32::MAX) - member.size()
+        let rounded = (scaled + before / 2) / before;
+        saturated(rounded) - member.size()
     }
 }

@@ -129,12 +129,13 @@ fn remember(annotations: &mut BTreeMap<String, String>, past: String) {
     let history = annotations.entry(REVISION_HISTORY.to_owned()).or_default();
     let mut revisions: Vec<&str> = history.split(',').filter(|part| !part.is_empty()).collect();
     revisions.push(&past);
-    let mut joined = revisions.join(",");
-    while joined.len() > REVISION_HISTORY_BYTES_MAX && revisions.len() > 1 {
-        revisions.remove(0);
-        joined = revisions.join(",");
-    }
-    *history = joined;
+
+    let mut bytes = 0;
+    let fitting = revisions.iter().rev().take_while(|revision| {
+        bytes += revision.len() + 1;
+        bytes <= REVISION_HISTORY_BYTES_MAX + 1
+    });
+    *history = revisions[revisions.len() - fitting.count().max(1)..].join(",");
 }
 
 /// Notes what the Deployment wanted when the ReplicaSet was scaled.

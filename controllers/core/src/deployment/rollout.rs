@@ -14,7 +14,7 @@ use super::{
 use crate::{
     action::{Action, DeleteOptions, Propagation, Target},
     meta,
-    replicaset::Replicating,
+    replicaset::{Replicating, saturated},
 };
 
 /// A ReplicaSet as cached and as this step leaves it.
@@ -99,6 +99,11 @@ impl<'a> Rollout<'a> {
         self.bounds().0
     }
 
+    /// The most pods that all ReplicaSets together may have.
+    pub(super) fn size_max(&self) -> i32 {
+        self.replicas().saturating_add(self.max_surge())
+    }
+
     pub(super) fn max_unavailable(&self) -> i32 {
         self.bounds().1.min(self.replicas())
     }
@@ -120,8 +125,8 @@ impl<'a> Rollout<'a> {
         (0..self.members.len()).filter(move |index| Some(*index) != new)
     }
 
-    fn total(&self) -> i32 {
-        self.members.iter().map(Member::size).sum()
+    pub(super) fn total(&self) -> i64 {
+        self.members.iter().map(|member| i64::from(member.size())).sum()
     }
 
     /// Whether the number of replicas changed since a ReplicaSet in use was last scaled.
@@ -135,7 +140,7 @@ impl<'a> Rollout<'a> {
     pub(super) fn settle_revisions(&mut self, create: bool) {
         let deployment = self.deployment();
         let newest_old = self.old().map(|index| revision::revision_of(&self.members[index].set)).max();
-        let next = newest_old.unwrap_or(0) + 1;
+        let next = newest_old.unwrap_or(0).saturating_add(1);
         if let Some(index) = self.new {
             let set = &mut self.members[index].set;
             revision::annotate(deployment, set, next);
@@ -154,7 +159,7 @@ impl<'a> Rollout<'a> {
         let size = self.new_size(0);
         let mut set = revision::new_set(deployment, size);
         revision::annotate(deployment, &mut set, next);
-        revision::annotate_size(&mut set, self.replicas(), self.replicas() + self.max_surge());
+        revision::annotate_size(&mut set, self.replicas(), self.size_max());
         match &self.observed.failure {
             None => self.conditions.created_new(self.spec, meta::name(&set)),
             Some(failure) => self.conditions.not_created(self.spec, &failure.message),
@@ -172,7 +177,7 @@ impl<'a> Rollout<'a> {
         if !self.is_rolling() {
             return self.replicas();
         }
-        let room = self.replicas() + self.max_surge() - self.total();
+        let room = saturated(i64::from(self.size_max()) - self.total());
         if room <= 0 { size } else { size + room.min(self.replicas() - size) }
     }
 
@@ -195,7 +200,7 @@ impl<'a> Rollout<'a> {
         let Some(new) = self.new_member() else { return false };
         let new_unavailable = new.size() - new.available();
         let least = self.replicas() - self.max_unavailable();
-        let mut budget = self.total() - least - new_unavailable;
+        let mut budget = saturated(self.total() - i64::from(least) - i64::from(new_unavailable));
         if budget <= 0 {
             return false;
         }
@@ -209,8 +214,8 @@ impl<'a> Rollout<'a> {
                 scaled |= self.scale(index, member.size() - less);
             }
         }
-        let available: i32 = self.members.iter().map(Member::available).sum();
-        let mut spare = available - least;
+        let available: i64 = self.members.iter().map(|member| i64::from(member.available())).sum();
+        let mut spare = saturated(available - i64::from(least));
         for index in self.old() {
             let size = self.members[index].size();
             let less = size.min(spare);
@@ -235,7 +240,7 @@ impl<'a> Rollout<'a> {
 
     /// Sets a ReplicaSet's size. Returns whether that is a change.
     pub(super) fn scale(&mut self, index: usize, size: i32) -> bool {
-        let (desired, most) = (self.replicas(), self.replicas() + self.max_surge());
+        let (desired, most) = (self.replicas(), self.size_max());
         let member = &mut self.members[index];
         let from = member.size();
         revision::annotate_size(&mut member.set, desired, most);
@@ -356,8 +361,8 @@ pub(crate) fn resolve_percent(value: &IntOrString, total: i32, up: bool) -> i32 
         IntOrString::Int(number) => *number,
         IntOrString::String(text) => {
             let percent: i64 = text.strip_suffix('%').and_then(|n| n.parse().ok()).unwrap_or(0);
-            let product = i64::from(total) * percent;
-            let whole = if up { (product + 99) / 100 } else { product / 100 };
+            let product = i64::from(total).saturating_mul(percent);
+            let whole = if up { product.saturating_add(99) / 100 } else { product / 100 };
             i32::try_from(whole).unwrap_or(i32::MAX)
         }
     }

@@ -28,17 +28,19 @@ pub(super) fn is_complete(deployment: &Deployment, status: &DeploymentStatus) ->
 
 /// Counts over the ReplicaSets, conditions still missing.
 pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
-    let sum = |field: fn(&ReplicaSet) -> i32| -> i32 { rollout.members.iter().map(|member| field(&member.set)).sum() };
+    let sum = |field: fn(&ReplicaSet) -> i32| -> i32 {
+        rollout.members.iter().map(|member| field(&member.set)).fold(0, i32::saturating_add)
+    };
     let made = |set: &ReplicaSet| set.status.as_ref().map_or(0, |status| status.replicas);
     let ready = sum(|set| set.status.as_ref().and_then(|s| s.ready_replicas).unwrap_or(0));
     let available = sum(|set| set.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0));
-    let size: i32 = rollout.members.iter().map(Member::size).sum();
+    let size: i32 = rollout.members.iter().map(Member::size).fold(0, i32::saturating_add);
     let positive = |n: i32| Some(n).filter(|n| *n > 0);
     let before = rollout.deployment().status.clone().unwrap_or_default();
     let terminating = sum(|set| set.status.as_ref().and_then(|s| s.terminating_replicas).unwrap_or(0));
     DeploymentStatus {
         observed_generation: rollout.deployment().metadata.generation,
-        replicas: positive(rollout.members.iter().map(|member| made(&member.set)).sum()),
+        replicas: positive(rollout.members.iter().map(|member| made(&member.set)).fold(0, i32::saturating_add)),
         updated_replicas: positive(rollout.new_member().map_or(0, |member| made(&member.set))),
         ready_replicas: positive(ready),
         available_replicas: positive(available),
