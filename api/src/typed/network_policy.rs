@@ -1,6 +1,8 @@
 //! A NetworkPolicy with its peers resolved to addresses. A controller writes one ConfigMap for each policy, and nodes
 //! enforce those, so that no node needs to see other nodes' pods (ADR 0053).
 
+use std::collections::BTreeMap;
+
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
@@ -34,7 +36,7 @@ pub struct Rule {
 }
 
 /// Ports of one protocol.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Port {
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
@@ -43,7 +45,7 @@ pub struct Port {
 }
 
 /// See [`Port`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Numbers {
     /// The first and the last.
@@ -52,14 +54,37 @@ pub enum Numbers {
     Named(String),
 }
 
+/// The same ports in order, without duplicates, and with ranges that overlap or touch joined.
+pub fn merged(ports: impl IntoIterator<Item = Port>) -> Vec<Port> {
+    let mut ports: Vec<Port> = ports.into_iter().collect();
+    ports.sort();
+    ports.dedup_by(|next, kept| match (&next.numbers, &mut kept.numbers) {
+        _ if next.protocol != kept.protocol => false,
+        (Numbers::Range(first, last), Numbers::Range(_, end)) if *first <= end.saturating_add(1) => {
+            *end = (*end).max(*last);
+            true
+        }
+        (next, kept) => next == kept,
+    });
+    ports
+}
+
+/// The protocol, name and number of a pod's named ports. Of two with one name, the first counts.
+pub fn named_ports(pod: &k8s_openapi::api::core::v1::Pod) -> BTreeMap<(&str, &str), u16> {
+    let containers =
+        pod.spec.iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let mut named = BTreeMap::new();
+    for port in containers.flat_map(|container| container.ports.iter().flatten()) {
+        if let (Some(name), Ok(number)) = (port.name.as_deref(), u16::try_from(port.container_port)) {
+            named.entry((port.protocol.as_deref().unwrap_or("TCP"), name)).or_insert(number);
+        }
+    }
+    named
+}
+
 /// The number of a pod's named port.
 pub fn named_port(pod: &k8s_openapi::api::core::v1::Pod, protocol: &str, name: &str) -> Option<u16> {
-    let spec = pod.spec.as_ref()?;
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let port = ports
-        .find(|port| port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol)?;
-    u16::try_from(port.container_port).ok()
+    named_ports(pod).get(&(protocol, name)).copied()
 }
 
 /// The addresses of a pod that policies apply to: none on the host's network, and none that it has given back.

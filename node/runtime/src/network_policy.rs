@@ -1,7 +1,7 @@
 //! Keeps the NetworkPolicy rules of this node's pods. The rules stay when the agent ends.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::IpAddr,
     sync::Arc,
     time::Duration,
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy, addresses};
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
-    network_policy::{CHAIN, TABLE, ruleset},
+    network_policy::{CHAIN, Rendered, TABLE, render},
     pod,
 };
 
@@ -87,10 +87,16 @@ impl Enforcer {
         let (mut table, mut changes) = (Table::new(["inet", TABLE, CHAIN]), self.changes.subscribe());
         let mut checks = tokio::time::interval(nftables::CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut truncated = BTreeSet::new();
         loop {
             let change = *changes.borrow_and_update();
             let current: Vec<Arc<Policy>> = policies.lock().values().cloned().collect();
-            match table.set(self.rules(&current, &pods.list())).await {
+            let rendered = self.rules(&current, &pods.list());
+            for namespace in rendered.truncated.difference(&truncated) {
+                tracing::warn!(namespace, "NetworkPolicies exceed the limit of a namespace; some rules allow nothing");
+            }
+            truncated = rendered.truncated;
+            match table.set(rendered.transaction).await {
                 Ok(()) => drop(self.applied.send_replace(change)),
                 Err(error) => tracing::error!(%error, "failed to apply NetworkPolicy rules; retrying"),
             }
@@ -102,13 +108,13 @@ impl Enforcer {
         }
     }
 
-    fn rules(&self, policies: &[Arc<Policy>], pods: &[Arc<Pod>]) -> String {
+    fn rules(&self, policies: &[Arc<Policy>], pods: &[Arc<Pod>]) -> Rendered {
         let starting = self.starting.lock();
         let with_addresses = pods
             .iter()
             .filter(|pod| !pod::has_ended(pod))
             .map(|pod| (&**pod, starting.get(pod::uid(pod)).map_or_else(|| addresses(pod), |(ips, _)| ips.clone())));
-        ruleset(&policies.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &with_addresses.collect::<Vec<_>>())
+        render(&policies.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &with_addresses.collect::<Vec<_>>())
     }
 
     /// Another control plane than Xebec's resolves no policies; pods start without rules there.
