@@ -15,6 +15,7 @@ mod deprecated;
 pub mod field;
 mod gvk;
 mod int_or_string;
+pub mod known_masters;
 pub mod meta;
 pub mod name_rules;
 pub mod pod_resources;

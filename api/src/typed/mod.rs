@@ -3,6 +3,7 @@
 
 pub mod csi;
 pub mod network_policy;
+pub mod pod_cidr;
 pub mod selector;
 pub mod taint;
 pub mod volume;

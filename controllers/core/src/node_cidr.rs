@@ -1,10 +1,11 @@
 //! A range of pod addresses for every node.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
+use xebec_api::typed::pod_cidr;
 
 use crate::{action::Action, meta};
 
@@ -30,15 +31,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 /// As [`reconcile`], with a range of the other family too: `secondary` is that of all pods, and a node's prefix length.
 #[must_use]
 pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>) -> Vec<Action> {
-    let mut taken: Vec<IpNet> = observed
-        .nodes
-        .iter()
-        .filter_map(|node| node.spec.as_ref())
-        .flat_map(|spec| spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten()))
-        .filter_map(|cidr| cidr.parse().ok())
-        .collect::<BTreeSet<IpNet>>()
-        .into_iter()
-        .collect();
+    let families = [(observed.cluster, observed.mask)].into_iter().chain(secondary);
+    // No node routes an oversized range, and one that a node gave itself must not use up the cluster's.
+    let counts = |range: &IpNet| {
+        families.clone().any(|(all, mask)| all.contains(range) && !pod_cidr::is_oversized(*range, mask))
+    };
+    let mut taken: Vec<IpNet> = observed.nodes.iter().flat_map(|node| pod_cidr::claimed(node)).filter(counts).collect();
     taken.extend(observed.services);
     let mut without: Vec<_> = observed
         .nodes
@@ -50,7 +48,7 @@ pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>)
         })
         .collect();
     without.sort_by_key(|node| (meta::created(&***node), meta::name(&***node).to_owned()));
-    let families = [(observed.cluster, observed.mask)].into_iter().chain(secondary);
+
     let Ok(mut families) = families.map(|(all, mask)| all.subnets(mask)).collect::<Result<Vec<_>, _>>() else {
         return Vec::new();
     };
@@ -115,5 +113,12 @@ mod tests {
             ranges(nodes, "10.1.0.0/23", Some("10.1.0.0/25")),
             ["b 10.1.1.0/24", "event CIDRNotAvailable: Node c status is now: CIDRNotAvailable"]
         );
+    }
+
+    #[test]
+    fn a_node_that_claims_everything_blocks_no_other() {
+        for claimed in ["0.0.0.0/0", "10.1.0.0/16", "10.1.0.0/17"] {
+            assert_eq!(ranges(vec![node("a", Some(claimed)), node("b", None)], "10.1.0.0/16", None), ["b 10.1.0.0/24"]);
+        }
     }
 }

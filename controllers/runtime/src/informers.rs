@@ -35,6 +35,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
 use xebec_client::{
     Cache, ObjectKey,
@@ -435,9 +436,12 @@ impl Informers {
         });
     }
 
-    /// The addresses at which API servers have been seen since this process started.
+    /// The addresses at which API servers have been seen, by this process or by each other.
     pub(crate) fn api_server_addresses(&self) -> Vec<IpAddr> {
-        self.api_servers.lock().iter().copied().collect()
+        let endpoints = self.endpoints.get(&ObjectKey::new("default", "kubernetes"));
+        let recorded =
+            endpoints.as_deref().and_then(|endpoints| meta::annotation(endpoints, known_masters::ANNOTATION));
+        self.api_servers.lock().iter().copied().chain(known_masters::parse(recorded.unwrap_or_default())).collect()
     }
 
     /// Whether these Endpoints existed when their Service was deleted.

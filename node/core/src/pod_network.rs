@@ -8,6 +8,7 @@ use std::{
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use xebec_api::typed::pod_cidr;
 
 /// The VXLAN device.
 pub const DEVICE: &str = "xebec-vxlan";
@@ -50,13 +51,10 @@ pub struct Peer {
 impl Peer {
     /// A node that is not ready is a peer still: its pods may be running.
     pub fn of(node: &Node) -> Self {
-        let spec = node.spec.as_ref();
-        let listed = spec.and_then(|spec| spec.pod_cidrs.as_deref()).filter(|all| !all.is_empty());
-        let ranges = listed.or(spec.map(|spec| spec.pod_cidr.as_slice())).unwrap_or_default();
         let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref()).into_iter().flatten();
         let internal = addresses.filter(|address| address.type_ == "InternalIP");
         Self {
-            ranges: ranges.iter().filter_map(|range| Some(range.parse::<IpNet>().ok()?.trunc())).collect(),
+            ranges: pod_cidr::claimed(node),
             addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
         }
     }
@@ -144,6 +142,14 @@ pub fn commands(
     (ip, bridge)
 }
 
+/// The destination of a line of `ip route show`, which abbreviates the shortest and the longest prefixes.
+pub fn listed_destination(line: &str) -> Option<IpNet> {
+    match line.split(' ').next()? {
+        "default" => if line.contains(':') { "::/0" } else { "0.0.0.0/0" }.parse().ok(),
+        text => text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,5 +189,17 @@ mod tests {
             "{ip}"
         );
         assert_eq!(bridge, "fdb replace 02:00:0a:00:00:02 dev xebec-vxlan dst 10.0.0.2 self permanent\n");
+    }
+
+    #[test]
+    fn every_route_of_ours_is_recognized() {
+        for (line, range) in [
+            ("default via 10.0.0.2 dev eth0", "0.0.0.0/0"),
+            ("default via fd00::2 dev eth0", "::/0"),
+            ("10.0.0.7 via 10.0.0.2", "10.0.0.7/32"),
+            ("10.244.1.0/24 via 10.0.0.2", "10.244.1.0/24"),
+        ] {
+            assert_eq!(listed_destination(line), Some(range.parse().unwrap()));
+        }
     }
 }

@@ -60,7 +60,7 @@ impl Network {
         if flags.pod_network != Mode::None {
             self.enable_forwarding();
             spawn(Box::pin(self.clone().keep_pod_network()));
-            spawn(Box::pin(routes::follow(node_name.clone(), flags.pod_network, nodes.clone())));
+            spawn(Box::pin(routes::follow(node_name.clone(), flags.pod_network, self.cluster_cidrs(), nodes.clone())));
         }
         if !flags.disable_proxy {
             size_conntrack(flags.conntrack_max_per_core);

@@ -17,6 +17,7 @@ use nix::sys::socket::SockaddrStorage;
 use rtnetlink::Handle;
 use tokio::{process::Command, sync::Notify};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use xebec_api::typed::pod_cidr;
 use xebec_client::cache::Cache;
 use xebec_node_core::pod_network::{self, DEVICE, Hop, Mode, PROTOCOL, Peer};
 
@@ -40,11 +41,12 @@ pub enum Error {
 
 /// Keeps the routes until `stop`; they stay when it ends.
 pub async fn run(node_name: String, nodes: Cache<Node>, stop: CancellationToken) -> Result<(), Error> {
-    stop.run_until_cancelled(follow(node_name, Mode::Auto, nodes)).await;
+    let anywhere = vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())];
+    stop.run_until_cancelled(follow(node_name, Mode::Auto, anywhere, nodes)).await;
     Ok(())
 }
 
-pub(crate) async fn follow(node_name: String, mode: Mode, nodes: Cache<Node>) {
+pub(crate) async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: Cache<Node>) {
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     nodes.on_change(move |change| {
@@ -55,12 +57,15 @@ pub(crate) async fn follow(node_name: String, mode: Mode, nodes: Cache<Node>) {
     });
     nodes.synced().await;
     let mut applied = BTreeMap::new();
+    let mut ignored = BTreeSet::new();
     loop {
         let (own, others): (Vec<_>, Vec<_>) =
             nodes.list().into_iter().partition(|node| node.metadata.name.as_ref() == Some(&node_name));
         let own = own.first().map(|node| Peer::of(node)).unwrap_or_default();
-        let pause = match reconcile(mode, &own, others.iter().map(|node| Peer::of(node)).collect(), &mut applied).await
-        {
+        let routable = pod_cidr::routable(others.iter().map(AsRef::as_ref), &cluster, &own.ranges);
+        warn_of_ignored(&others, &routable, &mut ignored);
+        let peers = routable.into_iter().map(|(node, range)| Peer { ranges: vec![range], ..Peer::of(node) }).collect();
+        let pause = match reconcile(mode, &own, peers, &mut applied).await {
             Ok(()) => CHECK_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "failed to set up routes to other nodes' pods; retrying");
@@ -70,6 +75,21 @@ pub(crate) async fn follow(node_name: String, mode: Mode, nodes: Cache<Node>) {
         };
         tokio::time::timeout(pause, changed.notified()).await.ok();
     }
+}
+
+/// Warns once of each range that gets no route.
+fn warn_of_ignored(nodes: &[Arc<Node>], routable: &[(&Node, IpNet)], known: &mut BTreeSet<(String, IpNet)>) {
+    let key = |node: &Node, range| (node.metadata.name.clone().unwrap_or_default(), range);
+    let mut ignored: BTreeSet<_> =
+        nodes.iter().flat_map(|node| pod_cidr::claimed(node).into_iter().map(move |range| key(node, range))).collect();
+    for (node, range) in routable {
+        ignored.remove(&key(node, *range));
+    }
+
+    for (node, range) in ignored.difference(known) {
+        tracing::warn!(node, %range, "podCIDR is not routed: outside --cluster-cidr, not of a node's size, or in use");
+    }
+    *known = ignored;
 }
 
 async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTreeMap<IpNet, Hop>) -> io::Result<()> {
@@ -116,7 +136,7 @@ async fn present() -> io::Result<BTreeSet<IpNet>> {
         process::TIMEOUT,
     )
     .await?;
-    Ok(String::from_utf8_lossy(&listed).lines().filter_map(|line| line.split(' ').next()?.parse().ok()).collect())
+    Ok(String::from_utf8_lossy(&listed).lines().filter_map(pod_network::listed_destination).collect())
 }
 
 /// Each address of this host with its prefix length, and its interface.

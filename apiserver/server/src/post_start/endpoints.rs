@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use xebec_api::{GroupVersionKind, Status, codec, meta};
+use xebec_api::{GroupVersionKind, Status, codec, known_masters, meta};
 
 /// Time to live of a master's key, in seconds.
 const LEASE_SECONDS: i64 = 10;
@@ -121,11 +121,13 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
     let addresses: Vec<Value> = masters.iter().map(|ip| json!({"ip": ip.to_string()})).collect();
     let subsets = json!([{"addresses": addresses, "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}]);
     let labels = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
-    let endpoints =
+    let mut endpoints =
         json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels}, "subsets": subsets});
+    remember(&mut endpoints, &masters);
     reconcile(app, "", "endpoints", &endpoints, |stored| {
         let mut new = stored.clone();
         new["subsets"] = subsets.clone();
+        remember(&mut new, &masters);
         meta::set_label(&mut new, "endpointslice.kubernetes.io/skip-mirror", "true");
         Some(new)
     })
@@ -144,6 +146,12 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
         Some(new)
     })
     .await
+}
+
+fn remember(endpoints: &mut Value, masters: &[IpAddr]) {
+    let path = ["metadata", "annotations", known_masters::ANNOTATION];
+    let known = known_masters::extended(meta::str_at(endpoints, &path), masters);
+    meta::set(endpoints, &path, known.into());
 }
 
 /// `default/kubernetes` has the first address of the range.

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
+use xebec_api::typed::pod_cidr;
 
 use super::node::provider_id;
 
@@ -37,9 +38,15 @@ pub fn needed_by(node: &Node, tables: &Tables, cluster: &[IpNet]) -> Vec<Route> 
     ranges.flat_map(|destination| tables.ids.iter().map(move |table| route(table, destination))).collect()
 }
 
+/// The routes of all nodes, but for ranges that would take another node's traffic.
+pub fn needed(nodes: &[Arc<Node>], tables: &Tables, cluster: &[IpNet]) -> BTreeSet<Route> {
+    let routable = pod_cidr::routable(nodes.iter().map(AsRef::as_ref), cluster, &[]);
+    routable.into_iter().flat_map(|(node, range)| needed_by(node, tables, &[range])).collect()
+}
+
 /// The routes into the pods' range that no node needs. Any other route is not ours to delete.
 pub fn stale(nodes: &[Arc<Node>], tables: &Tables, cluster: &[IpNet]) -> Vec<Route> {
-    let needed: BTreeSet<_> = nodes.iter().flat_map(|node| needed_by(node, tables, cluster)).collect();
+    let needed = needed(nodes, tables, cluster);
     let unneeded = tables.routes.difference(&needed);
     unneeded.filter(|route| cluster.iter().any(|all| all.contains(&route.destination))).cloned().collect()
 }

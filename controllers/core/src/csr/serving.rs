@@ -14,11 +14,11 @@ use crate::meta;
 /// Names and addresses that belong to other servers of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Reserved {
-    /// DNS names of the API servers.
+    /// DNS names of the API servers and of load balancers.
     pub api_server_names: Vec<String>,
     /// Addresses of the API servers and their load balancers.
     pub api_server_addresses: Vec<IpAddr>,
-    /// The Service and pod ranges.
+    /// The Service and pod ranges, and the addresses of Services' load balancers.
     pub ranges: Vec<IpNet>,
     /// All nodes.
     pub nodes: Vec<Arc<Node>>,
@@ -33,11 +33,6 @@ pub(super) fn reports(node: &Node, address: IpAddr) -> bool {
 fn is_hollow(node: &Node) -> bool {
     let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
     info.is_some_and(|info| info.container_runtime_version.starts_with("hollow://"))
-}
-
-fn has_pod_address(node: &Node, address: IpAddr) -> bool {
-    let ranges = node.spec.iter().flat_map(|spec| spec.pod_cidr.iter().chain(spec.pod_cidrs.iter().flatten()));
-    ranges.filter_map(|range| range.parse::<IpNet>().ok()).any(|range| range.contains(&address))
 }
 
 impl Reserved {
@@ -58,7 +53,7 @@ impl Reserved {
         } else if is_service {
             Some("is the name of a Service")
         } else if name == "localhost" || self.api_server_names.iter().any(|other| other.eq_ignore_ascii_case(name)) {
-            Some("is a name of an API server")
+            Some("is a name of an API server or a load balancer")
         } else {
             None
         }
@@ -69,7 +64,7 @@ impl Reserved {
         let mut others = self.nodes.iter().filter(|other| meta::name(&***other) != meta::name(node));
         if address.is_unspecified() || address.is_multicast() {
             Some("is not a unicast address")
-        } else if self.is_in_ranges(address) || self.nodes.iter().any(|node| has_pod_address(node, address)) {
+        } else if self.is_in_ranges(address) {
             Some("is in the Service or pod range")
         } else if others.any(|other| reports(other, address) && !is_hollow(other)) {
             Some("is an address of another node")

@@ -191,9 +191,11 @@ impl Term<'_> {
                 .with_context(|| format!("failed to delete the route to {}", stale.destination))
                 .and(result);
         }
+        let needed = route::needed(&nodes, &tables, cluster);
         for node in &nodes {
-            for missing in
-                route::needed_by(node, &tables, cluster).iter().filter(|route| !tables.routes.contains(route))
+            for missing in route::needed_by(node, &tables, cluster)
+                .iter()
+                .filter(|route| needed.contains(route) && !tables.routes.contains(route))
             {
                 let created = routes
                     .create(missing)

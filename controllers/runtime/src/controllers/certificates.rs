@@ -15,8 +15,9 @@ use x509_parser::{
     prelude::FromDer,
     x509::AttributeTypeAndValue,
 };
+use xebec_api::typed::pod_cidr;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, csr, meta};
+use xebec_controllers_core::{Action, cloud_manager::service::ingress, csr, meta};
 
 use super::synced;
 use crate::{
@@ -98,9 +99,19 @@ fn reserved(context: &Context) -> csr::Reserved {
     let mut reserved = context.settings.reserved.clone();
     reserved.nodes = informers.nodes.list();
     reserved.api_server_addresses.extend(informers.api_server_addresses());
-    // ClusterIPs from an additional ServiceCIDR lie outside the range that the flags name.
+
+    if context.settings.cluster_cidr.is_none() {
+        // Another allocator gives nodes their ranges, which the flags may not name.
+        let anywhere = [ipnet::IpNet::V4(Default::default()), ipnet::IpNet::V6(Default::default())];
+        let routable = pod_cidr::routable(reserved.nodes.iter().map(AsRef::as_ref), &anywhere, &[]);
+        reserved.ranges.extend(routable.into_iter().map(|(_, range)| range));
+    }
+
+    // Not `externalIPs`: with those, any editor could keep a node from its certificate.
     for service in informers.services.list() {
-        let addresses = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
+        reserved.api_server_names.extend(ingress(&service).iter().filter_map(|ingress| ingress.hostname.clone()));
+        let cluster_ips = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
+        let addresses = cluster_ips.chain(ingress(&service).iter().filter_map(|ingress| ingress.ip.as_ref()));
         reserved.ranges.extend(addresses.filter_map(|ip| Some(ipnet::IpNet::from(ip.parse::<IpAddr>().ok()?))));
     }
     reserved
