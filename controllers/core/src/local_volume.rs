@@ -91,6 +91,10 @@ fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<&'
 /// The volume for a waiting claim that has none yet. `node` is the one that the scheduler has selected, if it exists.
 #[must_use]
 pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>) -> Vec<Action> {
+    // Whoever creates a claim can write the annotation that names its provisioner.
+    if class.provisioner != LOCAL_DRIVER {
+        return Vec::new();
+    }
     if let Some(reason) = unsupported(claim, class) {
         return vec![Action::event(claim, true, "ProvisioningFailed", reason.to_owned())];
     }
@@ -188,8 +192,25 @@ mod tests {
     fn a_claim_that_cannot_be_met_gets_an_event() {
         let claim =
             json!({"metadata": {"annotations": {SELECTED_NODE: "n"}}, "spec": {"accessModes": ["ReadWriteMany"]}});
-        let actions =
-            provision(&serde_json::from_value(claim).unwrap(), &StorageClass::default(), Some(&Node::default()));
+        let actions = provision(
+            &serde_json::from_value(claim).unwrap(),
+            &StorageClass { provisioner: LOCAL_DRIVER.to_owned(), ..StorageClass::default() },
+            Some(&Node::default()),
+        );
         assert_eq!(described(actions), ["event ProvisioningFailed"]);
+    }
+
+    #[test]
+    fn a_class_of_another_provisioner_gets_no_volume() {
+        use crate::testing::parse;
+        let annotations = json!({ SELECTED_NODE: "n", PROVISIONER: LOCAL_DRIVER });
+        let claim = parse(
+            json!({ "metadata": { "annotations": annotations }, "spec": { "resources": { "requests": { "storage": "1Gi" } } } }),
+        );
+        let node = parse(json!({ "metadata": { "name": "n" } }));
+        for (provisioner, is_served) in [(LOCAL_DRIVER, true), ("kubernetes.io/no-provisioner", false)] {
+            let actions = provision(&claim, &parse(json!({ "provisioner": provisioner })), Some(&node));
+            assert_eq!(actions.iter().any(|action| matches!(action, Action::Create { .. })), is_served);
+        }
     }
 }
