@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 /// The TTL of records, in seconds (CoreDNS's default for `kubernetes`).
 pub const TTL_SECONDS: u32 = 5;
@@ -13,6 +14,8 @@ pub const TTL_SECONDS: u32 = 5;
 const SPECIFICATION: &str = "1.1.0";
 /// Aliases followed inside the cluster for one question.
 const ALIASES_MAX: usize = 8;
+/// SRV targets of a headless Service in one answer. No DNS message holds more.
+const TARGETS_MAX: usize = 4096;
 
 /// The query type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +118,8 @@ struct Port {
 struct Backend {
     label: String,
     address: IpAddr,
-    ports: Vec<Port>,
+    /// Shared by the backends of one slice.
+    ports: Arc<[Port]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -349,10 +353,12 @@ fn locations(name: &str, base: &str, entry: &Entry, wanted: &dyn Fn(&Port) -> bo
             }
         }
         Entry::Headless(backends) => {
-            for backend in backends {
-                let host = format!("{}.{base}", backend.label);
-                let ports = backend.ports.iter().filter(|port| wanted(port));
-                targets.extend(ports.map(|port| (port.number, host.clone(), backend.address)));
+            let all = backends.chunk_by(|a, b| Arc::ptr_eq(&a.ports, &b.ports)).flat_map(|of_slice| {
+                let ports = of_slice[0].ports.iter().filter(|port| wanted(port));
+                ports.flat_map(move |port| of_slice.iter().map(move |backend| (port.number, backend)))
+            });
+            for (port, backend) in all.take(TARGETS_MAX) {
+                targets.insert((port, format!("{}.{base}", backend.label), backend.address));
             }
         }
         Entry::External(_) => {}
@@ -407,9 +413,9 @@ fn port(name: Option<&str>, protocol: Option<&str>, number: u16) -> Port {
 }
 
 fn backends<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Vec<Backend> {
-    let mut backends: BTreeMap<(String, IpAddr), Vec<Port>> = BTreeMap::new();
+    let mut backends = Vec::new();
     for slice in slices {
-        let ports: Vec<Port> = slice
+        let ports: Arc<[Port]> = slice
             .ports
             .iter()
             .flatten()
@@ -427,13 +433,11 @@ fn backends<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Vec<Back
                 let label = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
                 let label =
                     label.map_or_else(|| address.to_string().replace(['.', ':'], "-"), |l| l.to_ascii_lowercase());
-                let known = backends.entry((label, address)).or_default();
-                let fresh: Vec<Port> = ports.iter().filter(|port| !known.contains(port)).cloned().collect();
-                known.extend(fresh);
+                backends.push(Backend { label, address, ports: ports.clone() });
             }
         }
     }
-    backends.into_iter().map(|((label, address), ports)| Backend { label, address, ports }).collect()
+    backends
 }
 
 #[cfg(test)]

@@ -7,10 +7,11 @@
 mod endpoints;
 mod family;
 mod health_check;
+mod ownership;
 mod ruleset;
 mod table;
 
-pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, stale_udp};
+pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, stale_udp, truncated_services};
 pub use family::Family;
 pub use health_check::{HealthCheck, health_checks, ready_on};
 pub use table::Ruleset;

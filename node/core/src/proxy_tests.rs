@@ -184,3 +184,40 @@ fn invalid_source_ranges_close_the_load_balancer() {
     let gate: Vec<&str> = text.lines().filter(|line| line.starts_with("add rule ip xebec-proxy admission-")).collect();
     assert!(gate.len() == 2 && gate[0].contains("ip saddr 0.0.0.0/32 goto") && gate[1].ends_with(" drop"), "{gate:?}");
 }
+
+#[test]
+fn external_ips_take_nothing_that_belongs_to_another() {
+    let mut api = service("kubernetes", json!({"clusterIP": "10.96.0.1"}));
+    let mut masters = slice("kubernetes", &[("192.0.2.1", "m1", json!({}))]);
+    api.metadata.namespace = Some("default".into());
+    masters.metadata.namespace = Some("default".into());
+    let mut older = service("z", json!({"clusterIP": "10.96.1.1", "externalIPs": ["192.0.2.7"]}));
+    older.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.8"}]}})).unwrap();
+
+    for (address, port, is_kept) in [
+        ("10.96.1.1", 80, false),
+        ("10.96.1.1", 81, false),
+        ("10.96.0.10", 53, false),
+        ("192.0.2.7", 80, false),
+        ("192.0.2.7", 81, true),
+        ("192.0.2.8", 80, false),
+        ("192.0.2.1", 8080, false),
+        ("192.0.2.1", 2380, false),
+        ("192.0.2.1", 80, true),
+    ] {
+        let mut newer =
+            service("a", json!({"clusterIP": "10.96.1.2", "externalIPs": [address], "ports": [{"port": port}]}));
+        newer.metadata.creation_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+        let ports = service_ports(&options(), [&api, &newer, &older], [&masters]);
+        assert_eq!(!ports[1].external_ips.is_empty(), is_kept, "{address}:{port}");
+    }
+}
+
+#[test]
+fn ports_times_addresses_are_bounded() {
+    let ports: Vec<_> = (1..=5000).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    let addresses: Vec<_> = (1..5000).map(Ipv4Addr::from_bits).collect();
+    let wide = service("wide", json!({"clusterIP": "10.96.1.1", "externalIPs": addresses, "ports": ports}));
+    assert_eq!(service_ports(&options(), [&wide], []).len(), 20);
+    assert_eq!(Vec::from_iter(truncated_services([&wide], [])), ["ns/wide"]);
+}

@@ -11,6 +11,10 @@ use super::{Family, Options};
 const AFFINITY_SECONDS_MAX: u32 = 86_400;
 /// Affinity if none is given, in seconds (`DefaultClientIPServiceAffinitySeconds`).
 const AFFINITY_SECONDS: u32 = 10_800;
+/// The product of one Service's ports and its addresses, source ranges and endpoints. Further ports get no rules.
+const SERVICE_RULES_MAX: usize = 100_000;
+/// A port with more outside addresses loses all its UDP flows with an endpoint: each pair would take a deletion.
+const SELECTIVE_FLUSH_ADDRESSES_MAX: usize = 8;
 /// The label that ties a slice to its Service.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 /// Labels of Services that kube-proxy leaves alone: with the first, another proxy claims one.
@@ -168,11 +172,56 @@ pub(super) fn service_ports<'a, A: Family>(
 ) -> Vec<ServicePort<A>> {
     let by_service = by_service(slices);
     let slices_of = |service| by_service.get(&key_of(service)).map(Vec::as_slice).unwrap_or_default();
+    let mut services: Vec<&Service> = services.into_iter().collect();
+    services.sort_by_key(|service| (&service.metadata.creation_timestamp, key_of(service)));
+
     let mut ports: Vec<_> =
         services.into_iter().flat_map(|service| ports_of(options, zone, service, slices_of(service))).collect();
+    super::ownership::drop_foreign_addresses(&mut ports, &options.served_here);
     ports.sort_by(|a, b| a.name.cmp(&b.name));
     ports.dedup_by(|a, b| a.name == b.name);
     ports
+}
+
+/// The Services, as `namespace/name`, of which only the first ports get rules.
+pub fn truncated_services<'a>(
+    services: impl IntoIterator<Item = &'a Service>,
+    slices: impl IntoIterator<Item = &'a EndpointSlice>,
+) -> BTreeSet<String> {
+    let by_service = by_service(slices);
+    let is_truncated = |service: &&'a Service| {
+        let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()).map_or(0, Vec::len);
+        ports > ports_max(service, by_service.get(&key_of(service)).map(Vec::as_slice).unwrap_or_default())
+    };
+    services
+        .into_iter()
+        .filter(is_truncated)
+        .map(key_of)
+        .map(|(namespace, name)| format!("{namespace}/{name}"))
+        .collect()
+}
+
+fn ports_max(service: &Service, slices: &[&EndpointSlice]) -> usize {
+    let lists = service.spec.iter().flat_map(|spec| [&spec.external_ips, &spec.load_balancer_source_ranges]);
+    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let endpoints: usize = slices.iter().map(|slice| slice.endpoints.len()).sum();
+    let rules_per_port = 1 + lists.flatten().map(Vec::len).sum::<usize>() + ingress.map_or(0, Vec::len) + endpoints;
+    (SERVICE_RULES_MAX / rules_per_port).max(1)
+}
+
+/// The slices that serve a port, each with its number for it, by the port's protocol and name.
+type Backends<'a> = HashMap<(&'a str, &'a str), Vec<(&'a EndpointSlice, u16)>>;
+
+fn backends<'a, A: Family>(slices: &[&'a EndpointSlice]) -> Backends<'a> {
+    let mut backends = Backends::new();
+    for slice in slices.iter().filter(|slice| slice.address_type == A::NAME) {
+        for port in slice.ports.iter().flatten() {
+            let Some(number) = port.port.and_then(|number| u16::try_from(number).ok()) else { continue };
+            let key = (port.protocol.as_deref().unwrap_or("TCP"), port.name.as_deref().unwrap_or_default());
+            backends.entry(key).or_default().push((slice, number));
+        }
+    }
+    backends
 }
 
 fn ports_of<A: Family>(
@@ -191,8 +240,9 @@ fn ports_of<A: Family>(
     if unproxied || external_name {
         return Vec::new();
     }
-    let build = |port: &ApiPort| build(options, zone, service, port, cluster_ip, slices);
-    spec.ports.iter().flatten().filter_map(build).collect()
+    let backends = backends::<A>(slices);
+    let build = |port: &ApiPort| build(options, zone, service, port, cluster_ip, &backends);
+    spec.ports.iter().flatten().take(ports_max(service, slices)).filter_map(build).collect()
 }
 
 fn build<A: Family>(
@@ -201,7 +251,7 @@ fn build<A: Family>(
     service: &Service,
     port: &ApiPort,
     cluster_ip: A,
-    slices: &[&EndpointSlice],
+    backends: &Backends<'_>,
 ) -> Option<ServicePort<A>> {
     let spec = service.spec.as_ref()?;
     let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
@@ -212,13 +262,9 @@ fn build<A: Family>(
     };
     let port_name = port.name.as_deref().unwrap_or_default();
     let mut candidates = Candidates::new();
-    for slice in slices.iter().filter(|slice| slice.address_type == A::NAME) {
-        let matching = slice.ports.iter().flatten().find(|candidate| {
-            candidate.name.as_deref().unwrap_or_default() == port_name
-                && candidate.protocol.as_deref().unwrap_or("TCP").eq_ignore_ascii_case(protocol)
-        });
-        if let Some(number) = matching.and_then(|found| found.port).and_then(|port| u16::try_from(port).ok()) {
-            slice.endpoints.iter().for_each(|endpoint| candidates.add(endpoint, number, &options.node_name, zone));
+    for (slice, number) in backends.get(&(port.protocol.as_deref().unwrap_or("TCP"), port_name)).into_iter().flatten() {
+        for endpoint in &slice.endpoints {
+            candidates.add(endpoint, *number, &options.node_name, zone);
         }
     }
     let affinity = (spec.session_affinity.as_deref() == Some("ClientIP")).then(|| {
@@ -294,7 +340,14 @@ pub fn stale_flows<A: Family>(before: &[ServicePort<A>], after: &[ServicePort<A>
     };
     for port in before.iter().filter(|port| port.protocol == "udp") {
         let remaining = now.get(port.name.as_str()).map(|port| port.cluster.clone()).unwrap_or_default();
-        port.cluster.difference(&remaining).for_each(|gone| forget(port, Some(gone.address)));
+        let gone: Vec<_> = port.cluster.difference(&remaining).collect();
+        if port.external_ips.len() + port.load_balancer_ips.len() > SELECTIVE_FLUSH_ADDRESSES_MAX && !gone.is_empty() {
+            forget(port, None);
+            continue;
+        }
+        for endpoint in gone {
+            forget(port, Some(endpoint.address));
+        }
     }
     for port in after.iter().filter(|port| port.protocol == "udp" && port.any) {
         if known.get(port.name.as_str()).is_none_or(|before| !before.any) {

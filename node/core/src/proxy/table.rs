@@ -114,7 +114,7 @@ impl Ruleset {
     }
 
     pub(super) fn element(&mut self, map: &'static str, key: String, verdict: String) {
-        // The first Service to claim an address and port keeps it; ports come ordered by name.
+        // A key given twice would fail the whole transaction.
         self.elements.entry((map, key)).or_insert(verdict);
     }
 }

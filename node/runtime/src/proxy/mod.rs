@@ -15,7 +15,7 @@ use k8s_openapi::api::{
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{ObjectKey, cache::Cache};
-use xebec_node_core::proxy::{Options, Ruleset, health_checks};
+use xebec_node_core::proxy::{Options, Ruleset, health_checks, truncated_services};
 
 pub(crate) use self::health::HealthServers;
 use self::table::Table;
@@ -92,10 +92,16 @@ impl Proxy {
         tokio::join!(services.synced(), slices.synced());
         let (mut ipv4, mut ipv6) = (Table::new(self.ipv4.clone()), self.ipv6.clone().map(Table::new));
         let (mut pause, mut pending) = (RETRY_MIN, None);
+        let mut warned = std::collections::BTreeSet::new();
         loop {
             let timer = metrics::PROXY_SYNC.start(&[]);
             let (node, services, slices) =
                 (self.nodes.get(&ObjectKey::cluster(&self.ipv4.node_name)), services.list(), slices.list());
+            let truncated = truncated_services(services.iter().map(AsRef::as_ref), slices.iter().map(AsRef::as_ref));
+            for service in truncated.difference(&warned) {
+                tracing::warn!(service, "Service exceeds the limit of rules; its last ports are not served");
+            }
+            warned = truncated;
             let zone = node.as_deref().and_then(zone);
             let mut result = ipv4.sync(zone, &services, &slices, &self.node_port_ranges).await;
             if let Some(ipv6) = &mut ipv6 {
