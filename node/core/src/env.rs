@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, ObjectFieldSelector, PersistentVolumeSpec, Pod, ResourceFieldSelector, Service,
+    Container, EnvVarSource, ObjectFieldSelector, PersistentVolumeSpec, Pod, ResourceFieldSelector, Service,
 };
 
 #[allow(deprecated)]
 pub use crate::deprecated::Facts;
-use crate::{pod, resources};
+use crate::{
+    byte_budget::{BuildError, ByteBudget, TooLarge},
+    pod, resources,
+};
 
 /// Why a container cannot get its environment; upstream's `CreateContainerConfigError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,8 +67,25 @@ pub struct DownwardValues {
     pub node_memory_bytes: i64,
 }
 
-/// Expands `$(NAME)` from `known`; `$$` is a dollar, unknown names stay as they are (`third_party/forked/golang/expansion`).
+/// [`expand_within`] without a limit.
 pub fn expand(text: &str, known: &BTreeMap<String, String>) -> String {
+    expand_within(text, known, &mut ByteBudget::new(usize::MAX)).expect("no sum exceeds usize::MAX")
+}
+
+/// Expands the words of a command, within what a process can be given.
+pub fn expand_command(words: Option<&[String]>, known: &BTreeMap<String, String>) -> Result<Vec<String>, TooLarge> {
+    let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
+    words.into_iter().flatten().map(|word| expand_within(word, known, &mut budget)).collect()
+}
+
+/// Expands `$(NAME)` from `known`; `$$` is a dollar, unknown names stay as they are (`third_party/forked/golang/expansion`).
+pub fn expand_within(
+    text: &str,
+    known: &BTreeMap<String, String>,
+    budget: &mut ByteBudget,
+) -> Result<String, TooLarge> {
+    // No reference begins in this tail, and each `$(` there would search all of it.
+    let unclosed_bytes = text.len() - text.rfind(')').unwrap_or(0);
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -74,10 +94,15 @@ pub fn expand(text: &str, known: &BTreeMap<String, String>) -> String {
         if rest.starts_with("$$") {
             out.push('$');
             rest = &rest[2..];
-        } else if let Some(end) = rest.strip_prefix("$(").and_then(|inner| inner.find(')')) {
+        } else if rest.len() > unclosed_bytes
+            && let Some(end) = rest.strip_prefix("$(").and_then(|inner| inner.find(')'))
+        {
             let name = &rest[2..2 + end];
             match known.get(name) {
-                Some(value) => out.push_str(value),
+                Some(value) => {
+                    budget.charge(value.len())?;
+                    out.push_str(value);
+                }
                 None => out.push_str(&rest[..end + 3]),
             }
             rest = &rest[end + 3..];
@@ -87,10 +112,10 @@ pub fn expand(text: &str, known: &BTreeMap<String, String>) -> String {
         }
     }
     out.push_str(rest);
-    out
+    Ok(out)
 }
 
-/// The container's environment, in order. `services` are those of the pod's namespace plus `default/kubernetes`.
+/// [`environment_within`] without a limit.
 pub fn environment(
     pod: &Pod,
     container: &Container,
@@ -98,6 +123,18 @@ pub fn environment(
     services: &[&Service],
     facts: &DownwardValues,
 ) -> Result<Vec<(String, String)>, Error> {
+    ByteBudget::unlimited(|budget| environment_within(pod, container, objects, services, facts, budget))
+}
+
+/// The container's environment, in order. `services` are those of the pod's namespace plus `default/kubernetes`.
+pub fn environment_within(
+    pod: &Pod,
+    container: &Container,
+    objects: &Objects,
+    services: &[&Service],
+    facts: &DownwardValues,
+    budget: &mut ByteBudget,
+) -> Result<Vec<(String, String)>, BuildError<Error>> {
     let mut known = BTreeMap::new();
     let mut order: Vec<String> = Vec::new();
     let mut set = |name: String, value: String, known: &mut BTreeMap<String, String>| {
@@ -117,11 +154,13 @@ pub fn environment(
         match data {
             Some(data) => {
                 for (key, value) in data {
-                    set(format!("{prefix}{key}"), String::from_utf8_lossy(value).into_owned(), &mut known);
+                    let name = format!("{prefix}{key}");
+                    budget.charge_entry(&name, value)?;
+                    set(name, String::from_utf8_lossy(value).into_owned(), &mut known);
                 }
             }
             None if optional == Some(true) => {}
-            None => return Err(Error::NoObject { kind, name: name.clone() }),
+            None => return Err(BuildError::Invalid(Error::NoObject { kind, name: name.clone() })),
         }
     }
     let links = service_links(pod, services);
@@ -129,10 +168,17 @@ pub fn environment(
     let mut visible: BTreeMap<String, String> = links.iter().cloned().collect();
     visible.extend(known.clone());
     for variable in container.env.iter().flatten() {
-        if let Some(value) = variable_value(pod, container, variable, objects, facts, &visible)? {
-            visible.insert(variable.name.clone(), value.clone());
-            set(variable.name.clone(), value, &mut known);
-        }
+        let value = match &variable.value_from {
+            None => expand_within(variable.value.as_deref().unwrap_or_default(), &visible, budget)?,
+            Some(source) => {
+                let found = source_value(pod, container, source, objects, facts).map_err(BuildError::Invalid)?;
+                let Some(value) = found else { continue };
+                budget.charge(value.len())?;
+                value
+            }
+        };
+        visible.insert(variable.name.clone(), value.clone());
+        set(variable.name.clone(), value, &mut known);
     }
     for (name, value) in links {
         if !known.contains_key(&name) {
@@ -142,17 +188,13 @@ pub fn environment(
     Ok(order.into_iter().filter_map(|name| known.remove(&name).map(|value| (name, value))).collect())
 }
 
-fn variable_value(
+fn source_value(
     pod: &Pod,
     container: &Container,
-    variable: &EnvVar,
+    source: &EnvVarSource,
     objects: &Objects,
     facts: &DownwardValues,
-    known: &BTreeMap<String, String>,
 ) -> Result<Option<String>, Error> {
-    let Some(source) = &variable.value_from else {
-        return Ok(Some(expand(variable.value.as_deref().unwrap_or_default(), known)));
-    };
     if let Some(field) = &source.field_ref {
         return field_value(pod, field, facts).map(Some);
     }
@@ -330,5 +372,28 @@ mod tests {
         let (pod, container) = example(json!([]));
         let error = environment(&pod, &container, &Objects::default(), &[], &DownwardValues::default()).unwrap_err();
         assert_eq!(error.to_string(), "configmap \"m\" not found");
+    }
+
+    #[test]
+    fn no_kind_of_reference_multiplies_without_limit() {
+        use serde_json::json;
+        let large = "x".repeat(100_000);
+        let objects = Objects {
+            secrets: [("s".into(), [("A".into(), large.clone().into())].into())].into(),
+            ..Objects::default()
+        };
+        let source = json!({"secretRef": {"name": "s"}});
+        for container in [
+            json!({"envFrom": [source], "env": vec![json!({"name": "A", "value": "$(A)$(A)"}); 100]}),
+            json!({"envFrom": vec![source; 100]}),
+            json!({"env": vec![json!({"name": "B", "valueFrom": {"secretKeyRef": {"name": "s", "key": "A"}}}); 100]}),
+        ] {
+            let container = serde_json::from_value(container).unwrap();
+            let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
+            let built =
+                environment_within(&Pod::default(), &container, &objects, &[], &DownwardValues::default(), &mut budget);
+            assert!(matches!(built, Err(BuildError::TooLarge(_))));
+        }
+        assert!(expand_command(Some(&vec!["$(A)".to_owned(); 100]), &[("A".into(), large)].into()).is_err());
     }
 }

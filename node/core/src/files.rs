@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Po
 #[allow(deprecated)]
 pub use crate::deprecated::{TokenWish, token_wishes};
 use crate::{
+    byte_budget::{BuildError, ByteBudget},
     env::{self, DownwardValues, Objects},
     pod,
 };
@@ -64,7 +65,27 @@ pub fn projected_tokens(volume: &Volume) -> Vec<ProjectedToken> {
         .collect()
 }
 
-/// The files of a volume that is made of API objects; `None` if it is of another kind.
+impl From<Error> for BuildError<Error> {
+    fn from(error: Error) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+/// The files of a volume so far.
+struct Content<'a> {
+    files: Files,
+    budget: &'a mut ByteBudget,
+}
+
+impl Content<'_> {
+    fn insert(&mut self, path: &str, file: File) -> Result<(), BuildError<Error>> {
+        self.budget.charge_entry(path, &file.content)?;
+        self.files.insert(checked(path)?, file);
+        Ok(())
+    }
+}
+
+/// [`volume_files_within`] without a limit.
 pub fn volume_files(
     pod: &Pod,
     volume: &Volume,
@@ -72,7 +93,19 @@ pub fn volume_files(
     tokens: &BTreeMap<ProjectedToken, String>,
     facts: &DownwardValues,
 ) -> Result<Option<Files>, Error> {
-    let mut files = Files::new();
+    ByteBudget::unlimited(|budget| volume_files_within(pod, volume, objects, tokens, facts, budget))
+}
+
+/// The files of a volume that is made of API objects; `None` if it is of another kind.
+pub fn volume_files_within(
+    pod: &Pod,
+    volume: &Volume,
+    objects: &Objects,
+    tokens: &BTreeMap<ProjectedToken, String>,
+    facts: &DownwardValues,
+    budget: &mut ByteBudget,
+) -> Result<Option<Files>, BuildError<Error>> {
+    let mut files = Content { files: Files::new(), budget };
     if let Some(source) = &volume.config_map {
         let data = object(objects.config_maps.get(&source.name), "configmap", &source.name, source.optional)?;
         let mode = source.default_mode.unwrap_or(MODE_DEFAULT);
@@ -106,13 +139,13 @@ pub fn volume_files(
                 let private =
                     pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
                 let mode = if private { 0o600 } else { mode };
-                files.insert(checked(&source.path)?, File { content: token.clone().into_bytes(), mode });
+                files.insert(&source.path, File { content: token.clone().into_bytes(), mode })?;
             }
         }
     } else {
         return Ok(None);
     }
-    Ok(Some(files))
+    Ok(Some(files.files))
 }
 
 type Data = BTreeMap<String, Vec<u8>>;
@@ -130,16 +163,16 @@ fn object<'a>(
 }
 
 fn add(
-    files: &mut Files,
+    files: &mut Content<'_>,
     data: Option<&Data>,
     items: Option<&[KeyToPath]>,
     mode: i32,
     optional: Option<bool>,
-) -> Result<(), Error> {
+) -> Result<(), BuildError<Error>> {
     let Some(data) = data else { return Ok(()) };
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         for (key, value) in data {
-            files.insert(checked(key)?, File { content: value.clone(), mode });
+            files.insert(key, File { content: value.clone(), mode })?;
         }
         return Ok(());
     };
@@ -147,32 +180,32 @@ fn add(
         match data.get(&item.key) {
             Some(value) => {
                 let mode = item.mode.unwrap_or(mode);
-                files.insert(checked(&item.path)?, File { content: value.clone(), mode });
+                files.insert(&item.path, File { content: value.clone(), mode })?;
             }
             None if optional == Some(true) => {}
-            None => return Err(Error::Key(item.key.clone())),
+            None => return Err(Error::Key(item.key.clone()).into()),
         }
     }
     Ok(())
 }
 
 fn downward(
-    files: &mut Files,
+    files: &mut Content<'_>,
     pod: &Pod,
     items: &[DownwardAPIVolumeFile],
     mode: i32,
     facts: &DownwardValues,
-) -> Result<(), Error> {
+) -> Result<(), BuildError<Error>> {
     for item in items {
         let content = if let Some(field) = &item.field_ref {
-            env::field_value(pod, field, facts)?
+            env::field_value(pod, field, facts).map_err(Error::from)?
         } else if let Some(resource) = &item.resource_field_ref {
             env::resource_value(pod, &Container::default(), resource, facts)
         } else {
             continue;
         };
         let file = File { content: content.into_bytes(), mode: item.mode.unwrap_or(mode) };
-        files.insert(checked(&item.path)?, file);
+        files.insert(&item.path, file)?;
     }
     Ok(())
 }

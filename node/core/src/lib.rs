@@ -10,6 +10,7 @@ pub mod actual;
 pub mod admit;
 pub mod announcement;
 pub mod backoff;
+pub mod byte_budget;
 pub mod cgroup;
 pub mod cni;
 pub mod credentials;

@@ -10,8 +10,9 @@ use k8s_openapi::api::core::v1::{
     SecurityContext, Volume, VolumeMount,
 };
 use xebec_node_core::{
+    byte_budget::ByteBudget,
     cgroup,
-    env::expand,
+    env::{expand_command, expand_within},
     labels, pod, resize, resolv, resources,
     security::{self, HostSecurity},
     validate::path_component,
@@ -224,9 +225,8 @@ pub(super) struct ContainerInputs<'a> {
 pub(super) fn container(inputs: &ContainerInputs<'_>) -> Result<cri::ContainerConfig, String> {
     let ContainerInputs { settings, pod, spec, .. } = inputs;
     let known: BTreeMap<String, String> = inputs.environment.iter().cloned().collect();
-    let expanded = |words: &Option<Vec<String>>| -> Vec<String> {
-        words.iter().flatten().map(|word| expand(word, &known)).collect()
-    };
+    let expanded =
+        |words: &Option<Vec<String>>| expand_command(words.as_deref(), &known).map_err(|error| error.to_string());
     let policy = spec.termination_message_policy.as_deref().unwrap_or("File");
     let message_path = spec.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
     let annotations = [
@@ -248,8 +248,8 @@ pub(super) fn container(inputs: &ContainerInputs<'_>) -> Result<cri::ContainerCo
             user_specified_image: image,
             ..Default::default()
         }),
-        command: expanded(&spec.command),
-        args: expanded(&spec.args),
+        command: expanded(&spec.command)?,
+        args: expanded(&spec.args)?,
         working_dir: spec.working_dir.clone().unwrap_or_default(),
         envs: inputs
             .environment
@@ -411,7 +411,10 @@ fn volume_mount(
         format!("cannot find volume {:?} to mount into container {:?}", wanted.name, inputs.spec.name)
     })?;
     let sub_path = match (&wanted.sub_path_expr, &wanted.sub_path) {
-        (Some(expression), _) if !expression.is_empty() => expand(expression, known),
+        (Some(expression), _) if !expression.is_empty() => {
+            expand_within(expression, known, &mut ByteBudget::new(nix::libc::PATH_MAX as usize))
+                .map_err(|error| format!("subPathExpr: {error}"))?
+        }
         (_, Some(path)) => path.clone(),
         _ => String::new(),
     };

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
 use xebec_node_core::{
     actual::{Actual, State},
-    env::expand,
+    env::expand_command,
     plan::{Intent, WorkerState},
     pod,
     probe::{KINDS, Kind, Machine},
@@ -65,6 +65,7 @@ impl Probes {
             }
         }
         self.tasks.retain(|key, _| wanted.contains_key(key));
+        let shared_pod = std::cell::LazyCell::new(|| Arc::new(pod.clone()));
         for (key, (container, spec, probe)) in wanted {
             if self.tasks.contains_key(&key) {
                 continue;
@@ -92,7 +93,7 @@ impl Probes {
                 kubelet: self.kubelet.clone(),
                 knowledge: self.knowledge.clone(),
                 wake: self.wake.clone(),
-                pod: pod.clone(),
+                pod: Arc::clone(&shared_pod),
                 spec: spec.clone(),
                 probe: probe.clone(),
                 kind: key.1,
@@ -109,7 +110,7 @@ struct ProbeTask {
     kubelet: Arc<Kubelet>,
     knowledge: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
-    pod: Pod,
+    pod: Arc<Pod>,
     spec: Container,
     probe: Probe,
     kind: Kind,
@@ -167,7 +168,8 @@ impl ProbeTask {
         let Some(exec) = &self.probe.exec else { return Ok(self.ask(limit).await) };
         let variables = self.spec.env.iter().flatten();
         let known = variables.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?))).collect();
-        let command = exec.command.iter().flatten().map(|word| expand(word, &known)).collect();
+        let command =
+            expand_command(exec.command.as_deref(), &known).map_err(|error| RuntimeError::Failed(error.to_string()))?;
         match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
             Ok(answer) if answer.exit_code == 0 => Ok(Ok(())),
             Ok(answer) => Ok(Err(String::from_utf8_lossy(&answer.output).trim().to_owned())),

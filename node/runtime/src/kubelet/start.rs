@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
-use xebec_node_core::{actual::Actual, env, labels, pod, validate};
+use xebec_node_core::{actual::Actual, byte_budget::ByteBudget, env, labels, pod, validate};
 
 use super::{
     config::{self, ContainerInputs},
@@ -136,7 +136,8 @@ impl Worker {
         let services: Vec<&Service> = services.iter().map(std::convert::AsRef::as_ref).collect();
         let ips = if pod::host_network(pod) { vec![kubelet.host_ip()] } else { sandbox.ips.clone() };
         let facts = parts.settings.facts(ips);
-        let environment = env::environment(pod, spec, &objects, &services, &facts)
+        let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
+        let environment = env::environment_within(pod, spec, &objects, &services, &facts, &mut budget)
             .map_err(|error| NotStarted::config(error.to_string()))?;
         let mounts =
             self.mounts.as_ref().ok_or_else(|| NotStarted::config("the pod's volumes are not mounted".into()))?;

@@ -21,6 +21,7 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec, Pod, Volume};
 use xebec_node_core::{
+    byte_budget::{BuildError, ByteBudget},
     env::{DownwardValues, Objects},
     files::{self, Files, ProjectedToken},
     pod, resources,
@@ -204,9 +205,16 @@ impl Volumes for HostVolumes {
         let dir = self.pods_dir.join(&*path_component(pod::uid(pod)));
         fs::create_dir_all(&dir).map_err(|source| VolumeError::File { volume: String::new(), source })?;
         let mut mounts = Mounts::new();
+        let mut budget = ByteBudget::new(ByteBudget::VOLUMES_BYTES_MAX);
         for volume in pod::spec(pod).volumes.iter().flatten() {
-            let content = files::volume_files(pod, volume, objects, tokens, facts)
-                .map_err(|source| VolumeError::Content { volume: volume.name.clone(), source })?;
+            let content = files::volume_files_within(pod, volume, objects, tokens, facts, &mut budget);
+            let content = content.map_err(|error| match error {
+                BuildError::Invalid(source) => VolumeError::Content { volume: volume.name.clone(), source },
+                other => VolumeError::File {
+                    volume: volume.name.clone(),
+                    source: io::Error::new(io::ErrorKind::FileTooLarge, other),
+                },
+            })?;
             mounts.insert(volume.name.clone(), self.mount_one(pod, volume, content, objects, facts.node_memory_bytes)?);
         }
         Ok(mounts)

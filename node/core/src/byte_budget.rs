@@ -1,0 +1,56 @@
+//! A limit on what references expand to. A small pod can name a large value many times, or double it with each variable.
+
+/// The bytes that may still be built.
+#[derive(Debug)]
+pub struct ByteBudget {
+    bytes_max: usize,
+    bytes: usize,
+}
+
+/// A [`ByteBudget`] is used up.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("references expand to more than the limit of {0} bytes")]
+pub struct TooLarge(usize);
+
+/// Why something could not be built within a [`ByteBudget`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BuildError<E> {
+    /// A reference cannot be resolved.
+    #[error("{0}")]
+    Invalid(E),
+    /// The result is too large.
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
+}
+
+impl ByteBudget {
+    /// For a container's variables, or its command: the most that Linux passes to a process.
+    pub const PROCESS_BYTES_MAX: usize = 6 << 20;
+    /// For the files of a pod's ConfigMap, Secret, downward API and projected volumes.
+    pub const VOLUMES_BYTES_MAX: usize = 128 << 20;
+    /// What a variable or a file takes besides its text.
+    const ENTRY_BYTES: usize = 64;
+
+    /// A budget of which nothing is spent.
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, bytes: 0 }
+    }
+
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), TooLarge> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        if self.bytes > self.bytes_max { Err(TooLarge(self.bytes_max)) } else { Ok(()) }
+    }
+
+    pub(crate) fn charge_entry(&mut self, name: &str, content: &[u8]) -> Result<(), TooLarge> {
+        self.charge(Self::ENTRY_BYTES + name.len() + content.len())
+    }
+
+    /// Runs `build` without a limit, for trusted input.
+    pub(crate) fn unlimited<T, E>(build: impl FnOnce(&mut Self) -> Result<T, BuildError<E>>) -> Result<T, E> {
+        build(&mut Self::new(usize::MAX)).map_err(|error| match error {
+            BuildError::Invalid(error) => error,
+            BuildError::TooLarge(_) => unreachable!("no sum exceeds usize::MAX"),
+        })
+    }
+}
