@@ -5,12 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 
 /// How long each upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Queries in flight; further ones fail at once.
-const IN_FLIGHT_MAX: usize = 256;
 /// Largest message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
@@ -42,12 +39,11 @@ pub(super) struct Forwarder {
     upstreams: Vec<SocketAddr>,
     pub(super) stub_domains: Vec<StubDomain>,
     cache: super::cache::Cache,
-    slots: Semaphore,
 }
 
 impl Forwarder {
     pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
-        Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), slots: Semaphore::new(IN_FLIGHT_MAX) }
+        Self { upstreams, stub_domains: Vec::new(), cache: Default::default() }
     }
 
     /// Whether there is an upstream server.
@@ -69,7 +65,6 @@ impl Forwarder {
         if let Some(cached) = self.cache.get(rest, tcp) {
             return Some([id, cached.get(2..)?].concat());
         }
-        let _slot = self.slots.try_acquire().ok()?;
         // A random ID and port for each query, against spoofed responses.
         let fresh: [u8; 2] = rand::random();
         let question = [&fresh[..], rest].concat();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use xebec_client::connection_shares::ConnectionShares;
 use xebec_node_core::dns::Records;
 
 use super::forward::Forwarder;
@@ -15,8 +15,10 @@ use super::message::{Reply, reply, udp_limit};
 
 /// Largest question over UDP, in bytes.
 const QUESTION_BYTES_MAX: usize = 4_096;
-/// TCP connections at a time; more wait to be accepted.
+/// TCP connections at a time.
 const CONNECTIONS_MAX: usize = 128;
+/// UDP queries that wait for an upstream server, each with a socket.
+const FORWARDS_MAX: usize = 256;
 /// How long a TCP connection may be idle.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Pause after a socket error.
@@ -68,8 +70,9 @@ fn encode(message: &Message, limit: usize) -> Option<Vec<u8>> {
     message.truncate().to_vec().ok()
 }
 
-/// Answers over UDP. Cluster names are answered at once; only forwarded ones need a task each, bounded by the forwarder.
+/// Answers over UDP. Cluster names are answered at once; only forwarded ones need a task each.
 pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
+    let shares = ConnectionShares::new(FORWARDS_MAX);
     let mut forwards = JoinSet::new();
     let mut buffer = vec![0; QUESTION_BYTES_MAX];
     loop {
@@ -93,16 +96,18 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
             }
             Reply::Chase(response, target) => {
                 let (socket, responder, limit) = (socket.clone(), responder.clone(), udp_limit(packet));
+                let slot = shares.admit(client.ip());
                 forwards.spawn(async move {
-                    if let Some(answer) = responder.chase(response, target, false, limit).await {
+                    if let Some(answer) = slot.serve(responder.chase(response, target, false, limit)).await.flatten() {
                         send(&socket, &answer, client).await;
                     }
                 });
             }
             Reply::Forward(refusal) => {
                 let (socket, responder, packet) = (socket.clone(), responder.clone(), packet.to_vec());
+                let slot = shares.admit(client.ip());
                 forwards.spawn(async move {
-                    if let Some(answer) = responder.forward(refusal, &packet, false).await {
+                    if let Some(answer) = slot.serve(responder.forward(refusal, &packet, false)).await.flatten() {
                         send(&socket, &answer, client).await;
                     }
                 });
@@ -119,19 +124,18 @@ async fn send(socket: &UdpSocket, answer: &[u8], client: std::net::SocketAddr) {
 
 /// Answers over TCP.
 pub(super) async fn tcp(listener: TcpListener, responder: Arc<Responder>) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let shares = ConnectionShares::new(CONNECTIONS_MAX);
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, client)) => {
+                let slot = shares.admit(client.ip());
                 let responder = responder.clone();
                 connections.spawn(async move {
-                    if let Err(error) = serve_connection(stream, &responder).await {
+                    if let Some(Err(error)) = slot.serve(serve_connection(stream, &responder)).await {
                         tracing::debug!(%error, "DNS connection ended");
                     }
-                    drop(slot);
                 });
             }
             Err(error) => {

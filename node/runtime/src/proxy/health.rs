@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::task::AbortOnDropHandle;
+use xebec_client::connection_shares::ConnectionShares;
 use xebec_node_core::proxy::HealthCheck;
 
 /// Connections of one port; further ones wait to be accepted.
@@ -78,20 +79,19 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
 }
 
 async fn serve(listener: TcpListener, port: u16, state: Arc<Mutex<State>>) {
+    let shares = ConnectionShares::new(CONNECTIONS_MAX);
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        if connections.len() >= CONNECTIONS_MAX {
-            connections.join_next().await;
-        }
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, client)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY).await;
             continue;
         };
         let state = state.clone();
         let service = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(respond(&state.lock(), port))));
         let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-        connections.spawn(tokio::time::timeout(CONNECTION_TIMEOUT, connection));
+        let slot = shares.admit(client.ip());
+        connections.spawn(async move { slot.serve(tokio::time::timeout(CONNECTION_TIMEOUT, connection)).await });
     }
 }
 

@@ -25,9 +25,12 @@ use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
-use tokio::{net::TcpListener, sync::Semaphore};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use xebec_client::delegation::Reviewer;
+use xebec_client::{
+    connection_shares::{ConnectionShares, Slot},
+    delegation::Reviewer,
+};
 use xebec_pki::{ServerTls, server_config};
 
 pub(crate) use self::exposition::Counters;
@@ -35,6 +38,8 @@ use crate::{Error, Flags, bootstrap::Identities, kubelet::Kubelet};
 
 /// Most connections served at a time.
 const CONNECTIONS_MAX: usize = 1_000;
+/// Pause after a failed accept, which usually means that file descriptors have run out.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// Bound on a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Time for a client to send a request's headers, which also bounds an idle connection (upstream's `IdleTimeout`).
@@ -61,7 +66,7 @@ pub(crate) struct ServerIdentity {
 pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
     reviewer: Reviewer,
-    tunnels: Arc<Semaphore>,
+    tunnels: ConnectionShares,
     stats: stats::Sampler,
     /// The `KubeletConfiguration` in effect.
     config: serde_json::Value,
@@ -110,24 +115,17 @@ pub(crate) async fn run(
         reviewer: Reviewer::new(client),
         stats: stats::Sampler::default(),
         config: kubelet_config,
-        tunnels: Arc::new(Semaphore::new(tunnel::TUNNELS_MAX)),
+        tunnels: ConnectionShares::new(tunnel::TUNNELS_MAX),
     });
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let Ok(place) = room.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
+    let shares = ConnectionShares::new(CONNECTIONS_MAX);
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        let Ok((stream, client)) = accepted else {
+            tokio::time::sleep(ACCEPT_RETRY).await;
+            continue;
         };
-        let Ok((stream, _)) = accepted else { continue };
-        let (acceptor, context, stop) = (acceptor.clone(), context.clone(), stop.clone());
-        tokio::spawn(async move {
-            let _place = place;
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = serve(stream, acceptor, context) => {}
-            }
-        });
+        let slot = Arc::new(shares.admit(client.ip()));
+        let connection = serve(stream, acceptor.clone(), context.clone(), slot.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move { slot.serve(connection).await }));
     }
 }
 
@@ -146,7 +144,12 @@ fn http_builder() -> http1::Builder {
     builder
 }
 
-async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAcceptor, context: Arc<Context>) {
+async fn serve(
+    stream: tokio::net::TcpStream,
+    acceptor: tokio_rustls::TlsAcceptor,
+    context: Arc<Context>,
+    slot: Arc<Slot>,
+) {
     if let Err(error) = detect_dead_peer(&stream) {
         tracing::debug!(%error, "failed to enable TCP keepalive");
     }
@@ -158,15 +161,22 @@ async fn serve(stream: tokio::net::TcpStream, acceptor: tokio_rustls::TlsAccepto
     let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let Ok(peer) = peer.map(|der| xebec_pki::Identity::from_der(der)).transpose() else { return };
     let service = service_fn(move |request| {
-        let (context, peer) = (context.clone(), peer.clone());
-        async move { Ok::<_, std::convert::Infallible>(answer(request, &context, peer).await) }
+        let context = context.clone();
+        let peer = peer.clone();
+        let slot = slot.clone();
+        async move { Ok::<_, std::convert::Infallible>(answer(request, &context, peer, &slot).await) }
     });
     if let Err(error) = http_builder().serve_connection(TokioIo::new(stream), service).with_upgrades().await {
         tracing::debug!(%error, "kubelet connection failed");
     }
 }
 
-async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebec_pki::Identity>) -> Response<Body> {
+async fn answer(
+    request: Request<Incoming>,
+    context: &Context,
+    peer: Option<xebec_pki::Identity>,
+    slot: &Slot,
+) -> Response<Body> {
     let peer = if peer.is_some() { Ok(peer) } else { context.reviewer.authenticate(request.headers()).await };
     let peer = &match peer {
         Ok(Some(peer)) => peer,
@@ -189,6 +199,11 @@ async fn answer(request: Request<Incoming>, context: &Context, peer: Option<xebe
             return plain(StatusCode::FORBIDDEN, message);
         }
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}")),
+    }
+    // The API server follows logs for all tenants, so each namespace's count as a client of their own.
+    match parts.as_slice() {
+        ["containerLogs", namespace, ..] => slot.assign_to(&format!("{}/{namespace}", peer.common_name)),
+        _ => slot.assign_to(&peer.common_name),
     }
     match (request.method(), parts.as_slice()) {
         (&Method::CONNECT, _) => tunnel::serve(&context.kubelet, &context.tunnels, request).await,

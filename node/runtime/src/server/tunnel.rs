@@ -1,7 +1,7 @@
 //! `CONNECT ip:port`: a TCP tunnel to a pod of this node. Masters have no route to the pod network, so the API server
 //! reaches webhooks, aggregated servers and proxied pods this way.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -10,14 +10,14 @@ use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
-    sync::Semaphore,
 };
 use tokio_util::sync::CancellationToken;
+use xebec_client::connection_shares::ConnectionShares;
 
 use super::{Body, full, plain};
 use crate::kubelet::Kubelet;
 
-/// Open tunnels per node; further requests get a 503.
+/// Open tunnels per node, shared among its pods: a tenant that proxies to its own cannot cut off a webhook.
 pub(super) const TUNNELS_MAX: usize = 1_000;
 /// Time to connect to the pod; after it the request gets a 502.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// hold a tunnel for ever.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(60);
 
-pub(super) async fn serve(kubelet: &Kubelet, slots: &Arc<Semaphore>, request: Request<Incoming>) -> Response<Body> {
+pub(super) async fn serve(kubelet: &Kubelet, slots: &ConnectionShares, request: Request<Incoming>) -> Response<Body> {
     let authority = request.uri().authority().map_or("", http::uri::Authority::as_str);
     let target = authority.parse::<SocketAddr>().ok().filter(|target| kubelet.has_pod_at(target.ip()));
     let Some(target) = target else {
@@ -41,22 +41,19 @@ pub(super) async fn serve(kubelet: &Kubelet, slots: &Arc<Semaphore>, request: Re
 /// Dials an allowed `target`, and relays bytes once the 200 has been sent.
 async fn open(
     target: SocketAddr,
-    slots: &Arc<Semaphore>,
+    slots: &ConnectionShares,
     mut request: Request<Incoming>,
     stop: CancellationToken,
 ) -> Response<Body> {
-    let Ok(slot) = Arc::clone(slots).try_acquire_owned() else {
-        return plain(StatusCode::SERVICE_UNAVAILABLE, format!("too many open tunnels (limit {TUNNELS_MAX})"));
-    };
+    let slot = slots.admit(target.ip());
     let pod = match dial(target).await {
         Ok(pod) => pod,
         Err(error) => return plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: {error}")),
     };
     let client = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
-        let _slot = slot;
         let relayed = async { relay(TokioIo::new(client.await.map_err(io::Error::other)?), pod).await };
-        if let Some(Err(error)) = stop.run_until_cancelled(relayed).await {
+        if let Some(Err(error)) = stop.run_until_cancelled(slot.serve(relayed)).await.flatten() {
             tracing::debug!(%target, %error, "tunnel to a pod failed");
         }
     });
@@ -102,11 +99,11 @@ mod tests {
     use super::*;
 
     /// Sends a `CONNECT` to a server that allows `target`; returns the response head and the connection.
-    async fn connect(target: SocketAddr, slots: &Arc<Semaphore>) -> (String, DuplexStream) {
+    async fn connect(target: SocketAddr, slots: &ConnectionShares) -> (String, DuplexStream) {
         let (mut client, server) = tokio::io::duplex(1024);
-        let slots = Arc::clone(slots);
+        let slots = slots.clone();
         let service = service_fn(move |request| {
-            let slots = Arc::clone(&slots);
+            let slots = slots.clone();
             async move { Ok::<_, io::Error>(open(target, &slots, request, CancellationToken::new()).await) }
         });
         tokio::spawn(super::super::http_builder().serve_connection(TokioIo::new(server), service).with_upgrades());
@@ -119,12 +116,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_flow_both_ways_and_a_closed_tunnel_frees_its_slot() {
+    async fn bytes_flow_both_ways_and_a_new_tunnel_displaces_the_oldest() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (target, slots) = (listener.local_addr().unwrap(), Arc::new(Semaphore::new(1)));
+        let (target, slots) = (listener.local_addr().unwrap(), ConnectionShares::new(1));
+        let (_, mut displaced) = connect(target, &slots).await;
+        let _first = listener.accept().await.unwrap();
         let (head, mut client) = connect(target, &slots).await;
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-        assert!(connect(target, &slots).await.0.starts_with("HTTP/1.1 503"));
+        assert!(displaced.read_u8().await.is_err());
 
         let (mut pod, _) = listener.accept().await.unwrap();
         client.write_all(b"ping").await.unwrap();
@@ -135,7 +134,6 @@ mod tests {
         drop(pod);
         client.read_to_string(&mut received).await.unwrap();
         assert_eq!(received, "ping pong");
-        drop(slots.acquire().await.unwrap());
     }
 
     #[tokio::test]
@@ -143,7 +141,7 @@ mod tests {
         // Bound but not listening: the port is ours, and rejects connections.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let (head, mut client) = connect(socket.local_addr().unwrap(), &Arc::new(Semaphore::new(1))).await;
+        let (head, mut client) = connect(socket.local_addr().unwrap(), &ConnectionShares::new(1)).await;
         assert!(head.starts_with("HTTP/1.1 502"), "{head}");
         let mut body = [0; 8];
         client.read_exact(&mut body).await.unwrap();
