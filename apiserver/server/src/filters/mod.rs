@@ -23,6 +23,10 @@ use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
 const HEALTH_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 /// Longest wait of a request for the RBAC policy to be read.
 const POLICY_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Memory that a byte of a request's headers takes while the request waits and is handled.
+const HEADER_COPIES: usize = 8;
+/// What HTTP/2 counts for a header besides its text, in bytes.
+const HEADER_OVERHEAD_BYTES: usize = 32;
 /// Requests that wait for the RBAC policy at once, in this process.
 static POLICY_WAITERS: Semaphore = Semaphore::const_new(1024);
 
@@ -78,6 +82,10 @@ async fn authenticated(
     let user = app.authenticator.authenticate(peer, &info.path, request.headers_mut()).await;
     audit.begin(exchange, received, user.as_ref(), &mut request).await?;
     let user = user?;
+    let header_bytes =
+        request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD_BYTES);
+    let mut header_memory = app.bodies.reserve(&user.name);
+    header_memory.grow_to(HEADER_COPIES * header_bytes.sum::<usize>())?;
     until_policy_is_read(app, &user).await?;
     let impersonated = authn::impersonate(&user, request.headers_mut(), &app.authorizer).await?;
     let user = impersonated.inspect(|target| audit.impersonates(target)).unwrap_or(user);

@@ -23,6 +23,10 @@ use xebec_store_write_coalescing::CoalescingStream;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time a client may take to send a request's head.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
+/// Bytes of a request's headers, as upstream. ID tokens and impersonation grow with a user's groups.
+const HEADER_BYTES_MAX: u32 = 1 << 20;
+/// Header lines of an HTTP/1 request.
+const HEADERS_MAX: usize = 4096;
 /// Streams of one HTTP/2 connection; client-go multiplexes all its watches over one.
 const STREAMS_MAX: u32 = 1000;
 /// Streams that a client may cancel before they are taken up, at a time, or that may end amiss in a connection's whole life: beyond
@@ -136,11 +140,17 @@ async fn connection<H, F>(
         async move { Ok::<_, Infallible>(reply.await) }
     });
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_headers(HEADERS_MAX)
+        .max_buf_size(HEADER_BYTES_MAX as usize);
     builder
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_local_error_reset_streams(RESETS_MAX)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
