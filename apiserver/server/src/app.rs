@@ -64,6 +64,8 @@ pub struct App {
     pub settings: Settings,
     /// Memory for large requests.
     pub bodies: BodyBudget,
+    /// Each user's open streams to each node.
+    pub node_streams: crate::proxy::NodeStreams,
     /// The admission webhooks.
     pub webhooks: WebhookConfigurations,
     /// The admission policies.
@@ -106,6 +108,7 @@ impl App {
             egress,
             settings,
             bodies: BodyBudget::default(),
+            node_streams: Default::default(),
             webhooks: WebhookConfigurations::default(),
             policies: Policies::default(),
             metrics: Metrics::new(),

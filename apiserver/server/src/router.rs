@@ -60,7 +60,7 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     reply
 }
 
-/// Makes a panic the 500 of its own request: the process also holds a member of the store.
+/// Makes a panic the 500 of its own request.
 async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     AssertUnwindSafe(handling).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!("the handler panicked");
@@ -69,8 +69,10 @@ async fn catch_panic<T>(handling: impl Future<Output = Result<T, Status>>) -> Re
 }
 
 /// Passes an authorized request to its handler.
-pub async fn route(exchange: &Exchange, user: User, request: Request<Incoming>) -> Result<Reply, Status> {
-    let Exchange { app, info, .. } = exchange;
+pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incoming>) -> Result<Reply, Status> {
+    let Exchange { app, info, peer, .. } = exchange;
+    // For `X-Forwarded-For`, if the request is proxied.
+    request.extensions_mut().insert(Arc::clone(peer));
     if let Some(backend) = app.aggregator.route(app, info).await? {
         return Box::pin(backend.proxy(exchange, &user, request)).await;
     }

@@ -116,7 +116,8 @@ impl Backend {
             .extend(HeaderValue::from_str(&exchange.audit_id).ok().map(|id| (HeaderName::from_static("audit-id"), id)));
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str()).to_owned();
         let connection = self.connect(&exchange.app.egress).await?;
-        let reply = forward(request, Target { connection, authority: self.authority(), path, headers }).await?;
+        let reply =
+            forward(request, Target { connection, authority: self.authority(), path, headers, permit: None }).await?;
         // The client would follow it with its own credentials (CVE-2022-3172).
         if reply.status().is_redirection() && reply.headers().contains_key(LOCATION) {
             return Err(Status::failure(

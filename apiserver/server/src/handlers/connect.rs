@@ -93,14 +93,16 @@ async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, 
         "pods" => pod_endpoint(&object(request, "pods", name).await?, port)?,
         _ => service_endpoint(request, &object(request, "services", name).await?, port).await?,
     };
+    let permit = request.app.node_streams.open(&request.ctx.user.name, endpoint.node.as_deref().unwrap_or_default())?;
     let tls = (scheme == "https").then(|| Tls::anonymous(&endpoint.host));
     let connection = request.app.egress.connect(&endpoint, tls.as_ref()).await?;
-    Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new() })
+    Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
 }
 
 async fn kubelet_target(request: &ResourceRequest, node: &str, path: String) -> Result<Target, Status> {
+    let permit = request.app.node_streams.open(&request.ctx.user.name, node)?;
     let (connection, endpoint) = request.app.egress.kubelet(node).await?;
-    Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new() })
+    Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
 }
 
 /// A ready endpoint that is a pod of the Service's own namespace.

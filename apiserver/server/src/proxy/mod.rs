@@ -4,8 +4,10 @@ mod forward;
 mod kubelet_path;
 mod links;
 mod log_socket;
+mod streams;
 
 pub use forward::{Target, forward};
 pub use kubelet_path::stream_path;
 pub use links::rewrite_links;
 pub use log_socket::{forward_log, is_websocket};
+pub use streams::NodeStreams;
