@@ -182,17 +182,17 @@ fn read_binding(object: &Value) -> Binding {
 /// Whether RBAC allows it. Members of `system:masters` are always allowed, as upstream's privileged
 /// group authorizer decides before RBAC is asked.
 pub fn authorize(index: &RbacIndex, asked: &Attributes<'_>) -> Decision {
-    authorize_without(index, asked, None)
+    authorize_without(index, asked, &[])
 }
 
 /// As [`authorize`], but skips the bindings of the Role with this name.
-pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipped_role: Option<&str>) -> Decision {
+pub(super) fn authorize_without(index: &RbacIndex, asked: &Attributes<'_>, skipped_roles: &[&str]) -> Decision {
     if asked.user.in_group(SYSTEM_MASTERS) {
         return Decision::Allow(String::new());
     }
     let mut reason = None;
     index.visit_rules(asked.user, asked.namespace, |rule, binding, subject| {
-        if binding.role_kind == "Role" && skipped_role == Some(&binding.role_name) {
+        if binding.role_kind == "Role" && skipped_roles.contains(&binding.role_name.as_str()) {
             return false;
         }
         // A RoleBinding grants no non-resource URL.

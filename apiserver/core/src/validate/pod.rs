@@ -65,6 +65,7 @@ fn pod(pod: &Cursor<'_>) {
 }
 
 fn pod_create(pod: &Cursor<'_>) {
+    security::annotations_match_fields(pod);
     if pod.has("spec.ephemeralContainers") {
         pod.at("spec.ephemeralContainers").forbidden("cannot be set on create");
     }
@@ -77,6 +78,7 @@ fn pod_template(template: &Cursor<'_>) {
     formats::labels(&template.aliased("metadata.labels", "labels"));
     formats::annotations(&template.aliased("metadata.annotations", "annotations"));
     annotations(template, &template.aliased("metadata.annotations", "annotations"));
+    security::annotations_match_fields(template);
     if template.has("spec.ephemeralContainers") {
         template.at("spec.ephemeralContainers").forbidden("ephemeral containers not allowed in pod template");
     }

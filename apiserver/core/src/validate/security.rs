@@ -12,6 +12,8 @@ use super::volume;
 checks!(security_context, seccomp_profile, app_armor_profile, sysctl_name);
 
 pub(super) const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
+const POD_SECCOMP_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
+const SECCOMP_ANNOTATION: &str = "container.seccomp.security.alpha.kubernetes.io/";
 /// Longest name of an AppArmor profile, in bytes (`PATH_MAX` less the terminator).
 const PROFILE_NAME_BYTES_MAX: usize = 4095;
 
@@ -63,9 +65,7 @@ pub(super) fn profile_annotations(spec: &Value, annotations: &Cursor<'_>) {
             if !matches!(profile, "" | "runtime/default" | "unconfined") && !profile.starts_with("localhost/") {
                 value.invalid(format!("invalid AppArmor profile name: {profile:?}"));
             }
-        } else if key == "seccomp.security.alpha.kubernetes.io/pod"
-            || key.starts_with("container.seccomp.security.alpha.kubernetes.io/")
-        {
+        } else if key == POD_SECCOMP_ANNOTATION || key.starts_with(SECCOMP_ANNOTATION) {
             let path = annotations.path.child(key);
             match profile.strip_prefix("localhost/") {
                 Some(file) => volume::relative_path(&value.with(&file.into(), path)),
@@ -73,6 +73,39 @@ pub(super) fn profile_annotations(spec: &Value, annotations: &Cursor<'_>) {
                 None => value.with(value.value, path).invalid("must be a valid seccomp profile"),
             }
         }
+    }
+}
+
+/// In a new pod or a template, a profile's annotation may not contradict its field: nodes follow only the field.
+pub(super) fn annotations_match_fields(pod: &Cursor<'_>) {
+    let annotations = &pod.value["metadata"]["annotations"];
+    if annotations.is_null() {
+        return;
+    }
+
+    let spec = pod.at("spec");
+    profile_matches("seccomp", &annotations[POD_SECCOMP_ANNOTATION], &spec.at("securityContext.seccompProfile"));
+    for container in CONTAINER_LISTS.into_iter().flat_map(|name| spec.each(name)) {
+        let annotation = |prefix: &str| &annotations[format!("{prefix}{}", container.text("name"))];
+        profile_matches("seccomp", annotation(SECCOMP_ANNOTATION), &container.at("securityContext.seccompProfile"));
+        profile_matches("apparmor", annotation(APP_ARMOR_ANNOTATION), &container.at("securityContext.appArmorProfile"));
+    }
+}
+
+fn profile_matches(module: &str, annotation: &Value, field: &Cursor<'_>) {
+    let Some(annotation) = annotation.as_str() else { return };
+    let file = annotation.strip_prefix("localhost/");
+    let has_same_type = match field.text("type") {
+        "Unconfined" => annotation == "unconfined",
+        "RuntimeDefault" => matches!(annotation, "runtime/default" | "docker/default"),
+        "Localhost" => file.is_some(),
+        _ => return,
+    };
+
+    if !has_same_type {
+        field.at("type").forbidden(format!("{module} type in annotation and field must match"));
+    } else if file.is_some_and(|file| file != field.text("localhostProfile")) {
+        field.at("localhostProfile").forbidden(format!("{module} profile in annotation and field must match"));
     }
 }
 
@@ -155,5 +188,35 @@ pub(super) fn operating_system(spec: &Cursor<'_>) {
     if spec.text("os.name") == "windows" {
         let fields = ["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];
         fields.into_iter().filter_map(|name| spec.get(name)).for_each(|field| field.forbidden(why));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_annotation_must_name_the_profile_of_its_field() {
+        use serde_json::json;
+        let local = json!({"type": "Localhost", "localhostProfile": "a"});
+        for (annotation, profile, errors) in [
+            ("unconfined", json!({"type": "RuntimeDefault"}), 3),
+            ("runtime/default", json!({"type": "RuntimeDefault"}), 0),
+            ("localhost/a", local.clone(), 0),
+            ("localhost/b", local, 3),
+            ("unconfined", Value::Null, 0),
+        ] {
+            let keys = [
+                POD_SECCOMP_ANNOTATION.to_owned(),
+                format!("{SECCOMP_ANNOTATION}c"),
+                format!("{APP_ARMOR_ANNOTATION}c"),
+            ];
+            let context = json!({"seccompProfile": profile, "appArmorProfile": profile});
+            let pod = json!({"metadata": {"annotations": Value::from_iter(keys.map(|key| (key, annotation)))},
+            "spec": {"securityContext": context, "initContainers": [{"name": "c", "securityContext": context}]}});
+            let report = super::super::cursor::Report::default();
+            annotations_match_fields(&Cursor::new(&pod, Default::default(), &Value::Null, &report));
+            assert_eq!(report.into_errors().len(), errors, "{annotation}");
+        }
     }
 }
