@@ -32,6 +32,8 @@ pub struct Settings {
     pub port: u16,
     /// The PodSecurity admission plugin with its defaults and exemptions.
     pub pod_security: xebec_apiserver_core::admission::PodSecurity,
+    /// Whether the admission plugin DenyServiceExternalIPs is on.
+    pub denies_external_ips: bool,
     /// The ranges of ClusterIPs: the primary one, and in a dual-stack cluster one of the other family.
     pub service_ranges: Vec<ipnet::IpNet>,
     /// Range of node ports.

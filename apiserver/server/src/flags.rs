@@ -59,7 +59,7 @@ pub struct Flags {
     /// AdmissionConfiguration file (YAML) with the defaults and exemptions of the PodSecurity plugin.
     #[arg(long)]
     pub admission_control_config_file: Option<PathBuf>,
-    /// Admission plugins to turn on. Those that Xebec has are always on; another is rejected.
+    /// Admission plugins to turn on. DenyServiceExternalIPs is off by default; the others that Xebec has are always on.
     #[arg(long, value_delimiter = ',', value_parser = built_in_plugin)]
     pub enable_admission_plugins: Vec<String>,
     /// Rejected: no admission plugin can be turned off.
@@ -127,6 +127,8 @@ pub struct Flags {
     pub encryption: crate::encryption::EncryptionFlags,
 }
 
+/// The one admission plugin that is off unless it is named.
+pub(crate) const DENY_EXTERNAL_IPS_PLUGIN: &str = "DenyServiceExternalIPs";
 /// The admission plugins that every write passes, by upstream's names.
 const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
     DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy \
@@ -135,7 +137,7 @@ const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning Certific
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
 fn built_in_plugin(name: &str) -> Result<String, &'static str> {
-    let is_known = ADMISSION_PLUGINS.split(' ').any(|known| known == name);
+    let is_known = name == DENY_EXTERNAL_IPS_PLUGIN || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
     is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
 }
 

@@ -121,6 +121,10 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let pod_security = pod_security.map_err(|reason| Error::Flag { flag: "admission-control-config-file", reason })?;
     let settings = Settings {
         pod_security: pod_security.unwrap_or_default(),
+        denies_external_ips: flags
+            .enable_admission_plugins
+            .iter()
+            .any(|name| name == crate::flags::DENY_EXTERNAL_IPS_PLUGIN),
         advertise_address,
         port,
         service_ranges: service_ranges(&flags.service_cluster_ip_range)

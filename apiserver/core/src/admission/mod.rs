@@ -7,6 +7,7 @@
 mod attributes;
 mod connect;
 mod devices;
+mod external_ips;
 mod limits;
 pub mod matching;
 mod namespace;
@@ -33,6 +34,7 @@ use xebec_api::{GroupResource, Status};
 pub use crate::deprecated::{Right, required_rights};
 pub use attributes::{Attributes, Options, Target};
 pub use connect::connect_options;
+pub use external_ips::deny_service_external_ips;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
 pub(crate) use storage::{DEFAULT_CLASS_ANNOTATIONS, class_of as storage_class_of};

@@ -26,6 +26,9 @@ pub async fn mutate(
 /// The validating phase.
 pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
     let admitted = &attributes.request;
+    if request.app.settings.denies_external_ips {
+        admission::deny_service_external_ips(admitted, object)?;
+    }
     let audience = with_snapshot(request, |snapshot| {
         request.app.settings.pod_security.validate(snapshot, attributes, object)?;
         admission::run_validating(snapshot, attributes, object)?;
