@@ -54,6 +54,30 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
+    fn add_usage(&mut self, pod: &PodInfo) {
+        self.used.add(&pod.requests);
+        self.used.pods += 1;
+        self.scored = (self.scored.0.saturating_add(pod.scored.0), self.scored.1.saturating_add(pod.scored.1));
+    }
+
+    /// Takes away the usage of a pod that has left `pods`.
+    fn remove_usage(&mut self, pod: &PodInfo) {
+        let sums = [self.used.milli_cpu, self.used.memory, self.used.ephemeral_storage, self.scored.0, self.scored.1];
+        if !sums.iter().chain(self.used.scalar.values()).any(|sum| *sum == i64::MAX) {
+            self.used.subtract(&pod.requests);
+            self.used.pods -= 1;
+            self.scored = (self.scored.0 - pod.scored.0, self.scored.1 - pod.scored.1);
+            return;
+        }
+
+        // A sum that saturated has lost what the other pods use.
+        self.used = Resources::default();
+        self.scored = (0, 0);
+        for other in self.pods.clone().values() {
+            self.add_usage(other);
+        }
+    }
+
     fn unknown(name: Arc<str>) -> Self {
         Self {
             name,
@@ -259,19 +283,16 @@ impl Snapshot {
 
     fn count(&mut self, pod: &Arc<PodInfo>, node: &Arc<str>, add: bool) {
         let mut info = self.nodes.get(node).map_or_else(|| NodeInfo::unknown(node.clone()), |info| (**info).clone());
-        let sign = if add { 1 } else { -1 };
+
         if add {
-            info.used.add(&pod.requests);
+            info.add_usage(pod);
             info.pods.insert(pod.uid.clone(), pod.clone());
             self.placed.insert(pod.uid.clone(), node.clone());
         } else {
-            info.used.subtract(&pod.requests);
             info.pods.remove(&pod.uid);
+            info.remove_usage(pod);
             self.placed.remove(&pod.uid);
         }
-        info.used.pods += sign;
-        info.scored.0 += sign * pod.scored.0;
-        info.scored.1 += sign * pod.scored.1;
         for port in &pod.ports {
             tally(&mut info.ports, port, add);
         }
@@ -315,5 +336,25 @@ fn tally_term(terms: &mut PlacedTerms, term: &Arc<Term>, node: &Arc<str>, add: b
         terms.remove(&term.identity);
     } else {
         terms.insert(term.identity.clone(), placed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_with_the_largest_request_leaves_the_others_counted() {
+        let mut snapshot = Snapshot::new();
+        for (uid, memory) in [("small", "1000"), ("huge", "8Ei")] {
+            let spec =
+                serde_json::json!({"nodeName": "n", "containers": [{"resources": {"requests": {"memory": memory}}}]});
+            snapshot
+                .set_pod(&serde_json::from_value(serde_json::json!({"metadata": {"uid": uid}, "spec": spec})).unwrap());
+        }
+        snapshot.remove_pod("huge");
+
+        let node = &snapshot.nodes["n"];
+        assert_eq!((node.used.memory, node.scored.1, node.used.pods), (1000, 1000, 1));
     }
 }
