@@ -6,13 +6,11 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
 use k8s_openapi::api::{
     core::v1::{Node, Pod, Service},
     discovery::v1::EndpointSlice,
 };
 use kube::Api;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, Recorder};
 use xebec_node_core::{
@@ -41,6 +39,7 @@ use crate::{
     network::Network,
     node_object::{self, NodeConfig, parse_taint},
     objects::{ApiObjects, NoObjects, ObjectSource},
+    restart::{self, Loops},
     runtime::Runtime,
     server, shutdown,
     volumes::{HollowVolumes, HostVolumes, NodeVolumes, Volumes},
@@ -53,6 +52,7 @@ const IMAGE_SCAN_PERIOD: Duration = Duration::from_secs(10);
 const RUNTIME_RETRY: Duration = Duration::from_secs(5);
 
 /// The node's credentials.
+#[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) connection: Connection,
     pub(crate) identities: Identities,
@@ -142,12 +142,17 @@ pub(crate) async fn run(
         Options { nodes: Some(nodes.clone()), ..options },
         stop.clone(),
     );
-    let mut tasks = JoinSet::new();
+    let mut loops = Loops::new(stop.clone());
     let node = node_config(&flags, &kubelet, machine, port)?;
-    tasks.spawn(node_object::run(node, heartbeat_client, nodes.clone(), runtime, stop.clone()));
+    loops.spawn("node status", (nodes.clone(), stop.clone()), move |(nodes, stop)| {
+        node_object::run(node.clone(), heartbeat_client.clone(), nodes, runtime.clone(), stop)
+    });
     let addresses = CsrSpec::serving(&name, node_ip(&flags)?);
-    tasks.spawn(certificates(identity, client.clone(), CsrSpec::client(&name), addresses.clone(), stop.clone()));
-    tasks.spawn(server::run(
+    let own = CsrSpec::client(&name);
+    loops.spawn("certificates", (client.clone(), addresses.clone(), stop.clone()), move |(client, serving, stop)| {
+        certificates(identity.clone(), client, own.clone(), serving, stop)
+    });
+    loops.tasks.spawn(server::run(
         listener,
         kubelet.clone(),
         server_identity(&flags, &addresses)?,
@@ -156,42 +161,44 @@ pub(crate) async fn run(
         stop.clone(),
     ));
     if let Some(importer) = importer {
-        tasks.spawn(import_images(importer, stop.clone()));
+        loops.spawn("image import", stop.clone(), move |stop| import_images(importer.clone(), stop));
     }
     if !hollow && flags.image_gc_high_threshold < 100 {
         let policy = Policy { high_percent: flags.image_gc_high_threshold, low_percent: flags.image_gc_low_threshold };
-        tasks.spawn(collect_images(kubelet.clone(), policy, flags.pod_infra_container_image.clone()));
+        let sandbox_image = flags.pod_infra_container_image.clone();
+        loops.spawn("image GC", kubelet.clone(), move |kubelet| collect_images(kubelet, policy, sandbox_image.clone()));
     }
     if !hollow {
-        tasks.spawn(evict_under_pressure(kubelet.clone(), flags.eviction_policy()?));
+        let policy = flags.eviction_policy()?;
+        loops.spawn("eviction", kubelet.clone(), move |kubelet| evict_under_pressure(kubelet, policy.clone()));
         if let Some(grace) = flags.shutdown_grace()? {
-            tasks.spawn(shutdown::run(kubelet.clone(), grace));
+            loops.spawn("shutdown", kubelet.clone(), move |kubelet| shutdown::run(kubelet, grace));
         }
         if flags.pod_network != Mode::None {
-            tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
+            loops.tasks.spawn(check_cni_plugins(kubelet.clone(), flags.cni_bin_dir.clone()));
         }
-        tasks.spawn(rotate_logs(
-            kubelet.clone(),
-            flags.container_log_max_bytes,
-            flags.container_log_max_files as usize,
-        ));
+        let bytes_max = flags.container_log_max_bytes;
+        let files_max = flags.container_log_max_files as usize;
+        loops.spawn("log rotation", kubelet.clone(), move |kubelet| rotate_logs(kubelet, bytes_max, files_max));
     }
     if let Some(services) = services.clone() {
         let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
         masters.into_iter().for_each(|masters| masters.follow(&slices));
         Network { flags: Arc::new(flags), node_name: name, nodes: nodes.clone(), services, slices }
-            .start(&mut tasks, &stop);
+            .start(&mut loops, &stop);
     }
     if let Some(policies) = kubelet.options.network_policy.clone() {
-        let enforce = policies.run(client.clone(), pods.clone(), stop.clone());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(enforce).map(drop));
+        loops.spawn("network policy", (client.clone(), pods.clone()), move |(client, pods)| {
+            policies.clone().run(client, pods)
+        });
     }
     if let Some(volumes) = node_volumes {
-        let maintain = volumes.maintain(kubelet.clone(), pods.clone(), nodes.clone());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(maintain).map(drop));
+        loops.spawn("volumes", (kubelet.clone(), pods.clone(), nodes.clone()), move |(kubelet, pods, nodes)| {
+            volumes.clone().maintain(kubelet, pods, nodes)
+        });
     }
-    tasks.spawn(follow_pods(kubelet, client, pods, (nodes, services), stop.clone()));
-    while let Some(ended) = tasks.join_next().await {
+    loops.tasks.spawn(follow_pods(kubelet, client, pods, (nodes, services), stop.clone()));
+    while let Some(ended) = loops.tasks.join_next().await {
         ended.map_err(|error| Error::Defect(error.to_string()))?;
     }
     Ok(())
@@ -237,7 +244,9 @@ async fn follow_pods(
         }
         kubelet.follow(&pods);
         if kubelet.parts.runtime.is_real() {
-            kubelet.clone().mirror_static_pods(client, pods.clone(), nodes).await;
+            let mirror =
+                |kubelet: Arc<Kubelet>| kubelet.mirror_static_pods(client.clone(), pods.clone(), nodes.clone());
+            restart::after_panics("mirror pods", kubelet.clone(), mirror).await;
         }
     };
     let known = |uid: &str| pods.is_synced().then(|| pods.list().iter().any(|found| pod::uid(found) == uid));

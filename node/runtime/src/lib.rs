@@ -29,6 +29,7 @@ mod node_object;
 pub mod objects;
 mod process;
 pub mod proxy;
+mod restart;
 pub mod routes;
 mod run;
 pub mod runtime;

@@ -13,7 +13,7 @@ use k8s_openapi::api::{
     core::v1::{Node, Service},
     discovery::v1::EndpointSlice,
 };
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, ObjectKey};
 use xebec_node_core::{
@@ -28,6 +28,7 @@ use crate::{
     dns, machine,
     nftables::{self, Table},
     proxy::{HealthServers, Proxy},
+    restart::Loops,
     routes,
 };
 
@@ -49,34 +50,38 @@ pub(crate) struct Network {
 
 impl Network {
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
-    pub(crate) fn start(self, tasks: &mut JoinSet<()>, stop: &CancellationToken) {
-        let mut spawn = |task: futures::future::BoxFuture<'static, ()>| {
-            let stop = stop.clone();
-            tasks.spawn(async move {
-                stop.run_until_cancelled(task).await;
-            });
-        };
-        let Self { flags, node_name, nodes, services, slices } = self.clone();
-        if flags.pod_network != Mode::None {
+    pub(crate) fn start(self, loops: &mut Loops, stop: &CancellationToken) {
+        if self.flags.pod_network != Mode::None {
             self.enable_forwarding();
-            spawn(Box::pin(self.clone().keep_pod_network()));
-            spawn(Box::pin(routes::follow(node_name.clone(), flags.pod_network, self.cluster_cidrs(), nodes.clone())));
+            loops.spawn("pod network", self.clone(), Self::keep_pod_network);
+            loops.spawn("routes", self.clone(), Self::keep_routes);
         }
-        if !flags.disable_proxy {
-            size_conntrack(flags.conntrack_max_per_core);
-            let proxy = Proxy {
-                ipv4: self.proxy_options(),
-                ipv6: self.has_ipv6().then(|| self.proxy_options()),
-                node_port_ranges: flags.nodeport_addresses.clone(),
-                nodes: nodes.clone(),
-                health: HealthServers::new(flags.proxy_healthz_port),
-            };
-            spawn(Box::pin(proxy.run(services.clone(), slices.clone())));
+        if !self.flags.disable_proxy {
+            size_conntrack(self.flags.conntrack_max_per_core);
+            loops.spawn("service proxy", self.clone(), Self::run_proxy);
         }
         for address in self.dns_addresses() {
-            spawn(Box::pin(self.clone().serve_dns(address, stop.clone())));
+            loops.spawn("DNS", (self.clone(), stop.clone()), move |(network, stop)| network.serve_dns(address, stop));
         }
-        spawn(Box::pin(Announcer { node_name, nodes, services, slices }.run()));
+        loops.spawn("announcer", self, |Self { node_name, nodes, services, slices, .. }| {
+            Announcer { node_name, nodes, services, slices }.run()
+        });
+    }
+
+    async fn keep_routes(self) {
+        let cluster = self.cluster_cidrs();
+        routes::follow(self.node_name, self.flags.pod_network, cluster, self.nodes).await;
+    }
+
+    async fn run_proxy(self) {
+        let proxy = Proxy {
+            ipv4: self.proxy_options(),
+            ipv6: self.has_ipv6().then(|| self.proxy_options()),
+            node_port_ranges: self.flags.nodeport_addresses.clone(),
+            nodes: self.nodes,
+            health: HealthServers::new(self.flags.proxy_healthz_port),
+        };
+        proxy.run(self.services, self.slices).await;
     }
 
     fn cluster_cidrs(&self) -> Vec<IpNet> {

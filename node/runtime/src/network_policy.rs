@@ -64,7 +64,10 @@ impl Enforcer {
     }
 
     /// `pods` are this node's.
-    pub(crate) async fn run(self: Arc<Self>, client: kube::Client, pods: Cache<Pod>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, client: kube::Client, pods: Cache<Pod>) {
+        // The cache of policies ends with this run.
+        let stop = CancellationToken::new();
+        let _stop_on_drop = stop.clone().drop_guard();
         let api = Api::<ConfigMap>::namespaced(client, NAMESPACE);
         self.until_served(&api).await;
         let (sources, policies) =

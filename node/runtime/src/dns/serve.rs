@@ -33,7 +33,8 @@ pub(super) struct Responder {
 
 impl Responder {
     fn reply(&self, packet: &[u8]) -> Reply {
-        reply(&self.records.read(), (self.ready)(), packet)
+        let answer = || reply(&self.records.read(), (self.ready)(), packet);
+        xebec_client::panics::catch_sync(crate::restart::COMPONENT, answer).unwrap_or(Reply::None)
     }
 
     /// The response to a query outside the cluster's zone.

@@ -51,6 +51,7 @@ use worker::Handle;
 use self::options::Detected;
 use crate::{
     objects::ObjectSource,
+    restart,
     runtime::Runtime,
     server::Counters,
     volumes::{Mounts, Volumes},
@@ -247,7 +248,10 @@ impl Kubelet {
     /// server has the pod with a UID, or `None` if that is not known yet.
     pub async fn watch_runtime(self: Arc<Self>, known: impl Fn(&str) -> Option<bool> + Send) {
         if let Some(path) = self.options.static_pod_path.clone() {
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(static_pods::run(self.clone(), path)));
+            let follow = restart::after_panics("static pods", self.clone(), move |kubelet| {
+                static_pods::run(kubelet, path.clone())
+            });
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(follow));
         }
         if let Some(devices) = self.options.device_plugins.clone() {
             let served = crate::device_plugins::serve(self.clone(), devices);
@@ -258,7 +262,9 @@ impl Kubelet {
             true => kubelet.static_pods.lock().as_ref().map(|pods| pods.iter().any(|pod| pod::uid(pod) == uid)),
             false => known(uid),
         };
-        relist::run(self, known).await;
+        // The lock only makes `known` shareable between the runs.
+        let known = Mutex::new(known);
+        restart::after_panics("relist", self, |kubelet| relist::run(kubelet, |uid| (known.lock())(uid))).await;
     }
 
     /// Keeps the mirror pods until stopped. `pods` holds this node's pods, and is synced.

@@ -5,6 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Notify, task::JoinHandle};
+use xebec_client::panics;
 use xebec_node_core::{
     actual::{Actual, State},
     env::expand_command,
@@ -15,7 +16,7 @@ use xebec_node_core::{
 use xebec_proto::grpc::health::v1 as health;
 
 use super::{Kubelet, http_get};
-use crate::runtime::RuntimeError;
+use crate::{restart::COMPONENT, runtime::RuntimeError};
 
 struct Task(JoinHandle<()>);
 
@@ -126,7 +127,8 @@ impl ProbeTask {
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
             let limit = Duration::try_from(self.machine.timeout()).unwrap_or(Duration::from_secs(1));
-            let attempt = self.attempt(limit).await;
+            let attempt = panics::catch(COMPONENT, self.attempt(limit)).await;
+            let attempt = attempt.unwrap_or_else(|panic| Err(RuntimeError::Failed(panic.to_string())));
             self.count(
                 attempt.as_ref().map_or("unknown", |result| if result.is_ok() { "successful" } else { "failed" }),
             );

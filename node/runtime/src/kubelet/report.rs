@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_client::failure;
+use xebec_client::panics;
 use xebec_node_core::{pod, status::RESIZE_PENDING, termination::DISRUPTION_REASON};
 
 /// First and longest pause between attempts to write.
@@ -118,7 +119,8 @@ impl Writer {
         let mut pause = RETRY_FIRST;
         loop {
             let next = wanted.borrow_and_update().clone();
-            match self.write(&next).await {
+            let outcome = panics::catch(crate::restart::COMPONENT, self.write(&next)).await;
+            match outcome.unwrap_or_else(|panic| Outcome::Failed(kube::Error::Service(panic.into()))) {
                 Outcome::Written if next.delete => return,
                 Outcome::Gone => return,
                 Outcome::Written => {

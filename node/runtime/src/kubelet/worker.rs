@@ -11,6 +11,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use xebec_client::panics::{self, Panic};
 use xebec_node_core::{
     actual::Actual,
     cgroup::Limits,
@@ -30,6 +31,7 @@ use super::{
 use crate::{
     cgroups::PodCgroup,
     metrics,
+    restart::COMPONENT,
     runtime::RuntimeError,
     volumes::{Mounts, VolumeError, sub_path},
 };
@@ -113,6 +115,8 @@ pub(super) enum StepError {
     Runtime(#[from] RuntimeError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Panic(#[from] Panic),
 }
 
 pub(super) struct Worker {
@@ -203,7 +207,8 @@ impl Worker {
         let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
-            let stepped = self.step().await;
+            let stepped =
+                panics::catch(COMPONENT, Box::pin(self.step())).await.unwrap_or_else(|panic| Err(panic.into()));
             drop(timer);
             let is_running =
                 self.published.load().as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
@@ -236,6 +241,7 @@ impl Worker {
         let reason = match error {
             StepError::Runtime(_) => "FailedCreatePodSandBox",
             StepError::Volume(_) => "FailedMount",
+            StepError::Panic(_) => Panic::REASON,
         };
         self.kubelet.event(&pod, None, true, reason, error.to_string());
     }
@@ -292,9 +298,10 @@ impl Worker {
         let pod = self.pod_with_status(&update);
         self.kubelet.detected().await?;
         let actual = self.kubelet.observe(&pod).await?;
-        if !std::mem::replace(&mut self.admission_done, true)
-            && let Some(refusal) = self.kubelet.admit(&pod, &actual).await
-        {
+        let refusal = if self.admission_done { None } else { self.kubelet.admit(&pod, &actual).await };
+        // Only now: a panic in admission must not admit the pod.
+        self.admission_done = true;
+        if let Some(refusal) = refusal {
             self.kubelet.event(&pod, None, true, refusal.reason, refusal.message.to_owned());
             let status = super::admit::refused(&pod, &refusal);
             self.reporter.send(status.clone(), &update.pod);

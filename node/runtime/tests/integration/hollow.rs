@@ -9,12 +9,17 @@ use xebec_node::{
     hollow::HollowRuntime,
     kubelet::{Kubelet, Parts, PodUpdate, Settings, SystemClock},
     objects::NoObjects,
-    volumes::HollowVolumes,
+    volumes::{HollowVolumes, Mounts, Tokens, VolumeError, Volumes},
 };
+use xebec_node_core::env::{DownwardValues, Objects};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 fn kubelet(stop: &CancellationToken) -> Arc<Kubelet> {
+    kubelet_with(Arc::new(HollowVolumes), stop)
+}
+
+fn kubelet_with(volumes: Arc<dyn Volumes>, stop: &CancellationToken) -> Arc<Kubelet> {
     let runtime = HollowRuntime::default();
     runtime.set_pod_cidr("10.244.9.0/24".parse().unwrap());
     let settings = Settings {
@@ -31,7 +36,7 @@ fn kubelet(stop: &CancellationToken) -> Arc<Kubelet> {
     let parts = Parts {
         settings,
         runtime: Arc::new(runtime),
-        volumes: Arc::new(HollowVolumes),
+        volumes,
         objects: Arc::new(NoObjects),
         importer: None,
         services: None,
@@ -137,5 +142,40 @@ async fn a_pod_with_a_field_that_is_not_enforced_fails_with_its_name() {
     let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
     wait("the pod fails", || status().phase.as_deref() == Some("Failed")).await;
     assert!(status().message.unwrap().contains("spec.hostUsers"));
+    stop.cancel();
+}
+
+/// Panics for a pod that has labels.
+struct DefectiveVolumes;
+
+#[async_trait::async_trait]
+impl Volumes for DefectiveVolumes {
+    async fn mount(&self, pod: &Pod, _: &Objects, _: &Tokens, _: &DownwardValues) -> Result<Mounts, VolumeError> {
+        assert!(pod.metadata.labels.is_none(), "a defect");
+        Ok(Mounts::new())
+    }
+
+    async fn unmount(&self, _: &Pod) -> Result<(), VolumeError> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_panic_fails_one_pod_until_that_is_changed() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet_with(Arc::new(DefectiveVolumes), &stop);
+    let send = |pod| kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
+    let runs = |name| kubelet.pod("d", name).is_some_and(|pod| xebec_node_core::pod::phase(&pod) == "Running");
+    let mut defective = pod(0);
+    defective.metadata.labels = Some(Default::default());
+
+    send(defective);
+    wait("the panic is counted", || xebec_metrics::encode(&["xebec_panics_"]).contains("component=\"node\"")).await;
+    send(pod(1));
+    wait("the other pod runs", || runs("p1")).await;
+    assert!(!runs("p0"));
+
+    send(pod(0));
+    wait("the changed pod runs", || runs("p0")).await;
     stop.cancel();
 }
