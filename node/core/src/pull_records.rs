@@ -18,6 +18,9 @@ pub struct PullRecords {
     /// Pulls with a pod's credentials that have begun and not ended, by repository. They cover the time between the
     /// image's arrival and its record, a crash included.
     unfinished: BTreeMap<String, u32>,
+    /// Earlier records were lost, so an image without one may be private.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,11 +32,16 @@ struct Record {
 }
 
 impl PullRecords {
+    /// What stands in for records that cannot be read: every cached image needs a pull before its next use.
+    pub fn lost() -> Self {
+        Self { incomplete: true, ..Self::default() }
+    }
+
     /// Whether a pod with credentials of these hashes may use a cached image without asking the registry.
     pub fn allow(&self, id: &str, names: &[String], hashes: &[String]) -> bool {
         match self.images.get(id) {
             Some(record) => record.public || hashes.iter().any(|hash| record.credentials.contains(hash)),
-            None => !names.iter().any(|name| self.unfinished.contains_key(&repository(name))),
+            None => !self.incomplete && !names.iter().any(|name| self.unfinished.contains_key(&repository(name))),
         }
     }
 

@@ -13,6 +13,7 @@ use k8s_openapi::api::{
 use kube::Api;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, Connection, Recorder};
+use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni,
     image_gc::Policy,
@@ -73,7 +74,7 @@ pub(crate) fn save_kubeconfig_ca(path: &Path, identities: &Identities) -> Result
         (None, None) => return Err(wrong("the cluster has no certificate-authority".into())),
     };
     let target = identities.ca();
-    crate::kubelet::write_atomically(&target, &pem).map_err(|error| Error::io(target.display().to_string(), error))
+    write_atomically(&target, &pem, 0o644).map_err(|error| Error::io(target.display().to_string(), error))
 }
 
 /// Runs one node until `stop`.

@@ -14,6 +14,7 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, PostParams};
 use tokio_util::sync::CancellationToken;
+use xebec_machine::files::write_atomically;
 use xebec_pki::{CertificateSummary, Identity, Issued, KeyAndRequest, read_certificates};
 
 /// Pause between attempts to reach a master, or to get a certificate.
@@ -105,6 +106,11 @@ impl Identities {
         self.dir.join("ca.crt")
     }
 
+    /// Whether the CA's file holds a certificate. A power loss may have left it empty.
+    pub fn has_ca(&self) -> bool {
+        read_certificates(&self.ca()).is_ok_and(|chain| !chain.is_empty())
+    }
+
     /// A certificate and its key, by stem: `kubelet-client` or `kubelet-server`.
     pub fn pair(&self, stem: &str) -> (PathBuf, PathBuf) {
         (self.dir.join(format!("{stem}.crt")), self.dir.join(format!("{stem}.key")))
@@ -188,12 +194,12 @@ pub async fn discover_ca(
     stop: &CancellationToken,
 ) -> Result<(), BootstrapError> {
     let mut attempts = 0_u32;
-    while !identities.ca().exists() && !stop.is_cancelled() {
+    while !identities.has_ca() && !stop.is_cancelled() {
         for server in servers {
             match authority_of(server, hash).await {
                 Ok(pem) => {
                     let path = identities.ca();
-                    crate::kubelet::write_atomically(&path, pem.as_bytes())
+                    write_atomically(&path, pem.as_bytes(), 0o644)
                         .map_err(|source| BootstrapError::File { path, source })?;
                     tracing::info!(server, "cluster CA verified by its hash");
                     return Ok(());
@@ -282,7 +288,7 @@ async fn request(
     };
     // A master on the same machine approves the request that it finds here.
     let path = identities.dir.join(format!("{}.csr.json", csr.stem));
-    crate::kubelet::write_atomically(&path, serde_json::json!(object).to_string().as_bytes())
+    write_atomically(&path, serde_json::json!(object).to_string().as_bytes(), 0o644)
         .map_err(|source| BootstrapError::File { path: path.clone(), source })?;
     api.create(&PostParams::default(), &object).await?;
     let (begun, mut warned) = (tokio::time::Instant::now(), false);
@@ -364,5 +370,15 @@ mod tests {
         Authority::create("ca").unwrap().issue(&request).unwrap().write(&identities.dir, csr.stem).unwrap();
         assert_eq!([0, 70, 80].map(|days| identities.is_due(&csr, now + day(days))), [false, false, true]);
         assert!(identities.is_due(&CsrSpec::serving("n", [192, 0, 2, 2].into()), now));
+    }
+
+    #[test]
+    fn a_ca_file_without_a_certificate_counts_as_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let identities = Identities::new(dir.path()).unwrap();
+        for content in ["", "\0\0\0", "-----BEGIN CERTIFICATE-----\nMIIB"] {
+            fs::write(identities.ca(), content).unwrap();
+            assert!(!identities.has_ca(), "{content:?}");
+        }
     }
 }

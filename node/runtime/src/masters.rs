@@ -12,8 +12,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::{net::TcpListener, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, balancer};
+use xebec_machine::files::write_atomically;
 
-use crate::{Error, kubelet::write_atomically};
+use crate::Error;
 
 /// Time between two resolutions of the host names, and while none resolves.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
@@ -57,7 +58,7 @@ impl Discovered {
                 return;
             }
             let text: String = listed.iter().map(|address| format!("{address}\n")).collect();
-            if let Err(error) = write_atomically(&self.file, text.as_bytes()) {
+            if let Err(error) = write_atomically(&self.file, text, 0o644) {
                 tracing::warn!(%error, "failed to save the list of masters");
             }
             self.addresses.send_replace(listed);

@@ -16,6 +16,7 @@ use k8s_openapi::api::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, ObjectKey};
+use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     cni, egress,
     pod_network::{Mode, Peer},
@@ -151,7 +152,7 @@ impl Network {
         if fs::read_to_string(&path).is_ok_and(|old| old == text) {
             return;
         }
-        match fs::create_dir_all(dir).and_then(|()| crate::kubelet::write_atomically(&path, text.as_bytes())) {
+        match fs::create_dir_all(dir).and_then(|()| write_atomically(&path, text.as_bytes(), 0o644)) {
             Ok(()) => tracing::info!(path = %path.display(), "pod network configured"),
             Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
         }

@@ -170,10 +170,11 @@ async fn identity(
         let connection = Connection::open(options).await?;
         return Ok(Some(Identity { connection, identities, own_certificate: false }));
     }
-    if !identities.ca().exists() {
+    if !identities.has_ca() {
         let hash = flags.ca_cert_hash.as_deref();
-        let hash = hash
-            .ok_or_else(|| Error::flag("ca-cert-hash", "required on a node's first start, to verify the cluster CA"))?;
+        let hash = hash.ok_or_else(|| {
+            Error::flag("ca-cert-hash", "required on a node's first start, or without a valid pki/ca.crt")
+        })?;
         bootstrap::discover_ca(&identities, servers, hash, stop).await?;
     }
     let base = ConnectOptions {

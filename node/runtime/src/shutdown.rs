@@ -7,6 +7,7 @@ use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStdin, Command},
 };
+use xebec_machine::files::write_atomically;
 
 use crate::{kubelet::Kubelet, process};
 
@@ -96,9 +97,10 @@ async fn raise_delay_limit(wanted: Duration) -> io::Result<()> {
     let path = PathBuf::from(LOGIND_DROP_IN);
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     let seconds = wanted.as_secs_f64().ceil();
-    fs::write(
-        path,
+    write_atomically(
+        &path,
         format!("# Written by xebec for --shutdown-grace-period.\n[Login]\nInhibitDelayMaxSec={seconds}\n"),
+        0o644,
     )?;
     let mut reload = Command::new("systemctl");
     process::output(reload.args(["kill", "--signal=SIGHUP", "systemd-logind"]), &[], process::TIMEOUT).await.map(drop)

@@ -11,6 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use tonic::transport::Channel;
+use xebec_machine::files::write_atomically;
 use xebec_node_core::devices::Inventory;
 use xebec_proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
@@ -73,10 +74,6 @@ impl DevicePlugins {
     }
 
     fn save(&self, inventory: &Inventory) -> io::Result<()> {
-        let staged = self.checkpoint.with_extension("new");
-        fs::write(&staged, serde_json::to_vec(inventory)?)?;
-        // Unsynced, a power failure could leave an empty file, with which the agent does not start.
-        fs::File::open(&staged)?.sync_all()?;
-        fs::rename(staged, &self.checkpoint)
+        write_atomically(&self.checkpoint, serde_json::to_vec(inventory)?, 0o644)
     }
 }

@@ -48,7 +48,8 @@ impl Kubelet {
         let credentials = self.pod_credentials(pod, image).await;
         if let Ok(Some(found)) = &present
             && (policy != "Always" || self.is_ours(image))
-            && self.puller.allows(found, &credentials)
+            && (self.puller.allows(found, &credentials)
+                || self.is_ours(image) && found.names.iter().any(|name| name == image))
         {
             let message = format!("Container image \"{image}\" already present on machine");
             self.event(pod, container, false, "Pulled", message);

@@ -26,7 +26,7 @@ mod worker;
 use std::{
     collections::{HashMap, HashSet},
     net::IpAddr,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
 };
 
@@ -315,12 +315,4 @@ impl Kubelet {
         regarding.field_path = container.map(|name| format!("spec.containers{{{name}}}"));
         recorder.event_on(regarding, kind, reason, message);
     }
-}
-
-/// Writes a file so that readers see the old or the new content, never half of it.
-pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    std::fs::write(&temporary, content)?;
-    std::fs::rename(&temporary, path)
 }

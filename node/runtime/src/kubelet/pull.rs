@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
+use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     credentials::{self, Credential},
     pod,
@@ -17,7 +18,7 @@ use xebec_node_core::{
 };
 use xebec_proto::runtime::v1 as cri;
 
-use super::{Kubelet, write_atomically};
+use super::Kubelet;
 use crate::runtime::{ImageInfo, RuntimeError};
 
 pub(super) struct Puller {
@@ -36,12 +37,17 @@ fn hash(credential: &Credential) -> String {
 impl Puller {
     pub(super) fn new(data_dir: &Path, parallel_max: Option<u16>) -> Self {
         let dir = data_dir.join("image-pulls");
-        let records = fs::read(dir.join("records.json")).ok().and_then(|bytes| {
-            let parsed = serde_json::from_slice(&bytes);
-            parsed.inspect_err(|error| tracing::error!(%error, "failed to read the image pull records")).ok()
-        });
+        let path = dir.join("records.json");
+        let records = match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok(records) => records,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => PullRecords::default(),
+            Err(error) => {
+                tracing::error!(?path, %error, "failed to read the image pull records; cached images need a new pull");
+                PullRecords::lost()
+            }
+        };
         let slots = Semaphore::new(parallel_max.unwrap_or(u16::MAX).into());
-        Self { slots, dir, records: Mutex::new(records.unwrap_or_default()) }
+        Self { slots, dir, records: Mutex::new(records) }
     }
 
     /// Whether a pod with these credentials may use a cached image without a pull.
@@ -55,7 +61,7 @@ impl Puller {
         change(&mut records);
         let save = || -> io::Result<()> {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-            write_atomically(&self.dir.join("records.json"), &serde_json::to_vec(&*records)?)
+            write_atomically(&self.dir.join("records.json"), serde_json::to_vec(&*records)?, 0o600)
         };
         save().map_err(|error| RuntimeError::Failed(format!("failed to save the image pull records: {error}")))
     }
@@ -122,5 +128,24 @@ impl Kubelet {
         }
         errors.dedup();
         Err(RuntimeError::Failed(errors.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_unreadable_records_only_images_pulled_since_are_allowed() {
+        let dir = tempfile::tempdir().unwrap();
+        let allows = |id| Puller::new(dir.path(), None).records.lock().allow(id, &[], &[]);
+        assert!(allows("cached"));
+
+        fs::create_dir(dir.path().join("image-pulls")).unwrap();
+        fs::write(dir.path().join("image-pulls/records.json"), "").unwrap();
+        assert!(!allows("cached"));
+
+        Puller::new(dir.path(), None).update(|records| records.record("pulled", None)).unwrap();
+        assert!(allows("pulled") && !allows("cached"));
     }
 }

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fs, io, path::PathBuf};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xebec_api::typed::csi;
+use xebec_machine::files::write_atomically;
 
 /// One volume of one pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -89,11 +90,7 @@ impl Records {
         own.extend(record.map(|record| (name.to_owned(), record.clone())));
         new.retain(|_, own| !own.is_empty());
         if new != *all {
-            // Synced: after a power failure an empty file would keep the agent from starting.
-            let staged = self.path.with_extension("new");
-            fs::write(&staged, serde_json::to_vec(&new)?)?;
-            fs::File::open(&staged)?.sync_all()?;
-            fs::rename(staged, &self.path)?;
+            write_atomically(&self.path, serde_json::to_vec(&new)?, 0o644)?;
             *all = new;
         }
         Ok(())
