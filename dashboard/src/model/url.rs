@@ -96,13 +96,16 @@ impl Route {
     }
 }
 
+/// Parameters that are read of a query or a form. No page has a tenth as many.
+const PARAMETERS_MAX: usize = 256;
+
 /// The parameters of a query or a form.
 #[derive(Clone, Debug, Default)]
 pub struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
     pub fn parse(encoded: &[u8]) -> Self {
-        Self(form_urlencoded::parse(encoded).into_owned().collect())
+        Self(form_urlencoded::parse(encoded).into_owned().take(PARAMETERS_MAX).collect())
     }
 
     /// Empty if it is absent.

@@ -1,14 +1,23 @@
 //! Objects as YAML for reading and editing, and the line at which each field stands.
 
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hasher as _},
+};
 
 use serde_json::Value;
 use serde_saphyr::granit_parser::{Event, Parser};
 use sha2::{Digest as _, Sha256};
 use xebec_api::meta;
 
+/// Longest manifest, in bytes: the API server's largest body.
+const MANIFEST_BYTES_MAX: usize = 3 << 20;
+
 /// YAML that the API server reads back as the same value. Where the writer's dialect would differ, JSON, which is YAML too.
 pub fn write(value: &Value) -> String {
+    if !xebec_yaml::is_indentable(value) {
+        return format!("{value}\n");
+    }
     let options = serde_saphyr::ser_options! { compact_list_indent: true, folded_wrap_chars: usize::MAX };
     let is_faithful = |text: &String| xebec_yaml::read(text.as_bytes()).is_ok_and(|read| read.value == *value);
     serde_saphyr::to_string_with_options(value, options)
@@ -54,12 +63,15 @@ impl FieldError {
 #[derive(Debug)]
 pub struct Manifest {
     pub object: Value,
-    /// By a field's path, with a dot before every key and index.
-    lines: HashMap<String, usize>,
+    /// By the hash of a field's [`Path`].
+    lines: HashMap<u64, usize>,
 }
 
 impl Manifest {
     pub fn parse(text: &str) -> Result<Self, FieldError> {
+        if text.len() > MANIFEST_BYTES_MAX {
+            return Err(FieldError::at(None, format!("the manifest exceeds the limit of {MANIFEST_BYTES_MAX} bytes")));
+        }
         let document = xebec_yaml::read(text.as_bytes()).map_err(|error| match error {
             xebec_yaml::Error::Invalid { line, message } => FieldError::at(Some(line), message),
             other => FieldError::at(None, other.to_string()),
@@ -81,9 +93,12 @@ impl Manifest {
 
     /// An error at a field's line; for a field that is missing, at its nearest parent's.
     pub fn error(&self, field: &str, message: impl Into<String>) -> FieldError {
-        let path = format!(".{}", field.replace('[', ".").replace(']', ""));
-        let mut parents = std::iter::successors(Some(&*path), |path| Some(path.rsplit_once('.')?.0));
-        let line = parents.find_map(|path| self.lines.get(path)).copied();
+        let mut path = Path::default();
+        let mut line = None;
+        for step in field.replace(']', "").split(['.', '[']) {
+            path = path.child(step);
+            line = self.lines.get(&path.hash()).copied().or(line);
+        }
         FieldError { line, field: field.to_owned(), message: message.into() }
     }
 
@@ -105,15 +120,35 @@ impl Manifest {
     }
 }
 
+/// A field's path, with a dot before every key and index. Only its hash is kept: every value below a long key would repeat it.
+#[derive(Clone, Default)]
+struct Path(DefaultHasher);
+
+impl Path {
+    fn child(&self, key: &str) -> Self {
+        let mut hasher = self.0.clone();
+        // The server's errors do not tell a dot in a key from one between keys.
+        for step in key.split('.') {
+            hasher.write_u8(b'.');
+            hasher.write(step.as_bytes());
+        }
+        Self(hasher)
+    }
+
+    fn hash(&self) -> u64 {
+        self.0.finish()
+    }
+}
+
 /// A map or list whose end has not come yet.
 enum Open {
     /// With the key whose value comes next.
-    Map(String, Option<String>),
+    Map(Path, Option<Path>),
     /// With the next index.
-    List(String, usize),
+    List(Path, usize),
 }
 
-fn field_lines(text: &str) -> Result<HashMap<String, usize>, FieldError> {
+fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
     let (mut lines, mut open, mut is_finished) = (HashMap::new(), Vec::<Open>::new(), false);
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| FieldError::at(Some(error.marker().line()), error.info()))?;
@@ -136,14 +171,12 @@ fn field_lines(text: &str) -> Result<HashMap<String, usize>, FieldError> {
         }
         let path = match open.last_mut() {
             Some(Open::Map(parent, pending)) => {
-                pending.take().unwrap_or_else(|| pending.insert(format!("{parent}.{key}")).clone())
+                pending.take().unwrap_or_else(|| pending.insert(parent.child(key)).clone())
             }
-            Some(Open::List(parent, index)) => format!("{parent}.{}", std::mem::replace(index, *index + 1)),
-            None => String::new(),
+            Some(Open::List(parent, index)) => parent.child(&std::mem::replace(index, *index + 1).to_string()),
+            None => Path::default(),
         };
-        if !path.is_empty() {
-            lines.entry(path.clone()).or_insert(span.start.line());
-        }
+        lines.entry(path.hash()).or_insert(span.start.line());
         match event {
             Event::MappingStart(..) => open.push(Open::Map(path, None)),
             Event::SequenceStart(..) => open.push(Open::List(path, 0)),

@@ -8,17 +8,17 @@ use kube::config::KubeConfigOptions;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     time::{Duration, interval, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use xebec_client::connection_shares::{ConnectionShares, Slot};
 use xebec_pki::{CertificateSummary, ServerTls};
 
 use super::{origin::Origins, router::Dashboard, sessions::Sessions, sign_in::SignIn};
 use crate::{Error, Flags};
 
-/// Open connections; further ones wait in the kernel's backlog.
+/// Open connections.
 const CONNECTIONS_MAX: usize = 1024;
 /// Time for a TLS handshake, and for a request's header.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,16 +83,16 @@ fn tls(flags: &Flags) -> Result<Option<(TlsAcceptor, Vec<String>)>, Error> {
 }
 
 async fn accept(listener: TcpListener, tls: Option<TlsAcceptor>, dashboard: Arc<Dashboard>) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(slot) = slots.clone().acquire_owned().await {
+    let shares = ConnectionShares::new(CONNECTIONS_MAX);
+    loop {
         match listener.accept().await {
-            Ok((socket, _)) => {
+            Ok((socket, client)) => {
+                let slot = Arc::new(shares.admit(client.ip()));
                 let (tls, dashboard) = (tls.clone(), dashboard.clone());
                 tokio::spawn(async move {
-                    if let Err(error) = connect(socket, tls, dashboard).await {
+                    if let Some(Err(error)) = slot.serve(connect(socket, tls, dashboard, slot.clone())).await {
                         tracing::debug!(%error, "connection failed");
                     }
-                    drop(slot);
                 });
             }
             Err(error) => {
@@ -103,21 +103,28 @@ async fn accept(listener: TcpListener, tls: Option<TlsAcceptor>, dashboard: Arc<
     }
 }
 
-async fn connect(socket: TcpStream, tls: Option<TlsAcceptor>, dashboard: Arc<Dashboard>) -> std::io::Result<()> {
+async fn connect(
+    socket: TcpStream,
+    tls: Option<TlsAcceptor>,
+    dashboard: Arc<Dashboard>,
+    slot: Arc<Slot>,
+) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
     match tls {
-        Some(tls) => serve(timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await??, dashboard).await,
-        None => serve(socket, dashboard).await,
+        Some(tls) => serve(timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await??, dashboard, slot).await,
+        None => serve(socket, dashboard, slot).await,
     }
 }
 
 async fn serve(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     dashboard: Arc<Dashboard>,
+    slot: Arc<Slot>,
 ) -> std::io::Result<()> {
     let service = service_fn(move |request| {
         let dashboard = dashboard.clone();
-        async move { Ok::<_, Infallible>(dashboard.respond(request).await) }
+        let slot = slot.clone();
+        async move { Ok::<_, Infallible>(dashboard.respond(request, &slot).await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);

@@ -2,15 +2,16 @@
 
 use http::{Method, Request, header};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use serde_json::json;
 use tokio::time::{Duration, timeout};
+use xebec_client::connection_shares::Slot;
 
 use super::{
     assets, live, logs,
     origin::Origins,
     response::{self, Response},
-    sessions::{Session, Sessions},
+    sessions::{FORM_MEMORY_BYTES, Session, Sessions},
     sign_in::{self, SignIn},
     terminal,
 };
@@ -23,6 +24,8 @@ use crate::{
 
 /// Largest form, in bytes: the API server's largest object, percent-encoded.
 const FORM_BYTES_MAX: usize = 9 * 1024 * 1024;
+/// Memory that a byte of a manifest may take once it is parsed.
+const MEMORY_PER_FORM_BYTE: u64 = 256;
 /// Largest sign-in form, in bytes.
 const SIGN_IN_BYTES_MAX: usize = 64 * 1024;
 const FORM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,7 +37,7 @@ pub struct Dashboard {
 }
 
 impl Dashboard {
-    pub async fn respond(&self, request: Request<Incoming>) -> Response {
+    pub async fn respond(&self, request: Request<Incoming>, slot: &Slot) -> Response {
         if let Err(reason) = self.origins.check(request.method(), request.headers()) {
             return response::text(403, reason);
         }
@@ -64,6 +67,7 @@ impl Dashboard {
                 false => response::redirect(&with_query(sign_in::PATH, [("next", &*query.url(&path, &[]))])),
             };
         };
+        slot.assign_to(&session.tenant);
         match Route::parse(&path) {
             _ if is_post && path == "/sign-out" => {
                 session.ended.cancel();
@@ -96,8 +100,10 @@ impl Dashboard {
         };
         match self.sign_in.authenticate(given.get("token")).await {
             Ok(user) => {
+                // All links are for one user, and work without an API server.
+                let name = if takes_bearer_token { user.name().await.unwrap_or_default() } else { String::new() };
                 let response = response::redirect(local_url(given.get("next")));
-                response::with_header(response, header::SET_COOKIE, &self.sessions.begin(user))
+                response::with_header(response, header::SET_COOKIE, &self.sessions.begin(user, &name))
             }
             Err(error) => page(error.code(), given.get("next"), &error.to_string()),
         }
@@ -111,6 +117,12 @@ fn local_url(url: &str) -> &str {
 }
 
 async fn act(session: &Session, route: &Route, request: Request<Incoming>) -> Result<Response, ApiError> {
+    // A form that needs more than all of its tenant's memory runs alone.
+    let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX).saturating_mul(MEMORY_PER_FORM_BYTE);
+    let memory = session.form_memory.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX).min(FORM_MEMORY_BYTES));
+    let busy = |_| ApiError::rejected(429, "Your other changes are still in progress. Try again.");
+    let _memory = timeout(FORM_TIMEOUT, memory).await.map_err(busy)?;
+
     let outcome = actions::perform(&session.user, route, &form(request, FORM_BYTES_MAX).await?).await?;
     Ok(response::json(200, &json!(outcome)))
 }

@@ -6,13 +6,18 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderMap, header};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Duration, Instant};
+use tokio::{
+    sync::Semaphore,
+    time::{Duration, Instant},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::User;
 
-/// At this number, the session that was used longest ago ends.
+/// At this number, the tenant with the most sessions loses the one that was used longest ago.
 const SESSIONS_MAX: usize = 256;
+/// Memory for one tenant's forms in flight, in bytes.
+pub const FORM_MEMORY_BYTES: u32 = 64 << 20;
 /// Time without a request or an open page after which a session ends.
 const IDLE_MAX: Duration = Duration::from_secs(8 * 3600);
 
@@ -29,6 +34,10 @@ pub fn digest(secret: &str) -> [u8; 32] {
 #[derive(Clone)]
 pub struct Session {
     pub user: Arc<User>,
+    /// Whose share of the dashboard it uses: its user's, or that of a ServiceAccount's namespace.
+    pub tenant: Arc<str>,
+    /// A permit for each byte of [`FORM_MEMORY_BYTES`], shared by the tenant's sessions.
+    pub form_memory: Arc<Semaphore>,
     /// Cancelled when the session ends, which ends its streams and terminals.
     pub ended: CancellationToken,
     last_used: Arc<Mutex<Instant>>,
@@ -57,16 +66,25 @@ impl Sessions {
     }
 
     /// Returns the value for `Set-Cookie`.
-    pub fn begin(&self, user: Arc<User>) -> String {
+    pub fn begin(&self, user: Arc<User>, name: &str) -> String {
         let (secret, mut sessions) = (new_secret(), self.by_digest.lock());
         sessions.retain(|_, session| !session.ended.is_cancelled());
-        if sessions.len() >= SESSIONS_MAX
-            && let Some(oldest) = sessions.values().min_by_key(|session| *session.last_used.lock())
-        {
-            oldest.ended.cancel();
+        if sessions.len() >= SESSIONS_MAX {
+            let count = |tenant: &Arc<str>| sessions.values().filter(|session| session.tenant == *tenant).count();
+            let rank = |session: &&Session| (std::cmp::Reverse(count(&session.tenant)), *session.last_used.lock());
+            if let Some(displaced) = sessions.values().min_by_key(rank) {
+                displaced.ended.cancel();
+            }
         }
+
+        let tenant: Arc<str> = tenant_of(name).into();
+        let form_memory = match sessions.values().find(|session| session.tenant == tenant) {
+            Some(other) => other.form_memory.clone(),
+            None => Arc::new(Semaphore::new(FORM_MEMORY_BYTES as usize)),
+        };
         let last_used = Arc::new(Mutex::new(Instant::now()));
-        sessions.insert(digest(&secret), Session { user, ended: CancellationToken::new(), last_used });
+        sessions
+            .insert(digest(&secret), Session { user, tenant, form_memory, ended: CancellationToken::new(), last_used });
         format!("{}={secret}; {}", self.cookie_name, self.cookie_attributes)
     }
 
@@ -94,5 +112,32 @@ impl Sessions {
             session.user.stop_idle_feeds();
             !session.ended.is_cancelled()
         });
+    }
+}
+
+/// An editor can create any number of ServiceAccounts, so those of a namespace count as one.
+fn tenant_of(user: &str) -> &str {
+    match user.rsplit_once(':') {
+        Some((namespace, _)) if user.starts_with("system:serviceaccount:") => namespace,
+        _ => user,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tenants_sign_ins_end_only_its_own_sessions() {
+        let user = Arc::new(User::new(&kube::Config::new("https://127.0.0.1:1".parse().unwrap())).unwrap());
+        let sessions = Sessions::new(false, 1);
+        let sign_in =
+            |name: &str| HeaderMap::from_iter([(header::COOKIE, sessions.begin(user.clone(), name).parse().unwrap())]);
+
+        let other = sign_in("alice");
+        let own: Vec<_> = (0..300).map(|index| sign_in(&format!("system:serviceaccount:a:s{index}"))).collect();
+
+        assert!(sessions.of(&other).is_some());
+        assert_eq!(own.iter().filter_map(|cookie| sessions.of(cookie)).count(), SESSIONS_MAX - 1);
     }
 }
