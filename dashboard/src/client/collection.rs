@@ -17,6 +17,7 @@ use crate::model::{
 };
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
+const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json";
 /// Objects in one page of a list.
 const PAGE_OBJECTS: usize = 500;
 /// Objects of one collection.
@@ -24,6 +25,8 @@ const OBJECTS_MAX: usize = 200_000;
 /// Lifetime of a watch of up to one page of objects, in seconds. The list after it renews the ages in a Table's cells.
 const SMALL_WATCH_SECONDS: u32 = 60;
 const LARGE_WATCH_SECONDS: u32 = 600;
+/// Time between two checks that the user may still read what is watched. A watch is authorized only when it begins.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Shortest time between two lists.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time between two lists of a resource that cannot be watched, or was forbidden.
@@ -168,7 +171,12 @@ pub(super) async fn follow<T: Item>(api: Api, selection: Selection, publisher: P
         let interval = match Collection::list(&api, &selection).await {
             Ok((collection, version)) => {
                 publisher.publish(collection.clone());
-                match watch(&api, &selection, collection, &version, &publisher).await {
+                let watched = tokio::select! {
+                    watched = watch(&api, &selection, collection, &version, &publisher) => watched,
+                    // The next list fails in the same way, which drops the objects.
+                    () = until_access_is_lost(&api, &selection) => Ok(()),
+                };
+                match watched {
                     Err(error) if !error.is_transient() => POLL_INTERVAL,
                     _ => RETRY_INTERVAL,
                 }
@@ -180,6 +188,16 @@ pub(super) async fn follow<T: Item>(api: Api, selection: Selection, publisher: P
             }
         };
         sleep_until(started + interval).await;
+    }
+}
+
+async fn until_access_is_lost(api: &Api, selection: &Selection) {
+    let url = selection.url(&[("limit", "1")]);
+    loop {
+        tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
+        if api.get_as(&url, METADATA_LIST).await.is_err_and(|error| matches!(error.code(), 401 | 403)) {
+            return;
+        }
     }
 }
 
