@@ -61,6 +61,29 @@ pub struct Report {
     pub certificates_expire: Option<Timestamp>,
     pub last_backup: Option<Timestamp>,
     pub backup_error: Option<String>,
+    pub config_error: Option<String>,
+    pub virtual_ip_error: Option<String>,
+    pub restarting_children: Vec<RestartingChild>,
+}
+
+/// A process of a master that its supervisor keeps restarting.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestartingChild {
+    pub name: String,
+    pub restarts: u32,
+    pub last_exit: String,
+}
+
+impl Member {
+    /// What keeps restarting on this master, if anything does.
+    fn restarts(&self) -> Option<String> {
+        let children = self.report.iter().flat_map(|report| &report.restarting_children);
+        let lines: Vec<String> = children
+            .map(|child| format!("{} was restarted {} times: {}", child.name, child.restarts, child.last_exit))
+            .collect();
+        (!lines.is_empty()).then(|| lines.join("; "))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -130,6 +153,8 @@ impl Status {
             State::new(Health::Warning, "Electing a leader").because("Writes wait until the election has ended.")
         } else if up < all {
             State::new(Health::Warning, "Degraded").because(format!("{up} of {all} masters respond. {spare}"))
+        } else if let Some(member) = self.members.iter().find(|member| member.restarts().is_some()) {
+            State::new(Health::Warning, "Degraded").because(format!("A process of {} keeps restarting.", member.name))
         } else if up == quorum {
             State::new(Health::Healthy, "Healthy").because("The loss of one master would stop all writes.")
         } else {
@@ -139,13 +164,16 @@ impl Status {
 
     pub fn member_state(&self, member: &Member) -> State {
         let Some(raft) = &member.raft else {
-            return State::new(Health::Failed, "Down").because(member.error.clone().unwrap_or_default());
+            return State::new(Health::Failed, "Down")
+                .because(member.restarts().or(member.error.clone()).unwrap_or_default());
         };
         let is_leader = self.leader().is_some_and(|(leader, _)| leader.id == member.id);
         if raft.leader.is_none() {
             State::new(Health::Warning, "No leader").because("This member knows no leader.")
         } else if !raft.alarms.is_empty() {
             State::new(Health::Failed, "Alarm").because(raft.alarms.join("; "))
+        } else if let Some(restarts) = member.restarts() {
+            State::new(Health::Failed, "Restarting").because(restarts)
         } else if self.lag(raft) > LAG_WARNING_ENTRIES {
             State::new(Health::Warning, "Lagging").because(format!("{} entries behind", self.lag(raft)))
         } else if member.is_learner {
@@ -165,8 +193,14 @@ impl Status {
         };
         for member in &self.members {
             let report = member.report.clone().unwrap_or_default();
-            let backup = report.backup_error.map(|error| State::new(Health::Warning, "Backup failed").because(error));
-            let states = [Some(self.member_state(member)), backup, expiry(report.certificates_expire)];
+            let failed = |word: &str, error: Option<String>| Some(State::new(Health::Warning, word).because(error?));
+            let states = [
+                Some(self.member_state(member)),
+                failed("Backup failed", report.backup_error),
+                failed("Invalid configuration", report.config_error),
+                failed("Virtual IP failed", report.virtual_ip_error),
+                expiry(report.certificates_expire),
+            ];
             problems.extend(states.into_iter().flatten().map(|state| (format!("Master {}", member.name), state)));
         }
         problems.extend(self.certificates.iter().filter_map(|one| Some((one.name.clone(), expiry(one.expires)?))));
@@ -228,5 +262,16 @@ pub(super) mod tests {
         let problems = status.problems(Timestamp::UNIX_EPOCH);
         let found: Vec<_> = problems.iter().map(|(what, state)| format!("{what}: {}", state.word)).collect();
         assert_eq!(found, ["Master m1: Backup failed", "Master m1: Certificate expires", "Master m3: Lagging"]);
+    }
+
+    #[test]
+    fn a_child_that_keeps_restarting_is_a_problem() {
+        let mut status = status(&[Some(("m1", 2)); 3]);
+        let child = serde_json::json!({"name": "control-loops", "restarts": 4, "lastExit": "signal 6"});
+        status.members[1].report = serde_json::from_value(serde_json::json!({"restartingChildren": [child]})).unwrap();
+
+        assert_eq!(status.state().word, "Degraded");
+        let (what, state) = status.problems(Timestamp::UNIX_EPOCH).pop().unwrap();
+        assert_eq!((&*what, &*state.detail), ("Master m2", "control-loops was restarted 4 times: signal 6"));
     }
 }
