@@ -6,12 +6,14 @@ use std::{
 };
 
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
 static PEAK_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The system's allocator, which counts. What C++ allocates is not seen.
 pub struct Counting;
 
 fn grow(bytes: usize) {
+    ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
     let live = LIVE_BYTES.fetch_add(bytes, Ordering::Relaxed) + bytes;
     PEAK_BYTES.fetch_max(live, Ordering::Relaxed);
 }
@@ -47,7 +49,13 @@ unsafe impl GlobalAlloc for Counting {
 /// Runs `work` and answers with the most bytes that lived at once beyond those that lived before.
 pub fn peak_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = LIVE_BYTES.load(Ordering::Relaxed);
-    PEAK_BYTES.store(before, Ordering::Relaxed);
+    // An enclosing measurement gets its own peak back.
+    let enclosing = PEAK_BYTES.swap(before, Ordering::Relaxed);
     let outcome = work();
-    (outcome, PEAK_BYTES.load(Ordering::Relaxed).saturating_sub(before))
+    (outcome, PEAK_BYTES.fetch_max(enclosing, Ordering::Relaxed).saturating_sub(before))
+}
+
+/// Allocations since the process began: a measure of work that, unlike time, is the same on every machine.
+pub(crate) fn count() -> usize {
+    ALLOCATIONS.load(Ordering::Relaxed)
 }

@@ -6,6 +6,7 @@ mod certificate;
 mod checkpoint;
 mod config;
 mod discovery;
+mod extreme;
 mod kv;
 mod log;
 mod member;
@@ -109,7 +110,7 @@ pub fn targets() -> Vec<Row> {
             make: || Ok(Box::new(planted::Planted)),
         },
     ];
-    store.into_iter().chain(apiserver::rows()).collect()
+    store.into_iter().chain(apiserver::rows()).chain(extreme::rows()).collect()
 }
 
 /// Hashes the beginning of an error text, without its digits.

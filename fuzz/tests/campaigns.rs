@@ -8,6 +8,8 @@ use tempfile::TempDir;
 const API_SERVER_TARGETS: &str =
     "router,selector,json,yaml,protobuf,json-patch,merge-patch,strategic,apply,cel,crd-schema";
 
+const EXTREME_TARGETS: &str = "controllers,scheduler,node";
+
 fn fuzz(arguments: &[&str], planted: Option<&str>) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xebec-store-fuzz"));
     command.args(arguments).env_remove("XEBEC_FUZZ_PLANT");
@@ -81,8 +83,9 @@ fn assert_no_findings(arguments: &[&str]) {
 
 #[test]
 fn a_short_campaign_on_the_store_finds_nothing() {
-    let is_api_server = |name: &str| API_SERVER_TARGETS.split(',').any(|target| target == name);
-    let targets = xebec_store_fuzz::targets().into_iter().filter(|row| row.is_usual && !is_api_server(row.name));
+    let has_own_test =
+        |name: &str| API_SERVER_TARGETS.split(',').chain(EXTREME_TARGETS.split(',')).any(|target| target == name);
+    let targets = xebec_store_fuzz::targets().into_iter().filter(|row| row.is_usual && !has_own_test(row.name));
     assert_no_findings(&["--seconds=2", "--target", &targets.map(|row| row.name).collect::<Vec<_>>().join(",")]);
 }
 
@@ -97,4 +100,9 @@ fn the_same_seed_and_number_of_inputs_do_the_same() {
     let run = |seed: &str| fuzz(&["--target=kv,config", "--runs=2000", seed], None).1;
     assert_eq!(run("--seed=5"), run("--seed=5"));
     assert_ne!(run("--seed=5"), run("--seed=6"));
+}
+
+#[test]
+fn a_short_campaign_of_extreme_objects_finds_nothing() {
+    assert_no_findings(&["--runs=150", "--seconds=3600", "--input-seconds=300", "--target", EXTREME_TARGETS]);
 }

@@ -7,10 +7,13 @@ mod requests;
 
 use anyhow::Result;
 use serde_json::Value;
-use xebec_api::{Status, codec};
+use xebec_api::{
+    Status,
+    codec::{self, Budget},
+};
 
 use super::{Row, Target, outcome};
-use crate::input::Input;
+use crate::{allocation, input::Input};
 
 /// The outcome of an input that was processed to the end.
 const ACCEPTED: u64 = 1;
@@ -92,9 +95,30 @@ fn part(input: &Input, index: usize) -> &[u8] {
     input.parts.get(index).map_or(&[], |part| &part.bytes)
 }
 
+/// Runs a decoder as a handler does, and asserts that it allocates no more than it charges: the budget then bounds its memory.
+fn decode<T>(input_bytes: usize, decoder: impl FnOnce(&Budget<'_>) -> Result<T, codec::Error>) -> Result<T, Rejection> {
+    /// For the errors of strict decoding.
+    const BASE_BYTES: usize = 1 << 20;
+    const BYTES_PER_INPUT_BYTE: usize = 16;
+    const BYTES_PER_MAP: usize = 640;
+    const BYTES_PER_VALUE: usize = 256;
+
+    // The schema is parsed at its first use.
+    xebec_api::schema::built_in_schema();
+    let budget = Budget::new(Budget::BODY);
+    let (decoded, peak) = allocation::peak_of(|| decoder(&budget));
+
+    let spent = budget.spent();
+    let bound =
+        BASE_BYTES + BYTES_PER_INPUT_BYTE * input_bytes + BYTES_PER_MAP * spent.maps + BYTES_PER_VALUE * spent.values;
+    assert!(peak <= bound, "the decoder took {peak} bytes, and charged {spent:?}");
+    decoded.map_err(Rejection::of)
+}
+
 /// A part as untyped JSON, by the API server's decoder.
 fn json_part(input: &Input, index: usize) -> Result<Value, Rejection> {
-    Ok(codec::decode_untyped(part(input, index)).map_err(Rejection::of)?.value)
+    let bytes = part(input, index);
+    Ok(decode(bytes.len(), |budget| codec::decode_untyped_within(bytes, budget))?.value)
 }
 
 #[cfg(test)]

@@ -7,11 +7,16 @@ use serde_json::Value;
 use xebec_api::{GroupVersionKind, codec, meta};
 use xebec_apiserver_core::{
     RequestContext, User,
+    limits::Extent,
     registry::{ResourceDescriptor, StatusRule},
 };
 
-use super::{Rejection, Stateless, part};
-use crate::input::Input;
+use super::{Rejection, Stateless, decode, part};
+use crate::{allocation, input::Input};
+
+/// The YAML reader's memory: for aliases, whose limit is an estimate, and for each byte.
+const YAML_BASE_BYTES: usize = 2 * xebec_yaml::ALIAS_BYTES_MAX;
+const YAML_BYTES_PER_INPUT_BYTE: usize = 512;
 
 pub(super) const JSON: Stateless = Stateless {
     seeds: || seeds(|sample| Ok(sample.object.to_string().into())),
@@ -30,6 +35,7 @@ pub(super) const OBJECT_WORDS: &[&[u8]] = &[
     b"initContainers", b"ephemeralContainers", b"hostNetwork", b"clusterIP", b"clusterIPs", b"None",
     b"0000-01-01T00:00:00Z", b"9999-12-31T23:59:59+23:59", b"Ei", b"Ki", b"n", b"e", b"e-999999999", b"e999999999",
     b"-", b".", b"/", b"..", b"%", b"*", b"::", b"/0", b"/128", b"@every ", b"\0", b"\n", b"\xc3\xa9",
+    b"null", b"fieldsV1", b"k8s\0",
 ];
 #[rustfmt::skip]
 const YAML_WORDS: &[&[u8]] = &[
@@ -92,7 +98,10 @@ pub(super) fn seeds(encode: fn(&Sample) -> Result<Vec<u8>>) -> Result<Vec<Input>
 /// The protobuf mutator needs a bare message, so the envelope is added when the input is run.
 fn protobuf_seeds() -> Result<Vec<Input>> {
     seeds(|Sample { descriptor, object }| {
-        Ok(codec::encode_protobuf(&descriptor.gvk, &codec::decode_value(&descriptor.gvk, object)?.value)?)
+        // A raw field, which holds JSON inside protobuf.
+        let mut object = object.clone();
+        object["metadata"]["managedFields"] = serde_json::json!([{"manager": "m", "operation": "Update", "fieldsType": "FieldsV1", "fieldsV1": {"f:a": {}}}]);
+        Ok(codec::encode_protobuf(&descriptor.gvk, &codec::decode_value(&descriptor.gvk, &object)?.value)?)
     })
 }
 
@@ -119,20 +128,31 @@ pub(super) fn store(descriptor: &ResourceDescriptor, object: &Value) -> Result<V
 
 fn from_json(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
-    create(descriptor, codec::decode_json(&descriptor.gvk, part(input, 0)).map_err(Rejection::of)?.value).map(drop)
+    let decoded =
+        decode(input.size_bytes(), |budget| codec::decode_json_within(&descriptor.gvk, part(input, 0), budget))?;
+    create(descriptor, decoded.value).map(drop)
 }
 
 fn from_yaml(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
-    let document = xebec_yaml::read(part(input, 0)).map_err(Rejection::of)?;
-    create(descriptor, descriptor.decode(&document.value).map_err(Rejection)?.value).map(drop)
+    let (document, peak) = allocation::peak_of(|| xebec_yaml::read(part(input, 0)));
+    assert!(peak <= YAML_BASE_BYTES + YAML_BYTES_PER_INPUT_BYTE * input.size_bytes(), "the reader took {peak} bytes");
+
+    let value = document.map_err(Rejection::of)?.value;
+    let decoded =
+        decode(Extent::of(&value).bytes, |budget| codec::decode_value_within(&descriptor.gvk, &value, budget))?;
+    create(descriptor, decoded.value).map(drop)
 }
 
 fn from_protobuf(input: &Input) -> Result<(), Rejection> {
     let descriptor = &sample(input).descriptor;
-    // The same bytes as an envelope's own fields, and as its content.
-    drop(codec::protobuf_to_json(&codec::wrap(&descriptor.gvk, part(input, 0))));
-    drop(codec::decode_any(&[b"k8s\0".as_slice(), part(input, 0)].concat()));
-    create(descriptor, codec::decode_any(&codec::wrap(&descriptor.gvk, part(input, 0))).map_err(Rejection::of)?)
-        .map(drop)
+    let bytes = part(input, 0);
+    drop(codec::decode_envelope(&[codec::MAGIC.as_slice(), bytes].concat()));
+    let object = decode(bytes.len(), |budget| codec::decode_protobuf_within(&descriptor.gvk, bytes, budget))?;
+
+    // The readers of stored objects have no budget: they see only what was accepted.
+    let envelope = codec::wrap(&descriptor.gvk, bytes);
+    drop(codec::protobuf_to_json(&envelope));
+    drop(codec::decode_any(&envelope));
+    create(descriptor, object).map(drop)
 }
