@@ -1,11 +1,9 @@
 //! ConfigMaps and Secrets.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
-
 use super::cursor::Cursor;
 use super::formats::config_key_problems;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
 checks!(config_map, config_map_update, secret, secret_update);
 

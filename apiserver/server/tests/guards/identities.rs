@@ -44,3 +44,19 @@ async fn the_kubelet_client_certificate_is_good_for_kubelets_only() {
     let review = api.create("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await;
     assert_eq!(review["status"]["allowed"], true);
 }
+
+#[tokio::test]
+async fn a_component_campaigns_only_in_its_own_elections() {
+    let world = World::new();
+    let admin = super::admin(&world).await;
+    for (user, election, code) in [
+        ("system:kube-scheduler", "cloud-controller-manager", 403),
+        ("system:kube-scheduler", "xebec-virtual-ip", 403),
+        ("system:kube-scheduler", "second-scheduler", 200),
+        ("system:kube-controller-manager", "cloud-controller-manager", 200),
+    ] {
+        let path = format!("/xebec.io/v1/leaderships/{election}?identity=a");
+        let response = admin.as_user(user, &[]).send(http::Method::POST, &path, "", Default::default()).await;
+        assert_eq!(response.status(), code, "{user} {election}");
+    }
+}

@@ -98,3 +98,11 @@ async fn made_up_paths_add_no_series_to_the_metrics() {
     let metrics = metrics.as_str().expect("text");
     assert!(metrics.contains("code=\"403\"") && !metrics.contains("madeup"), "{metrics}");
 }
+
+#[tokio::test]
+async fn a_user_may_have_many_groups() {
+    let world = World::new();
+    let groups: Vec<String> = (0..400).map(|index| format!("group-{index:050}")).collect();
+    let user = admin(&world).await.as_user("someone", &groups.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(user.get("/api").await.0, StatusCode::OK);
+}

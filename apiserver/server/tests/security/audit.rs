@@ -139,3 +139,18 @@ async fn in_strict_mode_a_request_that_cannot_be_recorded_is_not_carried_out() {
     assert_eq!(code, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(world.stored("/registry/secrets/default/a").await, None);
 }
+
+#[tokio::test]
+async fn a_body_that_only_the_handler_can_decode_is_recorded() {
+    let world = World::new();
+    let admin = world.client(&logging_server(&world).await, Some("admin"));
+    let deep = "[".repeat(300) + &"]".repeat(300);
+    for (name, media, unknown) in [("number", "application/json", "1e999"), ("deep", "application/json;x=yaml", &deep)]
+    {
+        let body = format!(r#"{{"metadata": {{"name": "{name}"}}, "unknown": {unknown}}}"#);
+        assert_eq!(tagged(&admin, name).call(Method::POST, MAPS, media, body).await.0, StatusCode::CREATED);
+
+        let event = last_event(&world, name, &["ResponseComplete"]).await;
+        assert_eq!([&event["objectRef"]["name"], &event["requestObject"]["metadata"]["name"]], [name, name]);
+    }
+}
