@@ -46,9 +46,11 @@ pub fn of_pod(pod: &Value, list: &str) -> Amounts {
         if meta::str_at(container, &["restartPolicy"]) == "Always" {
             add(&mut sum, &now);
             add(&mut beside, &now);
-            now.clone_from(&beside);
-        } else {
-            add(&mut now, &beside);
+            continue;
+        }
+        // Only its own resources: for the others, the sum with all sidecars is at least as large.
+        for (name, amount) in &mut now {
+            *amount = *amount + beside.get(name).copied().unwrap_or_default();
         }
         raise(&mut starting, &now);
     }

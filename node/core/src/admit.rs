@@ -1,6 +1,8 @@
 //! Kubelet admission: whether a pod that is bound to this node can run here. A pod with `nodeName` bypasses the scheduler's
 //! checks (upstream `pkg/kubelet/lifecycle/predicate.go`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_api::typed::{selector, taint};
 
@@ -27,15 +29,18 @@ fn host_ports(pod: &Pod) -> Vec<(&str, &str, i32)> {
 
 /// Rejects a pod whose host ports another pod of this node has.
 pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Option<Refusal> {
-    let wanted = host_ports(pod);
+    let mut wanted = BTreeMap::<_, BTreeSet<&str>>::new();
+    for (protocol, address, number) in host_ports(pod) {
+        wanted.entry((protocol, number)).or_default().insert(address);
+    }
     if wanted.is_empty() {
         return None;
     }
-    let any = |address: &str| address == "0.0.0.0";
+
     let taken = others.into_iter().flat_map(host_ports).any(|(protocol, address, number)| {
         wanted
-            .iter()
-            .any(|want| want.0 == protocol && want.2 == number && (any(want.1) || any(address) || want.1 == address))
+            .get(&(protocol, number))
+            .is_some_and(|own| address == "0.0.0.0" || own.contains("0.0.0.0") || own.contains(address))
     });
     taken.then_some(Refusal {
         reason: "NodePorts",

@@ -138,8 +138,7 @@ pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec
     if !node_affinity_accepts(&pod.spec, node) && runs(NODE_AFFINITY) {
         return vec![Reason::NodeAffinity];
     }
-    let taken = |wanted: &crate::pod::HostPort| node.ports.keys().any(|port| port.conflicts(wanted));
-    if pod.ports.iter().any(taken) && runs(NODE_PORTS) {
+    if pod.ports.iter().any(|port| port.conflicts(&node.ports)) && runs(NODE_PORTS) {
         return vec![Reason::PortTaken];
     }
     let missing = node.allocatable.shortages(&node.used, &pod.requests);

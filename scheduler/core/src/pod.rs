@@ -31,11 +31,14 @@ pub(crate) struct HostPort {
 
 impl HostPort {
     /// Two occupy the same port if protocol and number agree and the addresses overlap (`HostPortInfo`).
-    pub(crate) fn conflicts(&self, other: &Self) -> bool {
-        let any = |port: &Self| port.address == "0.0.0.0";
-        self.protocol == other.protocol
-            && self.port == other.port
-            && (any(self) || any(other) || self.address == other.address)
+    pub(crate) fn conflicts(&self, taken: &imbl::OrdMap<Self, u32>) -> bool {
+        let on = |address: &str| Self { address: address.to_owned(), ..self.clone() };
+        if self.address == "0.0.0.0" {
+            return taken
+                .get_next(&on(""))
+                .is_some_and(|(other, _)| other.protocol == self.protocol && other.port == self.port);
+        }
+        taken.contains_key(self) || taken.contains_key(&on("0.0.0.0"))
     }
 }
 

@@ -130,10 +130,11 @@ fn effective(spec: &PodSpec, requests: impl Fn(&Container) -> Resources) -> Reso
         if container.restart_policy.as_deref() == Some("Always") {
             running.add(&step);
             sidecars.add(&step);
-            step = sidecars.clone();
-        } else {
-            step.add(&sidecars);
+            continue;
         }
+        // Only its own extended resources: for the others, `running` is at least as large.
+        let scalar = step.scalar.keys().filter_map(|name| Some((name.clone(), *sidecars.scalar.get(name)?))).collect();
+        step.add(&Resources { scalar, ..sidecars });
         initializing.raise_to(&step);
     }
     running.raise_to(&initializing);
