@@ -6,6 +6,7 @@ use k8s_openapi::{
     api::{apps::v1::ControllerRevision, core::v1::PodTemplateSpec},
     apimachinery::pkg::{apis::meta::v1::ObjectMeta, runtime::RawExtension},
 };
+use serde::Deserialize as _;
 use serde_json::json;
 
 use crate::{
@@ -42,7 +43,7 @@ pub fn settle<O: Object>(
     let newest = revisions.iter().map(|revision| revision.revision).max().unwrap_or(0);
     let present = revisions
         .iter()
-        .filter(|revision| revision.data.as_ref().is_some_and(|have| have.0 == data))
+        .filter(|revision| template_of(revision).as_ref() == Some(template))
         .max_by_key(|revision| revision.revision);
     let mut actions = Vec::new();
     let (name, hash) = match present {
@@ -89,4 +90,9 @@ fn patch_of(template: &PodTemplateSpec) -> serde_json::Value {
     let mut value = serde_json::to_value(template).expect("API types serialize to JSON");
     value["$patch"] = json!("replace");
     value
+}
+
+/// A revision's template. Its JSON differs by the writer: up to v1.33 it has `creationTimestamp: null`.
+pub(crate) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
+    PodTemplateSpec::deserialize(&revision.data.as_ref()?.0["spec"]["template"]).ok()
 }

@@ -152,3 +152,40 @@ fn a_stateful_set_of_the_largest_numbers_gets_one_batch_of_pods() {
         assert!(pods.get(1).is_none_or(|pod| pod["metadata"]["name"] == "s-2147483648"));
     }
 }
+
+#[test]
+fn an_unready_member_is_not_deleted_while_the_next_is_away() {
+    for present in [&["s-0", "s-1"][..], &["s-0"]] {
+        let mut pods: Vec<Value> = present.iter().map(|name| old_pod(name, "n1")).collect();
+        pods[present.len() - 1]["status"]["conditions"] = json!([]);
+        assert!(deleted(&stateful_set(json!({ "replicas": 3 }), &pods)).is_empty());
+    }
+}
+
+#[test]
+fn a_pod_that_the_rollout_has_not_reached_returns_at_its_revision() {
+    for (rolling, present, is_old) in [
+        (Value::Null, ["s-1", "s-2"], true),
+        (Value::Null, ["s-0", "s-1"], false),
+        (json!({ "partition": 0 }), ["s-1", "s-2"], false),
+    ] {
+        let mut set = set(json!({ "replicas": 3, "updateStrategy": { "rollingUpdate": rolling } }));
+        set["status"] = json!({ "currentRevision": "old" });
+        let actions = statefulset::reconcile(&statefulset::Observed {
+            set: parse(set),
+            pods: present.map(|name| parse(old_pod(name, "n1"))).into(),
+            volume_claims: Vec::new(),
+            revisions: vec![parse(json!({ "metadata": { "name": "old" }, "data": { "spec": { "template": {} } } }))],
+            failure: None,
+            now: NOW.parse().unwrap(),
+        });
+        assert_eq!(created(&actions, "Pod")[0]["metadata"]["labels"]["controller-revision-hash"] == "old", is_old);
+    }
+}
+
+#[test]
+fn a_revision_of_an_older_kubernetes_is_still_the_present_one() {
+    let mut revisions = created(&daemon_set(json!(1), &[], &[]), "ControllerRevision");
+    revisions[0]["data"]["spec"]["template"]["metadata"]["creationTimestamp"] = Value::Null;
+    assert!(created(&daemon_set(json!(1), &[], &revisions), "ControllerRevision").is_empty());
+}

@@ -135,6 +135,16 @@ impl Plan<'_> {
         self.start + strategy.and_then(|s| s.rolling_update.as_ref()?.partition).map_or(0, i64::from)
     }
 
+    /// The lowest ordinal whose missing pod is made from the new template. Without `rollingUpdate`, as upstream, a pod that the
+    /// rollout has not reached returns as it was.
+    fn first_updated(&self) -> i64 {
+        if self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_some()) {
+            return self.partition();
+        }
+        let is_current = |pod: &Pod| pods::is_active(pod) && meta::label(pod, REVISION_LABEL) == Some(&self.current);
+        self.start + i64::from(count(self.pods.values().filter(|pod| is_current(pod)).count()))
+    }
+
     fn steps(&self) -> Vec<Action> {
         let mut batch = Batch::default();
         // Missing and ended pods, lowest first.
@@ -163,9 +173,7 @@ impl Plan<'_> {
                 }
             };
             if waits && !self.is_parallel() {
-                // A pod of an old template that never becomes healthy must not hold up its own replacement
-                // (upstream's known deadlock, kubernetes#67250, is kept out by looking at it here).
-                batch.fill(self.replace_stuck(ordinal));
+                // Even an unready pod of an old revision stays: it may be the last member of a quorum.
                 return batch.finish();
             }
         }
@@ -197,17 +205,6 @@ impl Plan<'_> {
     fn rolls(&self) -> bool {
         let strategy = self.spec.update_strategy.as_ref().and_then(|s| s.type_.as_deref());
         strategy != Some("OnDelete")
-    }
-
-    fn replace_stuck(&self, ordinal: i64) -> Option<Action> {
-        let pod = self.pods.get(&ordinal)?;
-        let stuck = self.rolls()
-            && self.is_old(ordinal, pod)
-            && !pods::is_ready(pod)
-            && !pods::is_terminated(pod)
-            && !meta::is_deleting(&**pod)
-            && self.pods.range(ordinal + 1..self.end).next().is_none();
-        stuck.then(|| Action::delete(&**pod))
     }
 
     /// Deletes pods of an old revision, highest first, with at most `maxUnavailable` replacements in flight.
@@ -242,13 +239,12 @@ impl Plan<'_> {
     /// The template of a revision, when that is not the present one and still known.
     fn template(&self, revision: &str) -> Option<PodTemplateSpec> {
         let known = self.observed.revisions.iter().find(|known| meta::name(&***known) == revision)?;
-        let template = known.data.as_ref()?.0["spec"]["template"].clone();
-        serde_json::from_value(template).ok()
+        set_revision::template_of(known)
     }
 
     fn make(&self, ordinal: i64) -> Pod {
         let set = &*self.observed.set;
-        let old = ordinal < self.partition() && self.current != self.update && self.rolls();
+        let old = ordinal < self.first_updated() && self.current != self.update && self.rolls();
         let (revision, template) = match self.template(&self.current).filter(|_| old) {
             Some(template) => (&self.current, template),
             None => (&self.update, self.spec.template.clone()),
