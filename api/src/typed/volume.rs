@@ -113,3 +113,14 @@ pub fn reserve(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Valu
     }
     patch
 }
+
+/// The volume that has a claim's data. No other claim may get it, even if the volume has lost its `claimRef`.
+pub fn held_by(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let is_bound = claim.status.as_ref()?.phase.as_deref() == Some("Bound");
+    if is_bound { claim.spec.as_ref()?.volume_name.as_deref() } else { None }
+}
+
+/// Whether a claim was created for an ephemeral volume of the pod with this UID, and does not just have that name.
+pub fn is_ephemeral_of(claim: &PersistentVolumeClaim, pod_uid: &str) -> bool {
+    claim.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true) && owner.uid == pod_uid)
+}

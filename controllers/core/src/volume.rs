@@ -4,14 +4,14 @@
 //! The volume's side is written first, at the version that was seen: two claims never get the same volume. Everything after
 //! that only completes what the volume says.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use k8s_openapi::api::{
     core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec},
     storage::v1::StorageClass,
 };
 use serde_json::json;
-use xebec_api::typed::volume::{BOUND_BY_CONTROLLER, CLASS_BETA, mismatch};
+use xebec_api::typed::volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch};
 pub use xebec_api::typed::volume::{
     SELECTED_NODE, class_of, fits, is_for, provisioner, reserve, smallest, waits_for_consumer,
 };
@@ -45,18 +45,29 @@ pub fn reconcile_claim(observed: &ClaimObserved) -> Vec<Action> {
     let completed = meta::annotation(claim, BIND_COMPLETED).is_some();
     match named {
         Some(volume) if is_for(volume, claim) => bind(claim, volume),
+        // `kubectl replace` or a restore has dropped the reference.
+        Some(volume) if completed && is_unreserved(volume) => vec![Action::patch(&**volume, reserve(volume, claim))],
         _ if completed => lose(claim),
         _ if meta::is_deleting(claim) => Vec::new(),
-        Some(volume) if volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none()) => {
-            match mismatch(volume, claim) {
-                Some(why) => wait(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
-                None => vec![Action::patch(&**volume, reserve(volume, claim))],
-            }
-        }
+        Some(volume) if is_unreserved(volume) => match mismatch(volume, claim) {
+            Some(why) => wait(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
+            None => vec![Action::patch(&**volume, reserve(volume, claim))],
+        },
         Some(_) => wait(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim.")),
         None if !name.is_empty() => set_phase(claim, "Pending"),
         None => find(observed),
     }
+}
+
+fn is_unreserved(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none())
+}
+
+/// Hides the volumes that have lost their `claimRef` from all but the claim whose data they have.
+pub fn hide_held_volumes(observed: &mut ClaimObserved, claims: &[Arc<PersistentVolumeClaim>]) {
+    let others = claims.iter().filter(|claim| claim.metadata.uid != observed.claim.metadata.uid);
+    let held: HashSet<&str> = others.filter_map(|claim| held_by(claim)).collect();
+    observed.volumes.retain(|volume| !is_unreserved(volume) || !held.contains(meta::name(&**volume)));
 }
 
 /// Gives the default StorageClass to a pending claim that was created before there was one, unless a volume fits it as
@@ -323,5 +334,30 @@ mod tests {
         assert!(assigns(Value::Null, &default));
         assert!(!assigns(json!(""), &default));
         assert!(!assigns(Value::Null, &class("Immediate", "x")));
+    }
+
+    #[test]
+    fn a_volume_without_its_claim_ref_goes_back_to_its_claim_alone() {
+        use crate::testing::{parse, printed};
+        let size = json!({ "storage": "1Gi" });
+        let claim = |uid: &str, volume: &str, annotations, phase: &str| -> Arc<PersistentVolumeClaim> {
+            parse(json!({ "metadata": { "name": uid, "uid": uid, "annotations": annotations },
+            "spec": { "volumeName": volume, "resources": { "requests": size } }, "status": { "phase": phase } }))
+        };
+        let completed = json!({ BIND_COMPLETED: "yes" });
+        let claims = [
+            claim("owner", "v", completed.clone(), "Bound"),
+            claim("any", "", json!({}), "Pending"),
+            claim("named", "v", json!({}), "Pending"),
+            claim("forged", "v", completed, "Lost"),
+        ];
+
+        for claim in &claims {
+            let volume = json!({ "metadata": { "name": "v" }, "spec": { "capacity": size }, "status": { "phase": "Available" } });
+            let mut observed = ClaimObserved { claim: claim.clone(), class: None, volumes: vec![parse(volume)] };
+            hide_held_volumes(&mut observed, &claims);
+            let is_reserved = printed(&reconcile_claim(&observed)) == ["patch persistentvolumes v"];
+            assert_eq!(is_reserved, meta::name(&**claim) == "owner");
+        }
     }
 }

@@ -138,7 +138,7 @@ impl ApiObjects {
     }
 
     /// The volume that a claim is bound to.
-    async fn volume(&self, pod: &Pod, claim: &str) -> Result<PersistentVolumeSpec, ObjectError> {
+    async fn volume(&self, pod: &Pod, claim: &str, is_ephemeral: bool) -> Result<PersistentVolumeSpec, ObjectError> {
         let key = (pod::uid(pod).to_owned(), claim.to_owned());
         if let Some(known) = self.volumes.lock().get(&key) {
             return Ok(known.clone());
@@ -148,6 +148,9 @@ impl ApiObjects {
         let failed = |reason: String| ObjectError::Api { what: what.clone(), reason };
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         let found = claims.get(claim).await.map_err(|error| failed(error.to_string()))?;
+        if is_ephemeral && !xebec_api::typed::volume::is_ephemeral_of(&found, pod::uid(pod)) {
+            return Err(failed("it was not created for this pod (pod is not owner)".to_owned()));
+        }
         let is_bound = found.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
         let name = found.spec.and_then(|spec| spec.volume_name).filter(|_| is_bound);
         let name = name.ok_or_else(|| failed("it is not bound yet".to_owned()))?;
@@ -227,8 +230,9 @@ impl ObjectSource for ApiObjects {
                 list.insert(name, data);
             }
         }
-        for claim in pod::spec(pod).volumes.iter().flatten().filter_map(|volume| pod::claim_name(pod, volume)) {
-            let volume = self.volume(pod, &claim).await?;
+        for source in pod::spec(pod).volumes.iter().flatten() {
+            let Some(claim) = pod::claim_name(pod, source) else { continue };
+            let volume = self.volume(pod, &claim, source.ephemeral.is_some()).await?;
             objects.volumes.insert(claim, volume);
         }
         Ok(objects)

@@ -395,3 +395,25 @@ proptest! {
         }
     }
 }
+
+/// One node, and the bound claim `p-data` that `owner` controls.
+fn cluster_with_claim(owner: &str, mode: &str) -> Snapshot {
+    let mut snapshot = cluster(&[node("n", "z", json!({}))]);
+    let metadata =
+        json!({"namespace": "default", "name": "p-data", "ownerReferences": [{"uid": owner, "controller": true}]});
+    let claim = json!({"metadata": metadata, "spec": {"volumeName": "v", "accessModes": [mode]}});
+    snapshot.set_claim("default", "p-data", serde_json::from_value(claim).unwrap());
+    snapshot.set_volume("v", serde_json::from_value(json!({"spec": {"claimRef": metadata}})).unwrap());
+    snapshot
+}
+
+#[test]
+fn an_ephemeral_volume_takes_only_its_pods_own_claim() {
+    let pod = pod("p", json!({"spec": {"volumes": [{"name": "data", "ephemeral": {}}]}}));
+    for (owner, is_placed) in [("p", true), ("other", false)] {
+        assert_eq!(
+            matches!(schedule(&cluster_with_claim(owner, "ReadWriteOnce"), &pod), Decision::Bind { .. }),
+            is_placed
+        );
+    }
+}

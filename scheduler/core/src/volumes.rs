@@ -203,18 +203,31 @@ pub(crate) struct PodVolumes {
     bound: Vec<Volume>,
     /// Claims that get their volume with the pod's node, and whether one can be made.
     open: Vec<(Claim, bool)>,
+    /// Volumes that have another claim's data, whatever their `claimRef` says.
+    held: BTreeSet<String>,
     storage: Storage,
 }
 
 impl PodVolumes {
     pub(crate) fn new(snapshot: &Snapshot, pod: &PodInfo) -> Self {
         let storage = &snapshot.storage;
-        let mut claimed = Self { problem: None, bound: Vec::new(), open: Vec::new(), storage: storage.clone() };
+        let mut claimed = Self {
+            problem: None,
+            bound: Vec::new(),
+            open: Vec::new(),
+            held: BTreeSet::new(),
+            storage: storage.clone(),
+        };
+        let ephemeral = pod.spec.volumes.iter().flatten().filter(|volume| volume.ephemeral.is_some());
+        let ephemeral: BTreeSet<String> = ephemeral.map(|volume| format!("{}-{}", pod.name, volume.name)).collect();
         for name in claim_names(pod) {
             let refused = |why: &str| Some(Reason::Claim(format!("persistentvolumeclaim {name:?} {why}")));
             match storage.claims.get(&(pod.namespace.clone(), name.clone())) {
                 Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
                     claimed.problem = refused("is being deleted");
+                }
+                Some(claim) if ephemeral.contains(&name) && !volume::is_ephemeral_of(claim, &pod.uid) => {
+                    claimed.problem = refused("was not created for this pod (pod is not owner)");
                 }
                 Some(claim) if is_taken(snapshot, pod, &name, claim) => {
                     claimed.problem = Some(Reason::Claim(CLAIM_IN_USE.to_owned()))
@@ -222,6 +235,10 @@ impl PodVolumes {
                 Some(claim) => claimed.note(storage, claim),
                 None => claimed.problem = refused("not found"),
             }
+        }
+        if !claimed.open.is_empty() {
+            claimed.held =
+                storage.claims.values().filter_map(|claim| volume::held_by(claim)).map(str::to_owned).collect();
         }
         claimed
     }
@@ -260,7 +277,8 @@ impl PodVolumes {
     fn plan(&self, node: &NodeInfo) -> Option<Vec<VolumeStep>> {
         let mut free: Vec<&Volume> = Vec::new();
         if !self.open.is_empty() {
-            free.extend(self.storage.volumes.values().filter(|volume| is_accessible_from(volume, node)));
+            let unheld = self.storage.volumes.iter().filter(|(name, _)| !self.held.contains(*name));
+            free.extend(unheld.map(|(_, volume)| volume).filter(|volume| is_accessible_from(volume, node)));
         }
         let mut steps = Vec::new();
         for (claim, is_made) in &self.open {

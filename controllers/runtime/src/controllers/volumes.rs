@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use xebec_api::typed::volume::held_by;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, ephemeral_volume, meta, protection,
@@ -35,8 +36,12 @@ pub(crate) static BINDER: Controller = Controller {
             let mut keys = vec![ObjectKey::of(volume)];
             match claim_of(volume) {
                 Some(claim) => keys.push(claim),
-                // A free volume may be what a claim waits for.
-                None => keys.extend(informers.upgrade().iter().flat_map(|informers| pending(&informers.claims.list()))),
+                // A free volume may be what a claim waits for, or has lost.
+                None => {
+                    let claims = informers.upgrade().map(|informers| informers.claims.list()).unwrap_or_default();
+                    let holders = claims.iter().filter(|claim| held_by(claim) == Some(meta::name(volume)));
+                    keys.extend(holders.map(|claim| ObjectKey::of(&**claim)).chain(pending(&claims)));
+                }
             }
             keys
         });
@@ -71,7 +76,8 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     }
     let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
-    let observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
+    let mut observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
+    volume::hide_held_volumes(&mut observed, &informers.claims.list());
     Ok(match volume::assign_default_class(&observed, &informers.classes.list()) {
         Some(action) => vec![action],
         None => volume::reconcile_claim(&observed),
