@@ -78,12 +78,12 @@ impl Reason {
         match self {
             Self::PortTaken | Self::Spread | Self::AntiAffinity | Self::ExistingAntiAffinity => true,
             Self::Resource(_) => true,
+            Self::Claim(what) => [crate::volumes::CLAIM_IN_USE, crate::volumes::ATTACH_LIMIT].contains(&what.as_str()),
             Self::Unschedulable
             | Self::OtherNodeRequested
             | Self::Tainted { .. }
             | Self::NodeAffinity
             | Self::SpreadLabelMissing
-            | Self::Claim(_)
             | Self::ClaimUnbound
             | Self::VolumeElsewhere
             | Self::NoVolume

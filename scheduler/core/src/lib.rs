@@ -27,7 +27,7 @@ mod volumes;
 pub use config::{Config, ConfigError};
 pub use decide::{Decision, Unfit, schedule};
 pub use filter::Reason;
-pub use pod::{PodInfo, is_waiting_at_gate, scheduler_name};
+pub use pod::{PodInfo, is_waiting_at_gate, occupied, scheduler_name};
 pub use preempt::{Preemption, preempt};
 pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};

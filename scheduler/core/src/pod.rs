@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::resources::{Resources, pod_requests, scored_requests};
+use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
 use crate::selector::{Labels, Selector};
 
 /// The scheduler's name in `spec.schedulerName` if none is given.
@@ -122,7 +122,7 @@ impl PodInfo {
             name: pod.metadata.name.clone().unwrap_or_default(),
             priority: spec.priority.unwrap_or(0),
             terminating: pod.metadata.deletion_timestamp.is_some(),
-            requests: pod_requests(&spec),
+            requests: occupied(pod),
             scored: scored_requests(&spec),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
             controller: pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)),
@@ -134,6 +134,15 @@ impl PodInfo {
             preferred,
             spec,
         }
+    }
+}
+
+/// What a pod takes of its node. It changes with the status too, during a resize.
+pub fn occupied(pod: &Pod) -> Resources {
+    match (&pod.spec, &pod.status) {
+        (Some(spec), Some(status)) => held_requests(spec, status),
+        (Some(spec), None) => pod_requests(spec),
+        (None, _) => Resources::default(),
     }
 }
 

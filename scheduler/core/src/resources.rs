@@ -1,6 +1,6 @@
 //! Amounts of resources, in integers: exact sums, no rounding in a node's favour.
 
-use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 
@@ -95,7 +95,34 @@ impl Resources {
 /// What a pod occupies: the larger of its running containers and its greediest initialization, plus overhead
 /// (upstream `k8s.io/component-helpers/resource.PodRequests`; sidecars as in KEP-753).
 pub(crate) fn pod_requests(spec: &PodSpec) -> Resources {
-    let mut total = effective(spec, container_requests);
+    with_pod_level(spec, effective(spec, container_requests))
+}
+
+/// The same for a pod that may be resizing: the larger of what it holds and what it asks for, unless it can never get that.
+pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
+    let is_infeasible =
+        status.conditions.iter().flatten().any(|condition| {
+            condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible")
+        });
+    let statuses = [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
+    let statuses: BTreeMap<&str, _> = statuses
+        .filter_map(|status| {
+            Some((status.name.as_str(), [&status.resources.as_ref()?.requests, &status.allocated_resources]))
+        })
+        .collect();
+
+    let of_container = |container: &Container| {
+        let Some(held) = statuses.get(container.name.as_str()) else { return container_requests(container) };
+        let mut requests = if is_infeasible { Resources::default() } else { container_requests(container) };
+        for list in held.iter().copied().flatten() {
+            requests.raise_to(&Resources::from_list(list));
+        }
+        requests
+    };
+    with_pod_level(spec, effective(spec, of_container))
+}
+
+fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
     if let Some(list) = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()) {
         // Pod-level requests (KEP-2837) stand in place of the containers' sums.
         let level = Resources::from_list(list);

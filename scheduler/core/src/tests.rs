@@ -417,3 +417,26 @@ fn an_ephemeral_volume_takes_only_its_pods_own_claim() {
         );
     }
 }
+
+#[test]
+fn preemption_frees_a_single_pod_claim() {
+    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "p-data"}}]);
+    let mut snapshot = cluster_with_claim("", "ReadWriteOncePod");
+    snapshot.set_pod(&pod("low", json!({"spec": {"nodeName": "n", "volumes": volumes}})));
+    let high = pod("high", json!({"spec": {"priority": 1, "volumes": volumes}}));
+
+    let Decision::Unfit(unfit) = schedule(&snapshot, &high) else { panic!("the claim is in use") };
+    assert_eq!(preempt(&snapshot, &high, &unfit).unwrap().victims[0].name, "low");
+}
+
+#[test]
+fn a_resizing_pod_occupies_what_it_holds_or_can_get() {
+    for (holds, wants, reason, millicores) in
+        [("3", "1", "", 3000), ("1", "3", "Deferred", 3000), ("1", "100", "Infeasible", 1000)]
+    {
+        let mut fields = cpu(wants);
+        fields["status"] = json!({"conditions": [{"type": "PodResizePending", "reason": reason}],
+            "containerStatuses": [{"name": "c", "resources": {"requests": {"cpu": holds}}}]});
+        assert_eq!(crate::occupied(&pod("p", fields)).milli_cpu, millicores);
+    }
+}

@@ -12,9 +12,9 @@ use crate::pod::PodInfo;
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
 
-const CLAIM_IN_USE: &str =
+pub(crate) const CLAIM_IN_USE: &str =
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
-const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
+pub(crate) const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
 
 type Volume = Arc<PersistentVolume>;
 type Claim = Arc<PersistentVolumeClaim>;

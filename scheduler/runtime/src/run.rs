@@ -1,7 +1,7 @@
 //! Startup and leader election.
 
 use futures::{FutureExt as _, future::BoxFuture};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -119,8 +119,13 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
 /// What no decision needs.
 fn strip(pod: &mut Pod) {
     if let Some(status) = pod.status.as_mut() {
-        status.container_statuses = None;
-        status.init_container_statuses = None;
+        // Of a container's status, only what it holds during a resize is read.
+        for container in
+            [&mut status.container_statuses, &mut status.init_container_statuses].into_iter().flatten().flatten()
+        {
+            let ContainerStatus { name, resources, allocated_resources, .. } = std::mem::take(container);
+            *container = ContainerStatus { name, resources, allocated_resources, ..ContainerStatus::default() };
+        }
         status.ephemeral_container_statuses = None;
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::ObjectKey;
 use xebec_client::cache::{Cache, Cached, Change};
-use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, scheduler_name};
+use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name};
 
 /// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
@@ -423,7 +423,9 @@ impl Inner {
 
 /// Whether a change of the pod may change the decision; its status does not.
 fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
-    old.is_none_or(|old| old.spec != new.spec || old.metadata.labels != new.metadata.labels)
+    old.is_none_or(|old| {
+        old.spec != new.spec || old.metadata.labels != new.metadata.labels || occupied(old) != occupied(new)
+    })
 }
 
 /// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.
