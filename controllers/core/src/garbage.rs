@@ -66,6 +66,8 @@ impl Item {
 pub struct Graph {
     items: HashMap<String, Item>,
     dependents: HashMap<String, BTreeSet<String>>,
+    /// Owners whose deletion was seen, for as long as they have dependents.
+    deleted: BTreeSet<String>,
 }
 
 impl Graph {
@@ -108,11 +110,20 @@ impl Graph {
     pub fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else { return Vec::new() };
         let mut wake: Vec<String> = self.dependents_of(uid).map(|item| item.uid.clone()).collect();
+        if !wake.is_empty() {
+            self.deleted.insert(uid.to_owned());
+        }
         for owner in item.owners {
             self.forget_dependent(&owner.uid, uid);
             wake.push(owner.uid);
         }
         wake
+    }
+
+    /// Whether this owner was seen being deleted. Nothing else can tell once its kind is no longer served.
+    #[must_use]
+    pub fn saw_deleted(&self, uid: &str) -> bool {
+        self.deleted.contains(uid) && !self.items.contains_key(uid)
     }
 
     /// Every object that might be garbage, for the first look once the graph is complete.
@@ -163,6 +174,7 @@ impl Graph {
             set.remove(uid);
             if set.is_empty() {
                 self.dependents.remove(owner);
+                self.deleted.remove(owner);
             }
         }
     }

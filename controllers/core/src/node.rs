@@ -112,9 +112,6 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
     let node = &*observed.node;
     let mut actions = Vec::new();
-    if meta::is_deleting(node) {
-        return actions;
-    }
     if let Some(after) = meta::until(observed.now, observed.deadline()) {
         actions.push(Action::Wake { after });
     } else if let Some(action) = mark_unknown(observed) {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use serde_json::json;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Home;
@@ -41,7 +42,11 @@ pub struct Observed {
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let pod = &*observed.pod;
     match &observed.home {
-        NodeState::None if meta::is_deleting(pod) => vec![Action::delete_now(pod)],
+        NodeState::None if meta::is_deleting(pod) => {
+            // A Job may wait for the pod to end before it replaces it.
+            let fail = (!pods::is_terminated(pod)).then(|| Action::patch_status(pod, json!({ "phase": "Failed" })));
+            fail.into_iter().chain([Action::delete_now(pod)]).collect()
+        }
         NodeState::Absent => remove(observed, "PodGC: node no longer exists"),
         NodeState::Present(home) if meta::is_deleting(pod) && node::readiness(home) != "True" => {
             let taints = home.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -75,4 +80,17 @@ pub fn reconcile_terminated(all: &[Arc<Pod>], threshold: usize) -> Vec<Action> {
     let surplus = ended.len().saturating_sub(threshold);
     ended.sort_by_key(|pod| (meta::created(&***pod), meta::name(&***pod).to_owned()));
     ended.into_iter().take(surplus).map(|pod| Action::delete_now(&**pod)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_deleted_before_scheduling_fails_first() {
+        let pod =
+            crate::testing::parse(json!({ "metadata": { "name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
+        let actions = reconcile(&Observed { pod, home: NodeState::None, now: Timestamp::UNIX_EPOCH });
+        assert_eq!(crate::testing::printed(&actions), ["patch pods p status", "delete pods p now"]);
+    }
 }

@@ -8,6 +8,7 @@ use k8s_openapi::api::{
     storage::v1::VolumeAttributesClass,
 };
 use serde_json::json;
+use xebec_api::typed::volume::is_ephemeral_of;
 
 use crate::{
     action::Action,
@@ -35,6 +36,11 @@ pub fn claims_of(pod: &Pod) -> Vec<String> {
 #[must_use]
 pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Action> {
     let uses = |pod: &Arc<Pod>| {
+        // In a foreground deletion such a pod waits for its own claim.
+        let is_shut_down = pod.metadata.deletion_grace_period_seconds == Some(0);
+        if is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod)) {
+            return false;
+        }
         !pods::node_name(pod).is_empty() && claims_of(pod).iter().any(|name| name == meta::name(claim))
     };
     keep(claim, CLAIM, || pods.iter().any(uses))
@@ -133,5 +139,19 @@ mod tests {
         let class = parse(json!({ "metadata": metadata }));
         assert!(keep_attributes_class(&class, true).is_none());
         assert_eq!(written(keep_attributes_class(&class, false).as_slice())["metadata"]["finalizers"], json!([]));
+    }
+
+    #[test]
+    fn a_pod_that_is_shut_down_releases_its_own_claim() {
+        use crate::testing::parse;
+        for (owner, grace, is_released) in [("p", 0, true), ("p", 30, false), ("other", 0, false)] {
+            let claim = parse(
+                json!({ "metadata": { "name": "p-v", "finalizers": [CLAIM], "deletionTimestamp": "2026-01-01T00:00:00Z",
+            "ownerReferences": [{ "uid": owner, "controller": true }] } }),
+            );
+            let pod = parse(json!({ "metadata": { "name": "p", "uid": "p", "deletionGracePeriodSeconds": grace },
+            "spec": { "nodeName": "n", "volumes": [{ "name": "v", "ephemeral": {} }] } }));
+            assert_eq!(keep_claim(&claim, &[pod]).is_some(), is_released);
+        }
     }
 }

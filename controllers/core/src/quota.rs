@@ -83,9 +83,16 @@ pub fn is_outdated(quota: &ResourceQuota) -> bool {
 /// Stores the sum if it is another one.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_except(observed, &[])
+}
+
+/// Like [`reconcile`]. The resources that could not be listed keep their stored usage, and are tried again.
+#[must_use]
+pub fn reconcile_except(observed: &Observed, unlisted: &[GroupResource]) -> Vec<Action> {
     let quota = &observed.quota;
     let hard = amounts(quota.pointer("/spec/hard"));
-    let mut used = Amounts::new();
+    let mut used = amounts(quota.pointer("/status/used"));
+    used.retain(|name, _| hard.contains_key(name) && unlisted.iter().any(|resource| limits(name, resource)));
     let mut next_end: Option<Timestamp> = None;
     for (resource, found) in &observed.found {
         match found {
@@ -120,7 +127,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         };
         actions.push(Action::Update { target, subresource: Some("status"), body });
     }
-    let uncounted = hard.keys().any(|name| name.starts_with("count/") && !used.contains_key(name));
+    let uncounted =
+        !unlisted.is_empty() || hard.keys().any(|name| name.starts_with("count/") && !used.contains_key(name));
     actions.extend(uncounted.then_some(Action::Wake { after: UNKNOWN_RESOURCE }));
     actions.extend(next_end.and_then(|end| meta::until(observed.now, end)).map(|after| Action::Wake { after }));
     actions
@@ -169,5 +177,20 @@ mod tests {
         assert_eq!(body["metadata"]["resourceVersion"], "7");
         observed.quota = body.clone();
         assert!(reconcile(&observed).iter().all(|action| matches!(action, Action::Wake { .. })));
+    }
+
+    #[test]
+    fn a_resource_that_cannot_be_listed_freezes_only_its_own_usage() {
+        let full = json!({ "pods": "1", "count/widgets.e.com": "5" });
+        let quota = json!({ "spec": { "hard": full }, "status": { "hard": full, "used": full } });
+        let found = vec![(GroupResource::new("", "pods"), Found::Objects(Vec::new()))];
+        let actions = reconcile_except(
+            &Observed { quota, found, now: Timestamp::UNIX_EPOCH },
+            &[GroupResource::new("e.com", "widgets")],
+        );
+        assert_eq!(
+            crate::testing::written(&actions)["status"]["used"],
+            json!({ "pods": "0", "count/widgets.e.com": "5" })
+        );
     }
 }

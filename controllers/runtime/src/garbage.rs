@@ -358,7 +358,8 @@ async fn look_up_owner(
     }
     let catalog = context.discovery.catalog(&executor.client).await?;
     let Some(resource) = catalog.find(&owner.api_version, &owner.kind) else {
-        return Ok(OwnerState::Unknown);
+        let is_deleted = context.garbage.graph.lock().saw_deleted(&owner.uid);
+        return Ok(if is_deleted { OwnerState::Absent } else { OwnerState::Unknown });
     };
     if resource.namespaced && namespace.is_none() {
         // A namespaced object cannot own one of the cluster's scope; upstream leaves such objects alone too.

@@ -151,3 +151,18 @@ fn suspects_are_what_has_missing_or_ending_owners() {
     ]);
     assert_eq!(graph.suspects(), ["child"]);
 }
+
+#[test]
+fn a_deleted_owner_is_remembered_while_it_has_dependents() {
+    let mut graph = Graph::default();
+    for metadata in
+        [json!({ "name": "o", "uid": "o" }), json!({ "name": "d", "uid": "d", "ownerReferences": [{ "uid": "o" }] })]
+    {
+        let metadata = serde_json::from_value(metadata).unwrap();
+        graph.upsert(Item::new(&Resource::of::<k8s_openapi::api::core::v1::Node>(), &metadata).unwrap());
+    }
+    for (removed, is_remembered) in [("none", false), ("o", true), ("d", false)] {
+        graph.remove(removed);
+        assert_eq!(graph.saw_deleted("o"), is_remembered);
+    }
+}

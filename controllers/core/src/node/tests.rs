@@ -120,3 +120,18 @@ fn a_node_without_a_status_is_not_tainted_within_its_grace_period() {
     assert_eq!(taints_with(new(), "2026-01-01T00:00:50Z", Eviction::Start), [""; 0]);
     assert_eq!(taints_with(new(), "2026-01-01T00:00:00Z", Eviction::Hold), ["unreachable:NoSchedule"]);
 }
+
+#[test]
+fn a_node_that_a_finalizer_holds_is_still_monitored() {
+    let node =
+        crate::testing::parse(json!({ "metadata": { "name": "n", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
+    let observed = Observed {
+        node,
+        heard: Timestamp::UNIX_EPOCH,
+        grace: Duration::ZERO,
+        any_ready: true,
+        pods: Vec::new(),
+        now: Timestamp::constant(1, 0),
+    };
+    assert!(crate::testing::printed(&reconcile(&observed)).contains(&"update nodes n status".to_owned()));
+}

@@ -40,7 +40,12 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
     decide: Decide::Cached(|context, key, _| {
         let informers = &context.informers;
         let Some(service) = informers.services.get(key) else { return Vec::new() };
-        let pods = selected(informers, &service);
+        let mut pods = selected(informers, &service);
+        // The pods of a deleted Node still say that they are ready.
+        if service.spec.as_ref().is_none_or(|spec| spec.publish_not_ready_addresses != Some(true)) {
+            let exists = |node: &str| node.is_empty() || informers.nodes.get(&ObjectKey::cluster(node)).is_some();
+            pods.retain(|pod| exists(pods::node_name(pod)));
+        }
         let nodes = if endpoint::is_topology_aware(&service) {
             informers.nodes.list()
         } else {
@@ -140,7 +145,7 @@ fn wake_by_nodes(context: &Arc<Context>, queue: &WorkQueue) {
     context.informers.nodes.on_change(move |change| {
         let Some(informers) = informers.upgrade() else { return };
         let (old, new) = (change.old.as_deref(), change.new.as_deref());
-        if old.and_then(zone) != new.and_then(zone) {
+        if old.map(zone) != new.map(zone) {
             let pods = informers.pods.indexed(NODE, &change.key.name);
             pods.iter().flat_map(|pod| services_of(&informers, pod)).for_each(|service| queue.add(service));
         }

@@ -53,7 +53,7 @@ pub(crate) static LIFECYCLE: Controller = Controller {
 
 fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let (informers, settings) = (&context.informers, &context.settings);
-    let Some(node) = informers.nodes.get(key).filter(|node| !meta::is_deleting(&**node)) else { return Vec::new() };
+    let Some(node) = informers.nodes.get(key) else { return Vec::new() };
     let now = Timestamp::now();
     let mut heard = informers.last_heartbeat(&key.name, now);
     // A term may follow an outage in which no node could report, so every node gets a whole grace period from its start.

@@ -1,4 +1,4 @@
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use http::Request;
@@ -21,6 +21,9 @@ use crate::{
     informers::{Informer, Informers},
     work_queue::WorkQueue,
 };
+
+/// Time between two recounts without a trigger (upstream's `--resource-quota-sync-period`).
+const RECOUNT_PERIOD: Duration = Duration::from_secs(300);
 
 /// ResourceQuotas.
 pub(crate) static RESOURCE_QUOTA: Controller = Controller {
@@ -48,7 +51,10 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
             context,
             queue,
             |informers| &informers.pods,
-            |old, new| pods::is_terminated(old) != pods::is_terminated(new),
+            |old, new| {
+                pods::is_terminated(old) != pods::is_terminated(new)
+                    || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
+            },
         );
         wake_by(context, queue, |informers| &informers.services, |old, new| old.spec != new.spec);
         wake_by(
@@ -100,6 +106,7 @@ fn count<'a>(
         let Some(quota) = read(path).await?.pointer_mut("/items/0").map(Value::take) else { return Ok(Vec::new()) };
         let catalog = context.discovery.catalog(&executor.client).await?;
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut unlisted = Vec::new();
         for served in catalog.kinds.iter().filter(|served| served.resource.namespaced && served.allows(&["list"])) {
             let resource = GroupResource::new(&*served.resource.group, &*served.resource.plural);
             let Some(need) = quota::need(&quota, &resource) else { continue };
@@ -112,6 +119,12 @@ fn count<'a>(
                 Ok(list) => list,
                 // The kind ended since it was discovered.
                 Err(error) if failure::is_not_found(&error) => continue,
+                // A conversion webhook or an aggregated server is down.
+                Err(kube::Error::Api(status)) if !resource.group.is_empty() => {
+                    tracing::warn!(%key, %resource, code = status.code, "failed to count a resource for a quota");
+                    unlisted.push(resource);
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             let items = match list["items"].take() {
@@ -122,7 +135,9 @@ fn count<'a>(
             let number = i64::try_from(items.len()).unwrap_or(i64::MAX).saturating_add(rest);
             found.push((resource, if need == Need::Number { Found::Number(number) } else { Found::Objects(items) }));
         }
-        Ok(quota::reconcile(&quota::Observed { quota, found, now: Timestamp::now() }))
+        let mut actions = quota::reconcile_except(&quota::Observed { quota, found, now: Timestamp::now() }, &unlisted);
+        actions.push(Action::Wake { after: RECOUNT_PERIOD });
+        Ok(actions)
     }
     .boxed()
 }
