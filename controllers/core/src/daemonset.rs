@@ -24,6 +24,8 @@ use crate::{
     set_revision::{self, REVISION_LABEL},
 };
 
+/// The annotation in which the API server counts the changes of the template.
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 /// Taints every daemon pod tolerates (`daemon/util`, `AddOrUpdateDaemonPodTolerations`).
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
@@ -145,12 +147,16 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     let mut pod = pods::from_template(&spec.template, &*observed.set);
     let labels = pod.metadata.labels.get_or_insert_default();
     labels.insert(REVISION_LABEL.to_owned(), hash.to_owned());
-    if let Some(generation) = observed.set.metadata.generation {
-        labels.insert("pod-template-generation".to_owned(), generation.to_string());
+    // Upstream's controller falls back on this label after it takes over.
+    if let Some(generation) = meta::annotation(&*observed.set, TEMPLATE_GENERATION) {
+        labels.insert("pod-template-generation".to_owned(), generation.to_owned());
     }
     let body = pod.spec.get_or_insert_default();
     let own = daemon_tolerations(body.host_network == Some(true));
-    body.tolerations.get_or_insert_default().extend(own);
+    let tolerations = body.tolerations.get_or_insert_default();
+    // A time limit in the template would still evict the pod.
+    tolerations.retain(|given| !own.contains(&Toleration { toleration_seconds: None, ..given.clone() }));
+    tolerations.extend(own);
     let field = NodeSelectorRequirement {
         key: "metadata.name".to_owned(),
         operator: "In".to_owned(),
@@ -236,7 +242,7 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     if strategy == Some("OnDelete") {
         return Vec::new();
     }
-    let nodes: Vec<&Arc<Node>> = observed.nodes.iter().filter(|node| wants(spec, node).0).collect();
+    let (nodes, unwanted): (Vec<_>, Vec<_>) = observed.nodes.iter().partition(|node| wants(spec, node).0);
     let total = count(nodes.len());
     let allowed = rolling(spec)
         .and_then(|rolling| rolling.max_unavailable.as_ref())
@@ -250,6 +256,11 @@ fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &s
     let none = Vec::new();
     let (mut unavailable, mut actions, mut candidates) = (0, Vec::new(), Vec::new());
     let (mut surging, mut surge_candidates) = (0, Vec::new());
+    if surges(spec) {
+        // No new pod will come to a node that the new template does not tolerate.
+        let stranded = unwanted.iter().filter_map(|node| by_node.get(meta::name(&***node))).flatten();
+        actions.extend(stranded.filter(|pod| !is_new(pod) && pods::is_active(pod)).map(|pod| Action::delete(&**pod)));
+    }
     let mut surge_now = Vec::new();
     for node in nodes {
         let here = by_node.get(meta::name(&**node)).unwrap_or(&none);

@@ -189,3 +189,26 @@ fn a_revision_of_an_older_kubernetes_is_still_the_present_one() {
     revisions[0]["data"]["spec"]["template"]["metadata"]["creationTimestamp"] = Value::Null;
     assert!(created(&daemon_set(json!(1), &[], &revisions), "ControllerRevision").is_empty());
 }
+
+#[test]
+fn a_surging_daemon_set_follows_its_new_tolerations() {
+    let mut set = set(json!({ "updateStrategy": { "rollingUpdate": { "maxSurge": 1, "maxUnavailable": 0 } } }));
+    set["metadata"]["annotations"]["deprecated.daemonset.template.generation"] = json!("7");
+    set["spec"]["template"]["spec"]["tolerations"] = json!([{ "key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30 }]);
+    let node = |name, effect| {
+        parse(json!({ "metadata": { "name": name }, "spec": { "taints": [{ "key": "k", "effect": effect }] } }))
+    };
+    let actions = daemonset::reconcile(&daemonset::Observed {
+        set: parse(set),
+        pods: ["n1", "n2"].map(|name| parse(old_pod(name, name))).into(),
+        nodes: vec![node("n1", "NoSchedule"), node("n2", "PreferNoSchedule")],
+        revisions: Vec::new(),
+        failure: None,
+        now: NOW.parse().unwrap(),
+    });
+
+    assert_eq!(deleted(&actions), ["n1"]);
+    let pod = &created(&actions, "Pod")[0];
+    assert!(!pod.to_string().contains("tolerationSeconds"));
+    assert_eq!(pod["metadata"]["labels"]["pod-template-generation"], "7");
+}

@@ -69,6 +69,20 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     rollout.finish()
 }
 
+/// Like [`reconcile`], but counts a collision instead of creating a ReplicaSet whose name `is_foreign`: it belongs to one that
+/// the Deployment does not control.
+#[must_use]
+pub fn reconcile_among(observed: &Observed, is_foreign: impl Fn(&str) -> bool) -> Vec<Action> {
+    let actions = reconcile(observed);
+    if !actions.iter().any(|action| matches!(action, Action::Create { target, .. } if is_foreign(&target.name))) {
+        return actions;
+    }
+
+    let mut next = observed.deployment.status.clone().unwrap_or_default();
+    next.collision_count = Some(next.collision_count.unwrap_or(0).saturating_add(1));
+    vec![status::write(&observed.deployment, &next)]
+}
+
 /// `strategy: RollingUpdate`.
 fn replace_gradually(rollout: &mut Rollout<'_>) {
     rollout.settle_revisions(true);

@@ -40,7 +40,17 @@ const NOT_COPIED: [&str; 6] = [
 /// A stable name for a pod template.
 #[must_use]
 pub fn template_hash(template: &PodTemplateSpec) -> String {
-    let json = serde_json::to_vec(template).expect("API types serialize to JSON");
+    salted_hash(template, None)
+}
+
+/// The hash in the name of a Deployment's new ReplicaSet, which changes with each collision.
+fn hash_for(deployment: &Deployment, template: &PodTemplateSpec) -> String {
+    salted_hash(template, deployment.status.as_ref().and_then(|status| status.collision_count))
+}
+
+fn salted_hash(template: &PodTemplateSpec, salt: Option<i32>) -> String {
+    let mut json = serde_json::to_vec(template).expect("API types serialize to JSON");
+    json.extend(salt.into_iter().flat_map(i32::to_le_bytes));
     let digest = Sha256::digest(&json);
     digest
         .iter()
@@ -63,7 +73,7 @@ pub(super) fn find_new(deployment: &Deployment, sets: &[ReplicaSet]) -> Option<u
         theirs.is_some_and(|theirs| without_hash(theirs) == bare)
     });
     equal.or_else(|| {
-        let name = format!("{}-{}", meta::name(deployment), template_hash(template));
+        let name = format!("{}-{}", meta::name(deployment), hash_for(deployment, template));
         sets.iter().position(|set| meta::name(set) == name)
     })
 }
@@ -83,7 +93,7 @@ fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
 /// The ReplicaSet to create for the Deployment's template.
 pub(super) fn new_set(deployment: &Deployment, replicas: i32) -> ReplicaSet {
     let spec = deployment.spec.clone().unwrap_or_default();
-    let hash = template_hash(&spec.template);
+    let hash = hash_for(deployment, &spec.template);
     let mut template = spec.template;
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.insert(POD_TEMPLATE_HASH.to_owned(), hash.clone());

@@ -337,3 +337,19 @@ proptest! {
         prop_assert_eq!(world.available(), replicas);
     }
 }
+
+#[test]
+fn a_taken_name_is_counted_and_avoided() {
+    let World { deployment, now, .. } = World::new(1, json!({}));
+    let taken = format!("web-{}", template_hash(&deployment.spec.as_ref().unwrap().template));
+    let step = |deployment| {
+        reconcile_among(
+            &Observed { deployment, replica_sets: Vec::new(), pods: Vec::new(), failure: None, now },
+            |name| name == taken,
+        )
+    };
+
+    let counted = crate::testing::written(&step(Arc::new(deployment))).clone();
+    assert_eq!(counted["status"]["collisionCount"], 1);
+    assert!(matches!(&step(crate::testing::parse(counted))[0], Action::Create { target, .. } if target.name != taken));
+}

@@ -95,7 +95,11 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let Some(deployment) = informers.deployments.get(key) else { return Vec::new() };
         let replica_sets = informers.replica_sets.claimable_by(&*deployment);
         let pods = replica_sets.iter().flat_map(|set| informers.pods.controlled_by(&**set)).collect();
-        deployment::reconcile(&deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() })
+        let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };
+        deployment::reconcile_among(&observed, |name| {
+            let set = informers.replica_sets.get(&ObjectKey::new(&key.namespace, name));
+            set.is_some_and(|set| !meta::is_controlled_by(&*set, &*observed.deployment))
+        })
     }),
     concurrent: true,
 };
