@@ -61,11 +61,16 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 }
 
 fn plan(spec: &CronJobSpec) -> Result<(Schedule, TimeZone), (&'static str, String)> {
-    let zone = cron::zone(spec.time_zone.as_deref()).map_err(|why| {
-        ("UnknownTimeZone", format!("invalid timeZone: {:?}: {why}", spec.time_zone.as_deref().unwrap_or_default()))
-    })?;
-    let schedule = spec
-        .schedule
+    // New CronJobs may not name a zone in their schedule, but stored ones do.
+    let prefixed = ["CRON_TZ=", "TZ="].iter().find_map(|prefix| spec.schedule.strip_prefix(prefix)?.split_once(' '));
+    let (name, fields) = match prefixed {
+        Some((name, fields)) => (Some(name), fields.trim()),
+        None => (spec.time_zone.as_deref(), spec.schedule.as_str()),
+    };
+
+    let zone = cron::zone(name)
+        .map_err(|why| ("UnknownTimeZone", format!("invalid timeZone: {:?}: {why}", name.unwrap_or_default())))?;
+    let schedule = fields
         .parse()
         .map_err(|why| ("UnparseableSchedule", format!("unparseable schedule: {:?} : {why}", spec.schedule)))?;
     Ok((schedule, zone))
@@ -327,6 +332,15 @@ mod tests {
             });
             let shown: Vec<String> = actions.iter().map(ToString::to_string).collect();
             assert_eq!(shown, ["create jobs.batch a/c-29453765", STATUS, "wake after 300s"]);
+        }
+    }
+
+    #[test]
+    fn a_stored_schedule_may_name_its_zone() {
+        for schedule in ["CRON_TZ=Asia/Tokyo 0 0 * * *", "TZ=Asia/Tokyo @daily"] {
+            let (schedule, zone) =
+                plan(&CronJobSpec { schedule: schedule.to_owned(), ..CronJobSpec::default() }).unwrap();
+            assert_eq!(schedule.next(Timestamp::UNIX_EPOCH, &zone).unwrap().to_string(), "1970-01-01T15:00:00Z");
         }
     }
 }

@@ -173,12 +173,7 @@ fn is_well_formed(spec: &CertificateSigningRequestSpec, parsed: &Parsed) -> bool
     parsed.proven
         && match spec.signer_name.as_str() {
             KUBELET_CLIENT => is_node && no_names && usages_within(spec, "client auth", &KEY_USAGES),
-            KUBELET_SERVING => {
-                is_node
-                    && !no_names
-                    && spec.username.as_deref() == Some(&*parsed.common_name)
-                    && usages_within(spec, "server auth", &KEY_USAGES)
-            }
+            KUBELET_SERVING => is_node && !no_names && usages_within(spec, "server auth", &KEY_USAGES),
             CLIENT => {
                 !parsed.organizations.iter().any(|group| group == MASTERS)
                     && usages_within(spec, "client auth", &KEY_USAGES)
@@ -203,7 +198,10 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
             let age = meta::until(meta::created(request), observed.now).unwrap_or_default();
             return Some(Action::Wake { after: age.max(REVIEW_PAUSE_MIN) });
         }
-        (KUBELET_SERVING, _) if spec.groups.iter().flatten().any(|group| group == NODES) => {
+        (KUBELET_SERVING, _)
+            if spec.username.as_ref() == Some(&parsed.common_name)
+                && spec.groups.iter().flatten().any(|group| group == NODES) =>
+        {
             let node = observed.node.as_ref()?;
             // The node's next status update brings the request back.
             if !parsed.addresses.iter().all(|address| serving::reports(node, *address)) {
@@ -367,5 +365,17 @@ mod tests {
         let masters = Parsed { organizations: vec![MASTERS.into()], ..node_request(&[], &[]) };
         let bad = approve(request(CLIENT, "x", &[], "client auth"));
         assert_eq!(check(bad, masters), ["update certificatesigningrequests.certificates.k8s.io csr-1 status"]);
+    }
+
+    #[test]
+    fn a_serving_request_of_another_user_is_signed_only_once_approved() {
+        let mut request = request(KUBELET_SERVING, "system:node:n2", &["system:nodes"], "server auth");
+        let actions =
+            |request: &CertificateSigningRequest| check_as("", request.clone(), node_request(&["n1"], &[])).concat();
+        assert!(!actions(&request).contains("csr-1"));
+
+        request.status =
+            serde_json::from_value(json!({ "conditions": [{ "type": "Approved", "status": "True" }] })).unwrap();
+        assert!(actions(&request).starts_with("sign"));
     }
 }

@@ -134,7 +134,10 @@ impl SigningKey {
     }
 
     fn of(key: &PrivateKeyDer<'_>) -> Result<Self, String> {
-        let der = key.secret_der();
+        let der = &match key {
+            PrivateKeyDer::Sec1(key) => p256_pkcs8(key.secret_sec1_der()),
+            other => other.secret_der().to_vec(),
+        };
         let ecdsa = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new());
         if let Ok(pair) = ecdsa {
             let public = VerifyingKey::of_p256(pair.public_key().as_ref());
@@ -142,7 +145,7 @@ impl SigningKey {
         }
         let pair = RsaKeyPair::from_pkcs8(der)
             .or_else(|_| RsaKeyPair::from_der(der))
-            .map_err(|_| "neither a P-256 key in PKCS #8 nor an RSA key".to_owned())?;
+            .map_err(|_| "neither a P-256 key nor an RSA key".to_owned())?;
         let public = VerifyingKey::of_rsa(pair.public().as_ref());
         Ok(Self { pair: Pair::Rsa(Box::new(pair)), public })
     }
@@ -205,6 +208,13 @@ fn der_read(input: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     if found != tag { None } else { rest.split_at_checked(length) }
 }
 
+/// Wraps an `EC PRIVATE KEY` as PKCS #8, the only form that ring reads. ring rejects a key of another curve.
+fn p256_pkcs8(sec1: &[u8]) -> Vec<u8> {
+    let ec_public_key = der(0x06, b"\x2a\x86\x48\xce\x3d\x02\x01");
+    let prime256v1 = der(0x06, b"\x2a\x86\x48\xce\x3d\x03\x01\x07");
+    der(0x30, &[der(0x02, &[0]), der(0x30, &[ec_public_key, prime256v1].concat()), der(0x04, sec1)].concat())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -226,5 +236,13 @@ mod tests {
         assert!(!key.public.verifies(b"massage", &signature));
         let spki = [&P256_SPKI_PREFIX[..], &key.public.public].concat();
         assert_eq!(VerifyingKey::of_spki(&spki).expect("readable").id, key.public.id);
+    }
+
+    #[test]
+    fn an_ec_private_key_signs() {
+        let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).unwrap();
+        // Behind the version, the algorithm and the header of the octet string.
+        let key = SigningKey::of(&PrivateKeyDer::Sec1(pkcs8.as_ref()[29..].into())).unwrap();
+        assert!(key.public.verifies(b"message", &key.sign(b"message").unwrap()));
     }
 }
