@@ -8,6 +8,7 @@
 mod accounts;
 #[cfg(test)]
 mod accounts_tests;
+mod adapter_metrics;
 pub mod cloud_manager;
 mod context;
 mod controllers;

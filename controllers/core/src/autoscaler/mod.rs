@@ -1,8 +1,8 @@
 //! HorizontalPodAutoscalers: replica counts from resource usage (upstream `pkg/controller/podautoscaler`).
 //!
-//! What pods use comes from the kubelets. Metrics of other kinds need an API that somebody else serves; an autoscaler that
-//! asks for one says in its status that there is none.
+//! What pods use comes from the kubelets. Metrics of other kinds come from an adapter.
 
+mod adapter;
 mod behavior;
 mod ratio;
 
@@ -27,6 +27,7 @@ use crate::{
     action::{Action, Target},
     meta,
 };
+pub use adapter::Unavailable;
 pub use behavior::ScaleHistory;
 pub use ratio::Usage;
 
@@ -59,6 +60,16 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
+/// What else is looked up for one autoscaler.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Lookups {
+    /// The adapters' responses, by the position in `spec.metrics`.
+    pub metrics: BTreeMap<usize, Result<Value, Unavailable>>,
+    /// Another autoscaler of the same target. The two would undo each other's work, so neither scales.
+    pub rival: Option<String>,
+}
+
 /// The replica count that the metrics recommend.
 struct Proposal {
     replicas: i32,
@@ -69,6 +80,12 @@ struct Proposal {
 /// Looks, scales if need be, and looks again after a while. The second value is the past as the next look has to see it.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
+    reconcile_with(observed, &Lookups::default())
+}
+
+/// [`reconcile`] with custom and external metrics.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, lookups: &Lookups) -> (Vec<Action>, ScaleHistory) {
     let autoscaler = &*observed.autoscaler;
     let mut past = observed.past.clone();
     let Some(spec) = autoscaler.spec.as_ref().filter(|_| !meta::is_deleting(autoscaler)) else {
@@ -93,7 +110,7 @@ pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
             );
             current = number(&scale.body, "/spec/replicas");
             let reason;
-            (desired, reason, metrics) = decide(observed, spec, current, &mut status, &mut past, &mut actions);
+            (desired, reason, metrics) = decide(observed, lookups, spec, current, &mut status, &mut past, &mut actions);
             if desired != current {
                 let mut body = scale.body.clone();
                 body["spec"]["replicas"] = json!(desired);
@@ -134,6 +151,7 @@ type Decided = (i32, String, Option<Vec<MetricStatus>>);
 
 fn decide(
     observed: &Observed,
+    lookups: &Lookups,
     spec: &HorizontalPodAutoscalerSpec,
     current: i32,
     status: &mut Status<'_>,
@@ -152,7 +170,7 @@ fn decide(
     if current < least {
         return (least, "Current number of replicas below Spec.MinReplicas".to_owned(), None);
     }
-    match propose(observed, spec, current) {
+    match propose(observed, lookups, spec, current) {
         Ok(proposal) => {
             let why = format!("the HPA was able to successfully calculate a replica count from {}", proposal.reason);
             status.set("ScalingActive", true, "ValidMetricFound", &why);
@@ -185,13 +203,18 @@ fn decide(
 /// The highest recommendation of any metric. An unavailable metric only prevents scaling down.
 fn propose(
     observed: &Observed,
+    lookups: &Lookups,
     spec: &HorizontalPodAutoscalerSpec,
     current: i32,
 ) -> Result<Proposal, (&'static str, String)> {
+    if let Some(rival) = &lookups.rival {
+        return Err(("AmbiguousSelector", format!("its pods are also controlled by the HPA {rival}")));
+    }
+
     let mut best: Option<Proposal> = None;
     let (mut failure, mut metrics) = (None, Vec::new());
-    for metric in spec.metrics.iter().flatten() {
-        match of_metric(observed, metric, current) {
+    for (index, metric) in spec.metrics.iter().flatten().enumerate() {
+        match of_metric(observed, metric, lookups.metrics.get(&index), current) {
             Ok((replicas, name, status)) => {
                 metrics.push(status);
                 if best.as_ref().is_none_or(|best| replicas > best.replicas) {
@@ -212,6 +235,7 @@ fn propose(
 fn of_metric(
     observed: &Observed,
     metric: &MetricSpec,
+    response: Option<&Result<Value, Unavailable>>,
     current: i32,
 ) -> Result<(i32, String, MetricStatus), (&'static str, String)> {
     let (resource, target, container) = match (&metric.resource, &metric.container_resource) {
@@ -223,7 +247,12 @@ fn of_metric(
                 "Object" => ("custom", "FailedGetObjectMetric"),
                 _ => ("external", "FailedGetExternalMetric"),
             };
-            return Err((reason, format!("no {kind} metrics API is registered")));
+            let response = response.ok_or_else(|| (reason, format!("no {kind} metrics API is registered")))?;
+            let found = response
+                .as_ref()
+                .map_err(Unavailable::clone)
+                .and_then(|list| adapter::recommend(observed, metric, list, current));
+            return found.map_err(|Unavailable(why)| (reason, format!("failed to get {kind} metric: {why}")));
         }
     };
     let sample = ratio::sample(observed, resource, container);

@@ -1,17 +1,13 @@
 //! From what pods use to how many there should be (upstream `replica_calculator.go`).
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
     autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
-    core::v1::Pod,
+    core::v1::{Pod, ResourceRequirements},
 };
-use xebec_api::{
-    Quantity, meta as fields,
-    pod_resources::{amounts, of_pod},
-    quantity::Format,
-};
+use xebec_api::{Quantity, quantity::Format};
 
 use super::Observed;
 use crate::{meta, pods};
@@ -20,6 +16,10 @@ use crate::{meta, pods};
 const TOLERANCE: f64 = 0.1;
 /// CPU usage is ignored while a pod starts (`--horizontal-pod-autoscaler-cpu-initialization-period`).
 const CPU_SETTLES_SECONDS: i64 = 300;
+/// A pod that has been unready since this soon after its start was never ready (`...-initial-readiness-delay`).
+const READINESS_DELAY_SECONDS: i64 = 30;
+/// The time over which CPU usage is measured: between two reconciles.
+const SAMPLE_SECONDS: i64 = super::PERIOD.as_secs() as i64;
 
 /// What a container uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -43,12 +43,12 @@ pub(super) struct Sample {
 
 pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str>) -> Sample {
     let mut sample = Sample::default();
-    for pod in observed.pods.iter().filter(|pod| !meta::is_deleting(&***pod) && pods::phase(pod) != "Failed") {
-        let name = meta::name(&**pod).to_owned();
+    for pod in counted_pods(observed) {
+        let name = meta::name(pod).to_owned();
         if let Some(request) = request(pod, resource, container) {
             sample.requests.insert(name.clone(), request);
         }
-        let used = observed.usage.get(meta::uid(&**pod)).and_then(|containers| used(containers, resource, container));
+        let used = observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container));
         match used {
             _ if pods::phase(pod) == "Pending" || is_starting(pod, resource, observed.now) => {
                 sample.starting.push(name)
@@ -62,10 +62,39 @@ pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str
     sample
 }
 
+/// The sample of a custom metric, from its values in thousandths by the pods' names.
+pub(super) fn custom_sample(observed: &Observed, values: &BTreeMap<&str, f64>) -> Sample {
+    let mut sample = Sample::default();
+    for pod in counted_pods(observed) {
+        let name = meta::name(pod);
+        match values.get(name) {
+            _ if pods::phase(pod) == "Pending" => sample.starting.push(name.to_owned()),
+            Some(value) => drop(sample.ready.insert(name.to_owned(), *value)),
+            None => sample.missing.push(name.to_owned()),
+        }
+    }
+    sample
+}
+
+fn counted_pods(observed: &Observed) -> impl Iterator<Item = &Pod> {
+    observed.pods.iter().map(AsRef::as_ref).filter(|pod| !meta::is_deleting(*pod) && pods::phase(pod) != "Failed")
+}
+
+/// Whether the pod's usage may be that of its start.
 fn is_starting(pod: &Pod, resource: &str, now: Timestamp) -> bool {
+    if resource != "cpu" {
+        return false;
+    }
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-    let settles = started.is_some_and(|start| meta::after_seconds(start.0, CPU_SETTLES_SECONDS) > now);
-    resource == "cpu" && !pods::is_ready(pod) && settles
+    let (Some(started), Some(ready)) = (started, pods::condition(pod, "Ready")) else { return true };
+
+    let changed = ready.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+    let is_unready = ready.status == "False";
+    if meta::after_seconds(started.0, CPU_SETTLES_SECONDS) > now {
+        is_unready || meta::after_seconds(changed, SAMPLE_SECONDS) > now
+    } else {
+        is_unready && meta::after_seconds(started.0, READINESS_DELAY_SECONDS) > changed
+    }
 }
 
 fn used(containers: &BTreeMap<String, Usage>, resource: &str, container: Option<&str>) -> Option<f64> {
@@ -76,17 +105,22 @@ fn used(containers: &BTreeMap<String, Usage>, resource: &str, container: Option<
     }
 }
 
-fn request(pod: &Arc<Pod>, resource: &str, container: Option<&str>) -> Option<f64> {
-    let value = serde_json::to_value(&**pod).ok()?;
-    let requests = match container {
-        None => of_pod(&value, "requests"),
-        Some(name) => {
-            let all = fields::list_at(&value, &["spec", "containers"]);
-            let found = all.iter().find(|container| fields::str_at(container, &["name"]) == name)?;
-            amounts(fields::get(found, &["resources", "requests"]))
-        }
-    };
-    requests.get(resource).map(|amount| amount.as_f64() * 1000.0)
+/// What the running containers request, in thousandths; `None` unless each of them has a request.
+fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Option<f64> {
+    let of = |resources: &Option<ResourceRequirements>| milli(&resources.as_ref()?.requests.as_ref()?.get(resource)?.0);
+    let spec = pod.spec.as_ref()?;
+    let sidecars =
+        spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
+    let mut running = spec.containers.iter().chain(sidecars);
+    match container {
+        Some(name) => of(&running.find(|container| container.name == name)?.resources),
+        None => of(&spec.resources).or_else(|| running.map(|container| of(&container.resources)).sum()),
+    }
+}
+
+/// A quantity in thousandths.
+pub(super) fn milli(text: &str) -> Option<f64> {
+    Some(text.parse::<Quantity>().ok()?.as_f64() * 1000.0)
 }
 
 /// One metric's recommendation.

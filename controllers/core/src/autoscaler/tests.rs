@@ -168,3 +168,49 @@ fn a_new_leader_waits_for_the_stabilization_window() {
     };
     assert_eq!([outcome(&idle(0)).0, outcome(&idle(301)).0], [None, Some(1)]);
 }
+
+fn scaled_to(observed: &Observed, lookups: &Lookups) -> Option<i64> {
+    reconcile_with(observed, lookups).0.iter().find_map(|action| match action {
+        Action::Update { subresource: Some("scale"), body, .. } => body["spec"]["replicas"].as_i64(),
+        _ => None,
+    })
+}
+
+#[test]
+fn metrics_of_adapters_scale_unless_the_target_is_shared() {
+    let items = ["web-0", "web-1"].map(|name| json!({"describedObject": {"name": name}, "value": "20"}));
+    for (field, target, replicas) in [
+        ("pods", json!({"type": "AverageValue", "averageValue": "10"}), Some(4)),
+        ("external", json!({"type": "Value", "value": "20"}), Some(4)),
+        ("external", json!({"type": "Value", "value": "39"}), None),
+        ("object", json!({"type": "AverageValue", "averageValue": "8"}), Some(5)),
+    ] {
+        let observed = observed(json!({"metrics": [{field: {"target": target}}]}), &[None, None]);
+        let mut lookups = Lookups { metrics: [(0, Ok(json!({"items": items})))].into(), rival: None };
+        assert_eq!(scaled_to(&observed, &lookups), replicas, "{field}");
+
+        lookups.rival = Some("other".to_owned());
+        assert_eq!(scaled_to(&observed, &lookups), None);
+    }
+}
+
+#[test]
+fn only_running_containers_of_pods_that_have_been_ready_count() {
+    let requests = json!({"requests": {"cpu": "200m"}});
+    let ready = |status, since| json!([{"type": "Ready", "status": status, "lastTransitionTime": at(since)}]);
+    for (init, started, conditions, replicas) in [
+        (json!([{"resources": {"requests": {"cpu": "9"}}}]), -900, ready("True", -900), Some(4)),
+        (json!([{"restartPolicy": "Always", "resources": requests}]), -900, ready("True", -900), Some(2)),
+        (json!([{"restartPolicy": "Always"}]), -900, ready("True", -900), None),
+        (json!([]), -900, ready("False", -900), None),
+        (json!([]), -900, ready("False", -60), Some(4)),
+        (json!([]), -60, ready("True", -5), None),
+    ] {
+        let mut observed = observed(json!({}), &[Some(400.0)]);
+        let mut pod = json!(observed.pods[0]);
+        pod["spec"]["initContainers"] = init;
+        pod["status"] = json!({"phase": "Running", "startTime": at(started), "conditions": conditions});
+        observed.pods = vec![crate::testing::parse(pod.clone())];
+        assert_eq!(outcome(&observed).0, replicas, "{pod}");
+    }
+}

@@ -18,6 +18,7 @@ use xebec_controllers_core::{
 
 use super::synced;
 use crate::{
+    adapter_metrics::AdapterMetrics,
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
@@ -71,9 +72,41 @@ async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
     }
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
-    let (actions, past) = autoscaler::reconcile(&observed);
+    let lookups = look_up(context, executor, key, &observed).await?;
+    let (actions, past) = autoscaler::reconcile_with(&observed, &lookups);
     context.term.lock().scale_history.insert(key.clone(), past);
     Ok(actions)
+}
+
+async fn look_up(
+    context: &Context,
+    executor: &Executor,
+    key: &ObjectKey,
+    observed: &autoscaler::Observed,
+) -> Result<autoscaler::Lookups, kube::Error> {
+    let mut lookups = autoscaler::Lookups::default();
+    let (Some(spec), Ok(scale)) = (&observed.autoscaler.spec, &observed.scale) else { return Ok(lookups) };
+    let catalog = context.discovery.catalog(&executor.client).await?;
+
+    let is_rival = |other: &Arc<HorizontalPodAutoscaler>| {
+        let Some(target) = other.spec.as_ref().map(|spec| &spec.scale_target_ref) else { return false };
+        other.metadata.name.as_ref() != Some(&key.name)
+            && target.name == scale.target.name
+            && catalog.find(target.api_version.as_deref().unwrap_or_default(), &target.kind)
+                == Some(&scale.target.resource)
+    };
+    lookups.rival = context
+        .informers
+        .autoscalers
+        .namespace(&key.namespace)
+        .into_iter()
+        .find(is_rival)
+        .and_then(|rival| rival.metadata.name.clone());
+
+    let pods = scale.body["status"]["selector"].as_str().unwrap_or_default();
+    let adapters = AdapterMetrics { client: &executor.client, catalog: &catalog, namespace: &key.namespace, pods };
+    lookups.metrics = adapters.read(spec.metrics.as_deref().unwrap_or_default()).await;
+    Ok(lookups)
 }
 
 /// The scale of a workload, or why there is none.
