@@ -1,6 +1,6 @@
 //! `xebec run`: the master or the node of a machine that `xebec init` or `xebec join` has set up.
 
-use std::{env, net::Ipv4Addr, os::unix::process::CommandExt as _, process};
+use std::{env, net::Ipv4Addr, os::unix::process::CommandExt as _, path::Path, process};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
@@ -33,6 +33,9 @@ pub struct Flags {
 #[derive(Clone, Copy, ValueEnum)]
 enum Service {
     Master,
+    /// For `xebec config check`, whose crate does not know the components.
+    #[value(hide = true)]
+    MasterCheck,
     Node,
 }
 
@@ -41,6 +44,11 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     machine.check_settings()?;
     match flags.service {
         Service::Master => run_master(&machine, stop).await,
+        Service::MasterCheck => {
+            // The operator's own file: the one that is merged from it may be out of date.
+            let own = args::value(&machine.config.args.apiserver, ENCRYPTION_FLAG);
+            master::check(&master_flags(&machine, &own.map_or_else(|| machine.encryption_config(), Into::into))?)
+        }
         Service::Node => Ok(xebec_node::run(node_flags(&machine)?, stop).await?),
     }
 }
@@ -69,7 +77,7 @@ pub fn check_args(config: &Config) -> Result<()> {
 async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
     machine.check_address()?;
     let maintenance = Maintenance::prepare(machine)?;
-    let (flags, components_stop) = (master_flags(machine)?, CancellationToken::new());
+    let (flags, components_stop) = (master_flags(machine, &machine.encryption_config())?, CancellationToken::new());
     let maintenance_stop = stop.child_token();
     let components = async {
         let _guard = maintenance_stop.drop_guard_ref();
@@ -91,7 +99,7 @@ async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
     Ok(())
 }
 
-fn master_flags(machine: &Machine) -> Result<master::Flags> {
+fn master_flags(machine: &Machine, encryption_config: &Path) -> Result<master::Flags> {
     let member = machine.installation.master.as_ref().context("this machine is not a master")?;
     let Config { cluster, args, .. } = machine.config.clone();
     let mut flags = master::Flags::with_defaults(machine.installation.address)?;
@@ -107,7 +115,7 @@ fn master_flags(machine: &Machine) -> Result<master::Flags> {
     (flags.secondary.cluster_cidr, flags.secondary.service_cluster_ip_range) =
         (cluster.secondary_pod_cidr, cluster.secondary_service_cidr);
     flags.apiserver_arg.retain(|arg| args::split(arg).0 != ENCRYPTION_FLAG);
-    add_unless_given(&mut flags.apiserver_arg, ENCRYPTION_FLAG, machine.encryption_config().display());
+    add_unless_given(&mut flags.apiserver_arg, ENCRYPTION_FLAG, encryption_config.display());
     if machine.virtual_ip().is_some_and(|address| address.is_ipv6()) {
         add_unless_given(&mut flags.apiserver_arg, "bind-address", "::");
     }

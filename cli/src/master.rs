@@ -19,6 +19,7 @@ use anyhow::{Context as _, Result};
 use tokio_util::sync::CancellationToken;
 
 use components::Components;
+pub(crate) use components::check;
 pub use flags::Flags;
 
 /// Runs the children until `stop` is cancelled, or one of them cannot start.

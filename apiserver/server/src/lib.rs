@@ -44,4 +44,4 @@ mod watch;
 pub use aggregation::AggregationFlags;
 pub use error::Error;
 pub use flags::Flags;
-pub use server::{run, run_on};
+pub use server::{check, run, run_on};

@@ -50,6 +50,18 @@ pub fn run_on(flags: Flags, listener: TcpListener, stop: CancellationToken) -> B
     serve_on(flags, listener, stop).boxed()
 }
 
+/// Reads the flags and their files as a start does, without listening or connecting. It needs a tokio runtime.
+///
+/// # Errors
+/// Flags or files cannot be used.
+pub fn check(flags: &Flags) -> Result<(), Error> {
+    let stopped = CancellationToken::new();
+    stopped.cancel();
+
+    let app = build(flags, flags.secure_port, &stopped, &stopped)?;
+    app.authenticator.client_cas.server_config(&flags.tls_cert_file, &flags.tls_private_key_file).map(drop)
+}
+
 async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) -> Result<(), Error> {
     let local = listener
         .local_addr()

@@ -47,6 +47,21 @@ impl Components {
     }
 }
 
+/// Has the components read their flags and files as at a start. It can run beside the master.
+pub(crate) fn check(master: &Flags) -> Result<()> {
+    let store = store(master, std::env::vars_os())?;
+    xebec_apiserver::check(&apiserver(master, &store)?).context("args.apiserver")?;
+
+    let scheduler = Overrides::new::<xebec_scheduler::Flags>("scheduler", &master.scheduler_arg)?.over_defaults()?;
+    xebec_scheduler::check(&scheduler).context("args.scheduler")?;
+
+    if !master.cloud_controller_arg.is_empty() {
+        let controllers = Overrides::new::<xebec_controllers::Flags>("controllers", &[])?.over_defaults()?;
+        cloud_controller(master, &controllers)?;
+    }
+    Ok(())
+}
+
 /// A new store must not start beside a store's files, as it would after a snapshot was restored into the master's own directory.
 fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Result<()> {
     let names =

@@ -55,6 +55,8 @@ impl fmt::Display for Refusal {
         }
         if self.is_forceable {
             write!(out, "\n--force overrides this check.")?;
+        } else if !self.evidence.is_empty() {
+            write!(out, "\nNo flag overrides this check.")?;
         }
         Ok(())
     }

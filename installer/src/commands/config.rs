@@ -11,7 +11,7 @@ use crate::{
     files,
     machine::{
         Installation, Machine, SETTINGS_FILE, config_check, config_file::ConfigFile, encryption, keys::Keys,
-        named_files::NamedFiles, records::SETTINGS_KEY, store_client::StoreClient,
+        named_files::NamedFiles, program, records::SETTINGS_KEY, store_client::StoreClient,
     },
     provision::is_installed,
     wait::within,
@@ -60,14 +60,22 @@ pub(super) async fn check(dir: &Path, check_args: CheckArgs) -> Result<&'static 
     }
 
     let machine = config_check::check_files(dir, check_args)?;
-    if machine.installation.master.is_some() && !check_secrets(&machine).await? {
+    if machine.installation.master.is_none() {
+        return Ok("config.yaml is valid, and agrees with the cluster that this node joined");
+    }
+
+    // Without flags of the operator's, the components have nothing to reject.
+    if machine.config.args.of_master().next().is_some() {
+        program::run(program::xebec(&["run", "master-check", "--config-dir"]).arg(dir)).await?;
+    }
+    if !check_secrets(&machine).await? {
         return Ok("config.yaml is valid; the store does not respond, so the keys of its Secrets were not checked");
     }
     Ok("config.yaml is valid, and agrees with the cluster")
 }
 
 /// Fails if the configuration lacks the key of a stored Secret. Returns whether the store could be read.
-pub(super) async fn check_secrets(machine: &Machine) -> Result<bool> {
+async fn check_secrets(machine: &Machine) -> Result<bool> {
     let readable = readable_prefixes(&encryption::effective_config(machine, &Keys::load(machine)?.shared.keyring)?);
     let scan = async {
         within(STORE_TIMEOUT, StoreClient::local(machine)?.get("/")).await?;

@@ -73,9 +73,11 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     if let Err(error) = config_check::check_files(&machine.dir, check_args).and_then(|machine| machine.check_address())
     {
         own.config_error = Some(one_line(&error));
-    } else if own.config_error.is_some() {
-        // The file may have been fixed since the master reported.
-        own.config_error = config::check_secrets(machine).await.err().as_ref().map(one_line);
+    } else if own.config_error.is_some()
+        || machine.running_config().is_ok_and(|running| running != machine.config_file())
+    {
+        // The file may have changed since the master reported.
+        own.config_error = failure(config::check(&machine.dir, check_args).await);
     }
     let restarting = supervision::read(&machine.master_dir());
     if !restarting.is_empty() {
@@ -94,7 +96,7 @@ pub(super) async fn before_restarts(
     machine: &Machine,
     check_args: CheckArgs,
 ) -> Result<(Survey, BTreeMap<String, Report>)> {
-    config_check::check_files(&machine.dir, check_args).context("refused: this master would not start again")?;
+    config::check(&machine.dir, check_args).await.context("refused: this master would not start again")?;
 
     let read = async || {
         let survey = survey::running(machine).await;

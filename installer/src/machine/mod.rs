@@ -28,7 +28,7 @@ use xebec_pki::{MasterCertificates, MasterNames};
 use crate::files::{self, read_json, write_json};
 use config::Config;
 use config_file::ConfigFile;
-pub use named_files::read_document;
+pub(crate) use named_files::read_document;
 pub use service::packaged_units;
 
 /// The directory of the configuration file and the certificates, unless `--config-dir` names another.

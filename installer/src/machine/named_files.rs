@@ -135,10 +135,7 @@ fn is_generated(machine: &Machine, path: &Path) -> bool {
         || path == machine.kubeconfig()
 }
 
-/// Reads a YAML or JSON file.
-///
-/// # Errors
-/// It is unreadable or invalid. The message quotes nothing of it.
+/// Reads a YAML or JSON file. An error quotes nothing of it.
 pub fn read_document(path: &Path) -> Result<Value> {
     let content = fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     serde_saphyr::from_slice(&content).map_err(|error| {

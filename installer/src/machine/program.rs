@@ -8,10 +8,17 @@ use tokio::process::Command;
 /// The running binary, also after a package upgrade has replaced its file.
 pub const THIS_PROGRAM: &str = "/proc/self/exe";
 
+/// `xebec ARGS`, with nothing but its error on its error output.
+pub fn xebec(args: &[&str]) -> Command {
+    let mut command = Command::new(THIS_PROGRAM);
+    command.args(args).env("XEBEC_LOG", "off");
+    command
+}
+
 /// `xebec store ARGS`, unaffected by the variables that an operator has set for etcdctl.
 pub fn store(args: &[&str]) -> Command {
-    let mut command = Command::new(THIS_PROGRAM);
-    command.arg("store").args(args).env("XEBEC_LOG", "off");
+    let mut command = xebec(&["store"]);
+    command.args(args);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
         command.env_remove(name);
     }

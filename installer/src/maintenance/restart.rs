@@ -9,6 +9,7 @@ use xebec_installer_core::restart::{self, Action, Observation};
 
 use super::{State, config_watch};
 use crate::machine::{
+    Machine,
     keys::{Keys, SharedKeys},
     preflight,
     records::{KEYRING_KEY, RESTART_LOCK_KEY, RESTART_REQUESTS_PREFIX},
@@ -105,10 +106,19 @@ async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
         are_certificates_valid: state.certificates_validity.contains(&now),
         seconds_left: if validity.contains(&now) { validity.end - now } else { 0 },
         would_start,
-        are_all_healthy: is_wanted
-            && would_start
-            && survey::running(&state.machine).await.require_all_healthy().is_ok(),
+        are_all_healthy: is_wanted && would_start && check_all_healthy(&state.machine).await.is_ok(),
     })
+}
+
+async fn check_all_healthy(machine: &Machine) -> Result<()> {
+    let survey = survey::running(machine).await;
+    survey.require_all_healthy()?;
+
+    // The lock of a master whose store came back without its API server expires.
+    for peer in &survey.peers {
+        machine.get(peer.member.address, "/readyz").await?;
+    }
+    Ok(())
 }
 
 async fn read_pending(state: &State, store: &StoreClient) -> Result<Pending> {

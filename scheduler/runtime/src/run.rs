@@ -54,11 +54,23 @@ fn read_config(path: &Path) -> Result<Config, Box<dyn std::error::Error + Send +
     Ok(Config::from_value(&document.value)?)
 }
 
+/// Reads the configuration as a start does.
+///
+/// # Errors
+/// It is unreadable, invalid or not supported.
+pub fn check(flags: &Flags) -> Result<(), Error> {
+    config(flags).map(drop)
+}
+
+fn config(flags: &Flags) -> Result<Config, Error> {
+    match &flags.config {
+        Some(path) => read_config(path).map_err(|source| Error::Config { path: path.clone(), source }),
+        None => Ok(Config::with_default_profile(&flags.scheduler_name)),
+    }
+}
+
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
-    let config = match &flags.config {
-        Some(path) => read_config(path).map_err(|source| Error::Config { path: path.clone(), source })?,
-        None => Config::with_default_profile(&flags.scheduler_name),
-    };
+    let config = config(&flags)?;
     let election = config.leader_election_name.clone().unwrap_or(flags.leader_elect_resource_name);
     let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
     let connection = Connection::open(ConnectOptions {
