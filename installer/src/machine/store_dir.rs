@@ -14,6 +14,8 @@ use crate::{
 /// The part of a store's data directory that holds all its state, and the log in it.
 const MEMBER_DIR: &str = "member";
 const LOG_DIR: &str = "member/log";
+/// Files without content, which hold disk space for a member. It makes them again when it runs.
+const RESERVE_FILES: [&str; 2] = ["member/reserve", "member/reserve-to-start"];
 
 /// A member that failed to join has only an empty log.
 pub fn has_member(store_dir: &Path) -> bool {
@@ -40,6 +42,11 @@ fn separate_log(machine: &Machine) -> Option<PathBuf> {
 pub fn move_aside(machine: &Machine) -> Result<()> {
     if !machine.store_dir().join(MEMBER_DIR).exists() {
         return Ok(());
+    }
+
+    // First, so that this works on a full disk.
+    for name in RESERVE_FILES {
+        files::remove_file(&machine.store_dir().join(name))?;
     }
 
     let dir = create_aside(machine)?;
