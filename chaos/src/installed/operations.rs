@@ -1,5 +1,7 @@
 //! What the operator does, rightly or by mistake.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use serde_json::json;
@@ -65,6 +67,16 @@ impl Operation {
     /// Whether only the operator's host runs, and there is no cluster until the command has succeeded.
     pub fn is_restore(self) -> bool {
         matches!(self, Self::Rollback | Self::RestoreSurvivor)
+    }
+
+    /// Roughly how long the command takes, so that a fault can meet any of its steps.
+    pub fn usual_time(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::RotateKey | Self::RotateAll => 40,
+            Self::Upgrade | Self::Reconfigure => 25,
+            Self::Join | Self::Rollback | Self::RestoreSurvivor => 10,
+            _ => 2,
+        })
     }
 
     /// Brings the situation about, and returns the command for the first of the hosts.

@@ -8,10 +8,6 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use super::{faults::Fault, operations::Operation};
 
-/// The first steps of a command follow each other closely, so the delay of a fault is drawn from a logarithmic scale.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-const DELAY_DOUBLINGS_MAX: f64 = 7.0;
-
 #[derive(Debug, PartialEq, Eq)]
 pub struct Round {
     pub operation: Operation,
@@ -44,7 +40,7 @@ pub fn rounds(seed: u64, operations: Vec<Operation>, faults: Vec<Fault>) -> impl
             rng.random_range(0..hosts.len())
         };
         let is_during = fault == Fault::Interrupt || rng.random_ratio(3, 4);
-        let delay = is_during.then(|| DELAY_MIN.mul_f64(rng.random_range(0.0..DELAY_DOUBLINGS_MAX).exp2()));
+        let delay = is_during.then(|| operation.usual_time().mul_f64(rng.random_range(0.0..1.0)));
         Some(Round { operation, hosts, fault, victim, delay })
     })
 }

@@ -29,3 +29,10 @@ fn a_restore_that_asks_no_other_master_is_found() -> Result<()> {
     ensure!(!has_passed && printed.contains("acknowledged writes, the first"), "{printed}");
     Ok(())
 }
+
+#[test]
+fn a_reset_that_ignores_the_stores_refusal_is_found() -> Result<()> {
+    let (has_passed, printed) = chaos("XEBEC_MUTABLE", "reset-without-leaving", "reset-second")?;
+    ensure!(!has_passed && printed.contains("has cost writes or the quorum"), "{printed}");
+    Ok(())
+}
