@@ -19,5 +19,9 @@ fn main() {
     if std::env::var_os(crash::VARIABLE).is_some() {
         crash::enable();
     }
+    if let Err(error) = xebec_installer::failpoints::enable_from_environment() {
+        eprintln!("{error}");
+        std::process::exit(2);
+    }
     xebec_cli::main();
 }

@@ -4,7 +4,7 @@
 
 mod backup;
 pub mod commands;
-mod failpoints;
+pub mod failpoints;
 mod files;
 pub mod kubeconfig;
 pub mod machine;
