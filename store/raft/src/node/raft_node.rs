@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Raft, ServerState, async_runtime::watch::WatchReceiver};
+use openraft::{Raft, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal};
 use parking_lot::Mutex;
 use tokio::{
     runtime::{Handle, Runtime},
@@ -313,7 +313,10 @@ impl RaftNode {
                 self.0.election_timeout,
                 &self.0.leader_contact,
             );
-            if let Some(error) = &failed {
+            // `Stopped` is an ordinary shutdown.
+            if let Some(error) = &failed
+                && !matches!(error, Fatal::Stopped)
+            {
                 tracing::error!(%error, "Raft has stopped");
             }
             if is_over || failed.is_some() {

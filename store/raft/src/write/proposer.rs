@@ -145,7 +145,8 @@ async fn propose_here(node: &RaftNode, commands: &Arc<[Command]>, deadline: Inst
             Err(Failure::Final(RequestFailure::LeaderChanged))
         }
         Ok(Err(RaftError::Fatal(fatal))) => {
-            tracing::error!(%fatal, "Raft has stopped");
+            // A failure is logged where the member is stopped for it.
+            tracing::debug!(%fatal, "Raft has stopped");
             Err(Failure::Final(RequestFailure::Stopped))
         }
         Err(_) => Err(Failure::Final(RequestFailure::Timeout)),
