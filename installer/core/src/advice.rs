@@ -157,7 +157,7 @@ impl Advice {
 
         for name in &seen.former_masters {
             self.warnings.push(format!(
-                "{name} still runs the cluster from before the restore: stop it, and `xebec join` it to this one."
+                "{name} still runs the cluster from before the restore: unless this one is a test copy, stop it and join it to this one."
             ));
         }
         if seen.is_rotating {
