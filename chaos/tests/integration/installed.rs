@@ -36,3 +36,26 @@ fn a_reset_that_ignores_the_stores_refusal_is_found() -> Result<()> {
     ensure!(!has_passed && printed.contains("has cost writes or the quorum"), "{printed}");
     Ok(())
 }
+
+/// In network and PID namespaces of its own, so the master ends with the script.
+#[test]
+fn an_archive_of_the_last_release_is_restored_with_its_secrets_and_settings() -> Result<()> {
+    const SCRIPT: &str = r#"set -e
+        ip link set lo up; ip address add 192.0.2.1/32 dev lo
+        echo "{dataDir: $1/data, backup: {directory: $1/backups}}" >"$1/config.yaml"
+        "$XEBEC_BINARY" restore ../installer/testdata/0.2.0/backup.tar.gz --config-dir "$1" \
+            --name m9 --address 192.0.2.1 --without-virtual-ip
+        cd "$1/pki"; cat ../config.yaml
+        curl --silent --noproxy '*' --retry 5 --insecure --cert admin.crt --key admin.key \
+            https://192.0.2.1:6443/api/v1/namespaces/default/secrets/kept"#;
+
+    // A master refuses a data directory in memory, as /tmp may be.
+    let dir = tempfile::tempdir_in("/var/tmp")?;
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", SCRIPT, "sh"]).arg(dir.path());
+    let output = command.env("XEBEC_NO_SYSTEMD", "1").output()?;
+
+    let printed = String::from_utf8_lossy(&output.stdout);
+    ensure!(printed.contains("serviceCIDR: 10.43.0.0/16") && printed.contains("\"Yg==\""), "{output:?}");
+    Ok(())
+}

@@ -9,6 +9,8 @@ mod join_master;
 pub(crate) mod join_node;
 mod member;
 mod output;
+#[cfg(test)]
+mod released_tests;
 mod reset;
 mod restore;
 mod status;
