@@ -7,13 +7,14 @@ use std::{
     os::{fd::AsFd as _, unix::net::UnixDatagram},
     path::PathBuf,
     process, thread,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Error, Result, ensure};
 use clap::{Args, ValueEnum};
 use nix::sys::{prctl, signal::Signal};
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
+use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{components::Components, memory};
@@ -22,6 +23,9 @@ use super::{components::Components, memory};
 pub(super) const CANNOT_START: i32 = 78;
 /// More than a socket's default buffer lets the supervisor send.
 const DATAGRAM_BYTES_MAX: usize = 256 * 1024;
+/// How long the control loops wait for the API server's port, and the pause between two tries.
+const PORT_WAIT: Duration = Duration::from_secs(5);
+const PORT_POLL: Duration = Duration::from_millis(20);
 
 /// One of a master's child processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -120,8 +124,9 @@ fn attach_to_supervisor() -> Result<super::Flags> {
 }
 
 async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
-    let mut loops = JoinSet::new();
+    stop.run_until_cancelled(wait_for_port(&components.apiserver)).await;
 
+    let mut loops = JoinSet::new();
     let scheduler = xebec_scheduler::run(components.scheduler, stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
     let controllers = xebec_controllers::run(components.controllers, stop.clone());
@@ -137,4 +142,14 @@ async fn run_control_loops(components: Components, stop: CancellationToken) -> R
         stop.cancel();
     }
     Ok(())
+}
+
+/// Spares the log a refused connection of every informer while the API server starts.
+async fn wait_for_port(apiserver: &xebec_apiserver::Flags) {
+    let deadline = Instant::now() + PORT_WAIT;
+    while TcpStream::connect((apiserver.bind_address, apiserver.secure_port)).await.is_err()
+        && Instant::now() < deadline
+    {
+        tokio::time::sleep(PORT_POLL).await;
+    }
 }
