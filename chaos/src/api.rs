@@ -32,6 +32,7 @@ pub type Lines = Pin<Box<dyn Stream<Item = io::Result<String>> + Send>>;
 #[derive(Clone)]
 pub struct ApiClient {
     client: kube::Client,
+    impersonated: Option<&'static str>,
 }
 
 impl ApiClient {
@@ -51,7 +52,12 @@ impl ApiClient {
             ..ConnectOptions::default()
         };
         let connection = Connection::open(options).await.context("cannot use the kubeconfig")?;
-        Ok(Self { client: connection.client()? })
+        Ok(Self { client: connection.client()?, impersonated: None })
+    }
+
+    /// The same client, whose requests other than streams are made as this user.
+    pub(crate) fn impersonating(self, user: &'static str) -> Self {
+        Self { impersonated: Some(user), ..self }
     }
 
     /// Reads a path.
@@ -122,6 +128,9 @@ impl ApiClient {
             .uri(path)
             .header(header::CONTENT_TYPE, content)
             .header(header::ACCEPT, "application/json");
+        if let Some(user) = self.impersonated {
+            request = request.header("Impersonate-User", user);
+        }
         if let Some(fence) = fence {
             request = request.header(FENCE_HEADER, fence);
         }

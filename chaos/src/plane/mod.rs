@@ -17,6 +17,7 @@ pub use kinds::{Kind, WATCHED_KINDS};
 pub use leaders::{Loops, observe_loops};
 pub use recovery::measure_recovery;
 pub use target::{Choice, Target};
+pub(crate) use workloads::all as all_workloads;
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
 
 #[allow(deprecated, reason = "keeps the released paths")]

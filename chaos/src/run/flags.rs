@@ -186,7 +186,8 @@ impl Flags {
     /// A name is unknown.
     pub(super) fn chosen_plane_workloads(&self) -> Result<Vec<&'static PlaneWorkload>> {
         if self.workload.is_empty() {
-            return Ok(PLANE_WORKLOADS.iter().collect());
+            let is_theirs = self.kubeconfig.is_some();
+            return Ok(if is_theirs { PLANE_WORKLOADS.iter().collect() } else { plane::all_workloads().collect() });
         }
         let find = |name: &String| {
             plane::find(name)
@@ -217,7 +218,7 @@ impl Flags {
         let asked = self.workload == ["list"];
         asked.then(|| {
             let stores = lines(WORKLOADS.iter().map(|workload| (workload.name, workload.about)).collect());
-            let planes = lines(PLANE_WORKLOADS.iter().map(|workload| (workload.name, workload.about)).collect());
+            let planes = lines(plane::all_workloads().map(|workload| (workload.name, workload.about)).collect());
             format!("on a store:\n{stores}on a control plane (--hollow, --reference, --kubeconfig):\n{planes}")
         })
     }

@@ -1,10 +1,11 @@
 //! Workloads on the control plane: ordinary clients of the API. A new one is a file with a function over a [`Client`] and a
-//! [`WorkloadContext`], and a row in [`PLANE_WORKLOADS`].
+//! [`WorkloadContext`], and an entry in [`all`].
 
 mod bindings;
 mod data_path;
 mod deployments;
 mod evictions;
+mod extreme;
 mod leadership;
 mod objects;
 mod probes;
@@ -64,7 +65,7 @@ pub struct PlaneWorkload {
     pub work: fn(Client<ApiClient>, Arc<WorkloadContext>) -> Work,
 }
 
-/// Every workload there is.
+/// The workloads that are harmless to any cluster.
 pub const PLANE_WORKLOADS: [PlaneWorkload; 10] = [
     PlaneWorkload {
         name: "api-register",
@@ -138,9 +139,23 @@ pub const PLANE_WORKLOADS: [PlaneWorkload; 10] = [
     },
 ];
 
+/// Could take down a cluster that is not ours, so there it runs only if it is named.
+static EXTREME_OBJECTS: PlaneWorkload = PlaneWorkload {
+    name: "extreme-objects",
+    about: "valid objects with extreme values, from the editor of another namespace",
+    clients: 1,
+    measures: false,
+    work: |client, stage| Box::pin(extreme::run(client, stage)),
+};
+
+/// Every workload there is.
+pub(crate) fn all() -> impl Iterator<Item = &'static PlaneWorkload> {
+    PLANE_WORKLOADS.iter().chain([&EXTREME_OBJECTS])
+}
+
 /// The workload of a name.
 pub fn find(name: &str) -> Option<&'static PlaneWorkload> {
-    PLANE_WORKLOADS.iter().find(|workload| workload.name == name)
+    all().find(|workload| workload.name == name)
 }
 
 impl WorkloadContext {
