@@ -1,5 +1,7 @@
 //! The disk as programs see it: mounted (as root, or with fusermount3).
 
+#![allow(clippy::unwrap_used, reason = "a test: clippy exempts only functions marked as such")]
+
 use std::{
     fs::{self, File, OpenOptions},
     io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _},
