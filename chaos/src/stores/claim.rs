@@ -46,6 +46,8 @@ impl Claim {
         for number in 0..RUNS_MAX {
             let path = std::env::temp_dir().join(format!("{}{number}.lock", kind.lock));
             let file = OpenOptions::new().create(true).truncate(false).write(true).mode(0o666).open(&path);
+            // Another user's file cannot be written, but it can be locked.
+            let file = file.or_else(|error| File::open(&path).or(Err(error)));
             let file = file.with_context(|| format!("cannot make {}", path.display()))?;
             if let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 return Ok(Self { kind, number, _lock: lock });
