@@ -46,6 +46,7 @@ pub struct CacheBuilder<K> {
     config: watcher::Config,
     indexes: HashMap<&'static str, IndexFn<K>>,
     transform: Option<Strip<K>>,
+    keeps_json: bool,
 }
 
 impl<K: Cached> CacheBuilder<K> {
@@ -77,9 +78,18 @@ impl<K: Cached> CacheBuilder<K> {
         self
     }
 
+    /// Keeps each object's JSON for [`Cache::json`].
+    #[must_use]
+    pub fn keep_json(mut self) -> Self {
+        self.keeps_json = true;
+        self
+    }
+
     /// Starts the watch. It ends with `stop`.
     pub fn start(self, stop: CancellationToken) -> Cache<K> {
         let cache = Cache::empty(self.indexes);
+        cache.0.store.write().json = self.keeps_json.then(HashMap::new);
+
         let strip = self.transform.unwrap_or_else(|| Box::new(|_| {}));
         reflect::start(self.api, self.config, strip, cache.clone(), stop);
         cache
@@ -106,13 +116,14 @@ struct Inner<K> {
 struct Store<K> {
     objects: BTreeMap<ObjectKey, Arc<K>>,
     indexed: HashMap<&'static str, HashMap<String, BTreeSet<ObjectKey>>>,
+    json: Option<HashMap<ObjectKey, Arc<str>>>,
 }
 
 impl<K: Cached> Cache<K> {
     /// A cache of all objects `api` can see, with bounded pages and bookmarks.
     pub fn builder(api: Api<K>) -> CacheBuilder<K> {
         let config = watcher::Config::default().page_size(LIST_PAGE_OBJECTS);
-        CacheBuilder { api, config, indexes: HashMap::new(), transform: None }
+        CacheBuilder { api, config, indexes: HashMap::new(), transform: None, keeps_json: false }
     }
 
     /// A cache without further settings, of all objects of the kind.
@@ -130,7 +141,7 @@ impl<K: Cached> Cache<K> {
     fn empty(indexes: HashMap<&'static str, IndexFn<K>>) -> Self {
         let indexed = indexes.keys().map(|name| (*name, HashMap::new())).collect();
         Self(Arc::new(Inner {
-            store: RwLock::new(Store { objects: BTreeMap::new(), indexed }),
+            store: RwLock::new(Store { objects: BTreeMap::new(), indexed, json: None }),
             feeds: Mutex::default(),
             indexes,
             synced: watch::Sender::new(false),
@@ -140,6 +151,18 @@ impl<K: Cached> Cache<K> {
     /// The object of this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
         self.0.store.read().objects.get(key).cloned()
+    }
+
+    /// The object as the API server sent it, with the fields that `K` lacks. It needs [`CacheBuilder::keep_json`], and may be
+    /// newer than what [`Self::get`] returned, never older.
+    pub fn json(&self, key: &ObjectKey) -> Option<Arc<str>> {
+        self.0.store.read().json.as_ref()?.get(key).cloned()
+    }
+
+    pub(crate) fn record_json(&self, object: &K, text: &str) {
+        if let Some(json) = &mut self.0.store.write().json {
+            json.insert(ObjectKey::of(object), text.into());
+        }
     }
 
     /// All objects, ordered by key.
@@ -241,6 +264,10 @@ impl<K: Cached> Cache<K> {
         let fresh: BTreeMap<_, _> = objects.into_iter().map(|object| (ObjectKey::of(&object), object)).collect();
         let gone: Vec<_> = self.keys().into_iter().filter(|key| !fresh.contains_key(key)).collect();
         gone.into_iter().for_each(|key| self.change(key, None, &feeds));
+        // A list that broke off has recorded objects that never entered the cache.
+        if let Some(json) = &mut self.0.store.write().json {
+            json.retain(|key, _| fresh.contains_key(key));
+        }
         for (key, object) in fresh {
             self.change(key, Some(Arc::new(object)), &feeds);
         }
@@ -254,6 +281,9 @@ impl<K: Cached> Cache<K> {
                 Some(object) => store.objects.insert(key.clone(), object.clone()),
                 None => store.objects.remove(&key),
             };
+            if let (None, Some(json)) = (&new, &mut store.json) {
+                json.remove(&key);
+            }
             for (name, values) in &self.0.indexes {
                 let index = store.indexed.entry(name).or_default();
                 let values = |object: &K| isolated(&key, &|| values(object));

@@ -126,9 +126,11 @@ pub(crate) fn start<K: Cached>(
         Some(namespace) => Api::namespaced_with(client, &namespace, &resource),
         None => Api::all_with(client, &resource),
     };
+    let recording = cache.clone();
     let read = move |raw: Raw| match serde_json::from_str::<K>(&raw.text) {
         Ok(mut object) => {
             strip(&mut object);
+            recording.record_json(&object, &raw.text);
             Some(object)
         }
         Err(error) => {

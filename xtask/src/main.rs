@@ -16,6 +16,7 @@ mod failpoints;
 mod first_build;
 mod fuzz;
 mod lifecycle;
+mod parity;
 mod profile;
 mod rocksdb;
 mod sim;
@@ -78,8 +79,14 @@ enum Command {
     ConformanceRegistry(conformance::registry::Flags),
     /// Join a node in a Debian virtual machine to a reference cluster of its own, and check it
     Vm(vm::Flags),
-    /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
-    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose")]
+    /// Compare a component with its stock counterpart, on seeded scenarios
+    Parity {
+        #[command(subcommand)]
+        component: parity::Component,
+    },
+    /// Simulate the store, or with `loops` the controllers and the scheduler, from seeds: deterministic, with faults
+    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose\n\
+                      loops --seeds N --seed S --families NAMES --failpoint BUG --verbose")]
     Sim(Forwarded),
     /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]
@@ -179,6 +186,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),
         Command::Vm(flags) => vm::run(&flags),
+        Command::Parity { component } => parity::run(&component),
         Command::Sim(Forwarded { words }) => sim::run(&words),
         Command::Fuzz(Forwarded { words }) => fuzz::run(&words),
         Command::Tidy { quick } => tidy::run(quick),

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod control_loops;
 pub mod crash;
 mod enabled;
 mod failpoint;

@@ -1,0 +1,21 @@
+//! `cargo xtask parity`: the same seeded operations for a component of ours and for its stock counterpart.
+
+pub mod loops;
+
+use anyhow::Result;
+use clap::Subcommand;
+
+use crate::Forwarded;
+
+#[derive(Subcommand)]
+pub enum Component {
+    /// The controllers and the scheduler
+    #[command(after_help = "--seeds N --seed S --families NAMES --stock-twice --no-shrink; all of them: -- --help")]
+    Loops(Forwarded),
+}
+
+pub fn run(component: &Component) -> Result<()> {
+    match component {
+        Component::Loops(Forwarded { words }) => loops::compare(words),
+    }
+}
