@@ -1,7 +1,7 @@
 //! The CNI configuration of a node: `ptp` with `host-local` addresses out of the Node's podCIDR, `portmap` for host ports.
 
 use ipnet::IpNet;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Name of the network, and so of the directory in which `host-local` keeps its leases.
 pub const NETWORK_NAME: &str = "xebec";
@@ -38,9 +38,41 @@ pub fn conflist(pod_cidrs: &[IpNet], mtu: u32, leases_dir: &str) -> String {
     format!("{list:#}\n")
 }
 
+/// What to write so that the file with the text `existing` has `own`, a [`conflist`]; `None` if it has it. Chained plugins
+/// that others have added, such as istio-cni, stay.
+pub fn updated(existing: &str, own: &str) -> Option<String> {
+    let existing: Value = serde_json::from_str(existing).unwrap_or_default();
+    let mut wanted: Value = serde_json::from_str(own).ok()?;
+
+    let plugins = wanted["plugins"].as_array_mut()?;
+    for (index, plugin) in existing["plugins"].as_array().into_iter().flatten().enumerate() {
+        if plugin["type"].as_str().is_some_and(|name| !PLUGINS.contains(&name)) {
+            // The first plugin creates the interface.
+            plugins.insert(index.max(1).min(plugins.len()), plugin.clone());
+        }
+    }
+    (wanted != existing).then(|| format!("{wanted:#}\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn chained_plugins_keep_their_places() {
+        let own = |mtu| conflist(&["10.244.3.0/24".parse().unwrap()], mtu, "/l");
+        assert_eq!(updated("{ not JSON", &own(1500)), Some(own(1500)));
+
+        let mut edited: Value = serde_json::from_str(&own(1500)).unwrap();
+        let plugins = edited["plugins"].as_array_mut().unwrap();
+        plugins.insert(1, json!({"type": "tuning"}));
+        plugins.push(json!({"type": "istio-cni", "ambient_enabled": true}));
+        assert_eq!(updated(&edited.to_string(), &own(1500)), None);
+
+        let rewritten = updated(&edited.to_string(), &own(1450)).unwrap();
+        edited["plugins"][0]["mtu"] = json!(1450);
+        assert_eq!(serde_json::from_str::<Value>(&rewritten).unwrap(), edited);
+    }
 
     #[test]
     fn the_list_names_the_range_and_a_default_route() {

@@ -12,6 +12,8 @@ use std::sync::Arc;
 pub const TTL_SECONDS: u32 = 5;
 /// The version of the specification, answered as TXT `dns-version`.
 const SPECIFICATION: &str = "1.1.0";
+/// The namespace and name of the Service whose address the zone's name server has.
+const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 /// Aliases followed inside the cluster for one question.
 const ALIASES_MAX: usize = 8;
 /// SRV targets of a headless Service in one answer. No DNS message holds more.
@@ -113,7 +115,7 @@ struct Port {
     number: u16,
 }
 
-/// A backend of a headless Service.
+/// A ready endpoint of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Backend {
     label: String,
@@ -124,9 +126,26 @@ struct Backend {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Entry {
-    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port> },
+    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port>, backends: Vec<Backend> },
     Headless(Vec<Backend>),
     External(String),
+}
+
+impl Entry {
+    fn cluster_ips(&self) -> &[IpAddr] {
+        match self {
+            Self::Cluster { addresses, .. } => addresses,
+            Self::Headless(_) | Self::External(_) => &[],
+        }
+    }
+
+    /// Each has a name below the Service's. The specification requires that of headless Services; CoreDNS does it for all.
+    fn backends(&self) -> &[Backend] {
+        match self {
+            Self::Cluster { backends, .. } | Self::Headless(backends) => backends,
+            Self::External(_) => &[],
+        }
+    }
 }
 
 /// All records of the cluster; changed Service by Service.
@@ -157,16 +176,10 @@ impl Records {
         self.remove(&namespace, &name);
         let Some(entry) = entry(service, slices) else { return };
         let service_name = format!("{name}.{namespace}.svc.{}", self.domain);
-        let pointers: Vec<(IpAddr, String)> = match &entry {
-            Entry::Cluster { addresses, .. } => {
-                addresses.iter().map(|address| (*address, service_name.clone())).collect()
-            }
-            Entry::Headless(backends) => {
-                backends.iter().map(|backend| (backend.address, format!("{}.{service_name}", backend.label))).collect()
-            }
-            Entry::External(_) => Vec::new(),
-        };
-        for (address, pointer) in pointers {
+        let of_service = entry.cluster_ips().iter().map(|address| (*address, service_name.clone()));
+        let of_backends =
+            entry.backends().iter().map(|backend| (backend.address, format!("{}.{service_name}", backend.label)));
+        for (address, pointer) in of_service.chain(of_backends) {
             self.reverse.entry(address).or_default().insert((pointer, namespace.clone(), name.clone()));
         }
         self.services.insert((namespace, name), entry);
@@ -174,12 +187,9 @@ impl Records {
 
     /// Removes the records of one Service.
     pub fn remove(&mut self, namespace: &str, name: &str) {
-        let addresses: Vec<IpAddr> = match self.services.remove(&(namespace.to_owned(), name.to_owned())) {
-            Some(Entry::Cluster { addresses, .. }) => addresses,
-            Some(Entry::Headless(backends)) => backends.iter().map(|backend| backend.address).collect(),
-            Some(Entry::External(_)) | None => return,
-        };
-        for address in addresses {
+        let Some(entry) = self.services.remove(&(namespace.to_owned(), name.to_owned())) else { return };
+        let of_backends = entry.backends().iter().map(|backend| backend.address);
+        for address in entry.cluster_ips().iter().copied().chain(of_backends) {
             if let Some(names) = self.reverse.get_mut(&address) {
                 names.retain(|(_, of_namespace, of_name)| {
                     (of_namespace.as_str(), of_name.as_str()) != (namespace, name)
@@ -206,7 +216,8 @@ impl Records {
         let labels: Vec<&str> = inner.split('.').collect();
         match labels.as_slice() {
             ["dns-version"] => one(&name, Data::Txt(SPECIFICATION.to_owned()), kind),
-            ["dns", "ns"] | ["svc" | "pod"] => Answer::NoData,
+            ["ns", "dns"] => self.answer_service(&name, &[], DNS_SERVICE, kind),
+            ["svc" | "pod"] => Answer::NoData,
             [namespace, "svc"] => self.answer_namespace(namespace),
             [namespace, "pod"] => self.answer_namespace(namespace),
             [pod, _, "pod"] => {
@@ -264,8 +275,8 @@ impl Records {
             },
             // The non-terminal above port names.
             (["_tcp" | "_udp" | "_sctp"], Entry::Cluster { .. } | Entry::Headless(_)) => Answer::NoData,
-            ([label], Entry::Headless(backends)) => {
-                let hosts = backends.iter().filter(|backend| backend.label == *label);
+            ([label], _) => {
+                let hosts = entry.backends().iter().filter(|backend| backend.label == *label);
                 let backends: Vec<Backend> = hosts.cloned().collect();
                 if backends.is_empty() {
                     return Answer::NoName;
@@ -347,7 +358,7 @@ fn one(name: &str, data: Data, kind: Type) -> Answer {
 fn locations(name: &str, base: &str, entry: &Entry, wanted: &dyn Fn(&Port) -> bool) -> (Vec<Record>, Vec<Record>) {
     let mut targets: BTreeSet<(u16, String, IpAddr)> = BTreeSet::new();
     match entry {
-        Entry::Cluster { addresses, ports } => {
+        Entry::Cluster { addresses, ports, .. } => {
             for port in ports.iter().filter(|port| wanted(port)) {
                 targets.extend(addresses.iter().map(|address| (port.number, base.to_owned(), *address)));
             }
@@ -401,7 +412,11 @@ fn entry<'a>(service: &Service, slices: impl IntoIterator<Item = &'a EndpointSli
         let number = u16::try_from(port.port).ok()?;
         Some(self::port(port.name.as_deref(), port.protocol.as_deref(), number))
     });
-    Some(Entry::Cluster { addresses: addresses.into_iter().collect(), ports: ports.collect() })
+    Some(Entry::Cluster {
+        addresses: addresses.into_iter().collect(),
+        ports: ports.collect(),
+        backends: backends(slices),
+    })
 }
 
 fn port(name: Option<&str>, protocol: Option<&str>, number: u16) -> Port {

@@ -114,3 +114,22 @@ fn a_removed_service_leaves_nothing() {
     assert_eq!(records.answer("2.1.96.10.in-addr.arpa", Type::Ptr), Answer::NotOurs);
     assert!(records.reverse.is_empty() && records.services.is_empty());
 }
+
+#[test]
+fn endpoints_of_a_service_with_a_cluster_ip_have_names() {
+    let service = json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": {"clusterIP": "10.96.1.2"}});
+    let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.244.1.5"], "hostname": "zero"}, {"addresses": ["10.244.1.6"]}]});
+    let mut records = Records::new("cluster.local");
+    records.set(&serde_json::from_value(service).unwrap(), [&serde_json::from_value(slice).unwrap()]);
+
+    assert_eq!(data(records.answer("web.shop.svc.cluster.local", Type::A)), [ip(10, 96, 1, 2)]);
+    assert_eq!(data(records.answer("zero.web.shop.svc.cluster.local", Type::A)), [ip(10, 244, 1, 5)]);
+    assert_eq!(data(records.answer("10-244-1-6.web.shop.svc.cluster.local", Type::A)), [ip(10, 244, 1, 6)]);
+    assert_eq!(
+        data(records.answer("5.1.244.10.in-addr.arpa", Type::Ptr)),
+        [Data::Ptr("zero.web.shop.svc.cluster.local".into())]
+    );
+
+    records.remove("shop", "web");
+    assert!(records.reverse.is_empty());
+}

@@ -2,6 +2,8 @@
 
 use ipnet::IpNet;
 
+use crate::pod_network::DEVICE;
+
 /// Name of the nftables table.
 pub const TABLE: &str = "xebec-egress";
 
@@ -22,6 +24,16 @@ pub fn masquerading(pod_cidrs: &[IpNet], cluster_cidrs: &[IpNet]) -> String {
         let family = if cidr.addr().is_ipv4() { "ip" } else { "ip6" };
         let inside = cluster_cidrs.iter().find(|range| range.addr().is_ipv4() == cidr.addr().is_ipv4()).unwrap_or(cidr);
         text += &format!("add rule inet {TABLE} {CHAIN} {family} saddr {cidr} {family} daddr != {inside} masquerade\n");
+    }
+    text
+}
+
+/// To follow [`masquerading`]: lowers the MSS of TCP through VXLAN, for pods that started before the node needed a tunnel.
+pub fn mss_clamping() -> String {
+    let mut text = format!("add chain inet {TABLE} forward {{ type filter hook forward priority mangle; }}\n");
+    for side in ["iifname", "oifname"] {
+        text +=
+            &format!("add rule inet {TABLE} forward {side} {DEVICE} tcp flags syn tcp option maxseg size set rt mtu\n");
     }
     text
 }

@@ -50,6 +50,27 @@ pub struct Rendered {
     pub transaction: String,
     /// Namespaces whose policies cost too much. Their pods are isolated, and the rules beyond the limit allow nothing.
     pub truncated: BTreeSet<String>,
+    has_egress: bool,
+}
+
+impl Rendered {
+    /// Checks egress to the addresses of cluster DNS before DNAT and not after it, so that a policy allows the same
+    /// when [another node](crate::dns_failover) answers.
+    #[must_use]
+    pub fn with_dns_failover(mut self, addresses: &[IpAddr]) -> Self {
+        if !self.has_egress {
+            return self;
+        }
+
+        let text = &mut self.transaction;
+        *text += &format!("add chain inet {TABLE} dns {{ type filter hook prerouting priority dstnat - 10; }}\n");
+        for address in addresses {
+            let query = format!("{} daddr {address}", if address.is_ipv4() { "ip" } else { "ip6" });
+            *text += &format!("add rule inet {TABLE} dns {query} ct state new jump egress\n");
+            *text += &format!("insert rule inet {TABLE} filter-forward-egress ct original {query} accept\n");
+        }
+        self
+    }
 }
 
 /// The addresses and numbers that pods give a named port, by its protocol and name.
@@ -95,7 +116,7 @@ pub fn render(policies: &[&Policy], pods: &[(&Pod, Vec<IpAddr>)]) -> Rendered {
             truncated.insert(name.to_owned());
         }
     }
-    Rendered { transaction: table.transaction(), truncated }
+    Rendered { has_egress: table.chains.contains_key("egress"), transaction: table.transaction(), truncated }
 }
 
 impl Table {

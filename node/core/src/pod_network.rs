@@ -86,6 +86,14 @@ pub fn hops(mode: Mode, links: &[IpNet], peers: impl IntoIterator<Item = Peer>) 
     hops
 }
 
+/// The MTU of new pods on a node whose address `own` is on an interface with `uplink_mtu`.
+pub fn pod_mtu(mode: Mode, own: IpAddr, uplink_mtu: u32, hops: &BTreeMap<IpNet, Hop>) -> u32 {
+    let has_tunnel = mode == Mode::Vxlan || hops.values().any(|hop| matches!(hop, Hop::Tunnel(_)));
+    // The outer IP, UDP and VXLAN headers, and the inner Ethernet header.
+    let overhead_bytes = if own.is_ipv4() { 50 } else { 70 };
+    if has_tunnel { uplink_mtu.saturating_sub(overhead_bytes) } else { uplink_mtu }
+}
+
 /// The MAC of a node's VXLAN device follows from its address, so that nothing needs to be published.
 fn mac(node: IpAddr) -> String {
     let bits = match node {
@@ -167,6 +175,15 @@ mod tests {
             .iter()
             .map(|(range, hop)| format!("{range} {hop:?}"))
             .collect()
+    }
+
+    #[test]
+    fn pods_get_the_mtu_of_the_uplink_less_that_of_a_tunnel() {
+        let own = "192.0.2.1".parse().unwrap();
+        let with = |hop| BTreeMap::from([(IpNet::default(), hop)]);
+        assert_eq!(pod_mtu(Mode::Auto, own, 1400, &with(Hop::Direct(own))), 1400);
+        assert_eq!(pod_mtu(Mode::Auto, own, 1400, &with(Hop::Tunnel(own))), 1350);
+        assert_eq!(pod_mtu(Mode::Vxlan, "fd00::1".parse().unwrap(), 1500, &BTreeMap::new()), 1430);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! random choice among endpoints, client affinity in sets with timeouts, rejection where there are no endpoints. The same
 //! input always gives the same text, so an unchanged world costs no transaction.
 
+mod conntrack;
 mod endpoints;
 mod family;
 mod health_check;
@@ -11,6 +12,7 @@ mod ownership;
 mod ruleset;
 mod table;
 
+pub use conntrack::misdirected_flows;
 pub use endpoints::{Endpoint, ServicePort, UdpTarget, stale_flows, stale_udp, truncated_services};
 pub use family::Family;
 pub use health_check::{HealthCheck, health_checks, ready_on};

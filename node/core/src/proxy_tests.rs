@@ -221,3 +221,40 @@ fn ports_times_addresses_are_bounded() {
     assert_eq!(service_ports(&options(), [&wide], []).len(), 20);
     assert_eq!(Vec::from_iter(truncated_services([&wide], [])), ["ns/wide"]);
 }
+
+#[test]
+fn a_restart_deletes_only_the_flows_that_reach_no_endpoint() {
+    let spec =
+        json!({"clusterIP": "10.96.1.1", "ports": [{"name": "p", "port": 80, "protocol": "UDP", "nodePort": 30080}]});
+    let mut slice = slice("echo", &[("10.244.1.2", "n1", json!({}))]);
+    slice.ports.as_mut().unwrap()[0].protocol = Some("UDP".into());
+    let ports = service_ports(&options(), [&service("echo", spec)], [&slice]);
+
+    for (address, port, responder, responder_port, is_stale) in [
+        ("10.96.1.1", 80, "10.244.1.2", 8080, false),
+        ("10.96.1.1", 80, "10.244.1.3", 8080, true),
+        ("10.96.1.1", 80, "10.96.1.1", 80, true),
+        ("192.0.2.1", 30080, "10.244.1.2", 8080, false),
+        ("192.0.2.1", 30080, "10.244.1.3", 8080, true),
+        ("192.0.2.9", 30080, "192.0.2.9", 30080, false),
+    ] {
+        let line = format!(
+            "udp 17 29 src=10.0.0.1 dst={address} sport=9 dport={port} src={responder} dst=10.0.0.1 sport={responder_port} dport=9"
+        );
+        let stale = misdirected_flows(&line, &ports, &["192.0.2.1".parse().unwrap()]);
+        assert_eq!(!stale.is_empty(), is_stale, "{line}");
+    }
+}
+
+#[test]
+fn a_takeover_keeps_the_affinity_sets_that_are_still_needed() {
+    let service = service("web", json!({"clusterIP": "10.96.1.1", "sessionAffinity": "ClientIP"}));
+    let slice = slice("web", &[("10.244.1.2", "n1", json!({}))]);
+    let ruleset = render(&options(), &service_ports(&options(), [&service], [&slice]));
+    let needed = ruleset.sets.keys().next().unwrap();
+
+    let text = ruleset.takeover(&format!("\tset {needed} {{\n\tset old {{\n\tchain services {{\n\tchain old {{\n"));
+    let deleted: Vec<&str> =
+        text.lines().filter(|line| line.starts_with("delete") || line.starts_with("flush set")).collect();
+    assert_eq!(deleted, ["delete set ip xebec-proxy old", "delete chain ip xebec-proxy old"]);
+}

@@ -185,13 +185,13 @@ pub(crate) async fn run(
     if let Some(services) = services.clone() {
         let slices = Cache::<EndpointSlice>::start(client.clone(), stop.clone());
         masters.into_iter().for_each(|masters| masters.follow(&slices));
-        Network { flags: Arc::new(flags), node_name: name, nodes: nodes.clone(), services, slices }
-            .start(&mut loops, &stop);
-    }
-    if let Some(policies) = kubelet.options.network_policy.clone() {
-        loops.spawn("network policy", (client.clone(), pods.clone()), move |(client, pods)| {
-            policies.clone().run(client, pods)
-        });
+        let network = Network::open(flags, name, nodes.clone(), services, slices);
+        if let Some(enforcer) = kubelet.options.network_policy.clone() {
+            let runtime = kubelet.parts.runtime.clone();
+            let sources = crate::network_policy::Sources { client: client.clone(), pods: pods.clone(), runtime };
+            network.enforce_policies(&mut loops, enforcer, sources);
+        }
+        network.start(&mut loops, &stop);
     }
     if let Some(volumes) = node_volumes {
         loops.spawn("volumes", (kubelet.clone(), pods.clone(), nodes.clone()), move |(kubelet, pods, nodes)| {

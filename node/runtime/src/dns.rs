@@ -1,7 +1,10 @@
 //! Cluster DNS, answered by every node itself on the DNS service's address, which a dummy interface holds.
 
 mod cache;
+pub(crate) mod failover;
 mod forward;
+mod health;
+pub(crate) mod interface;
 mod message;
 mod serve;
 
@@ -21,6 +24,8 @@ use crate::routes;
 
 /// The port of cluster DNS and of its upstreams.
 pub(crate) const PORT: u16 = 53;
+/// Time that the first queries wait in the socket for the caches; resolvers give up at once on SERVFAIL.
+const SYNC_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
 /// The label that ties a slice to its Service.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
@@ -92,7 +97,7 @@ impl Server {
     /// As [`Self::bind`], on an address of either family in place of the options' own.
     pub async fn bind_to(address: IpAddr, stub_domains: Vec<StubDomain>, options: Options) -> Result<Self, Error> {
         if let Some(interface) = &options.interface {
-            prepare(interface, address)
+            interface::assign(interface, address)
                 .await
                 .map_err(|source| Error::Interface { interface: interface.clone(), source })?;
         }
@@ -114,6 +119,9 @@ impl Server {
     /// again instead of believing that a name does not exist.
     pub async fn serve(self, services: Cache<Service>, slices: Cache<EndpointSlice>, stop: CancellationToken) {
         follow(&self.records, &services, &slices);
+        let synced = futures::future::join(services.synced(), slices.synced());
+        stop.run_until_cancelled(tokio::time::timeout(SYNC_WAIT_MAX, synced)).await;
+
         let mut forwarder = forward::Forwarder::new(self.options.upstreams);
         forwarder.stub_domains = self.stub_domains;
         let responder = serve::Responder {
@@ -155,34 +163,4 @@ fn follow(records: &Arc<RwLock<Records>>, services: &Cache<Service>, slices: &Ca
 
 fn service_of(slice: &EndpointSlice) -> Option<&str> {
     slice.metadata.labels.as_ref()?.get(SERVICE_LABEL).map(String::as_str)
-}
-
-/// The interface that takes the address where the kernel has no dummy interfaces.
-const LOOPBACK: &str = "lo";
-
-/// Makes the dummy interface, if it is not there, and gives it the address.
-async fn prepare(interface: &str, address: IpAddr) -> Result<(), routes::Error> {
-    let (handle, _connection) = routes::connect()?;
-    let index = match find(&handle, interface).await {
-        Ok(index) => index,
-        Err(_) => match handle.link().add(rtnetlink::LinkDummy::new(interface).build()).execute().await {
-            Ok(()) => find(&handle, interface).await?,
-            Err(error) => {
-                tracing::info!(interface, %error, "failed to create a dummy interface; assigning the DNS address to the loopback interface");
-                find(&handle, LOOPBACK).await?
-            }
-        },
-    };
-    let up = rtnetlink::LinkUnspec::new_with_index(index).up().build();
-    handle.link().set(up).execute().await?;
-    handle.address().add(index, address, ipnet::IpNet::from(address).prefix_len()).replace().execute().await?;
-    Ok(())
-}
-
-/// The index of a link; one that does not exist is an error of the query.
-async fn find(handle: &rtnetlink::Handle, name: &str) -> Result<u32, routes::Error> {
-    use futures::TryStreamExt;
-    let mut links = handle.link().get().match_name(name.to_owned()).execute();
-    let link = links.try_next().await?.ok_or(rtnetlink::Error::RequestFailed)?;
-    Ok(link.header.index)
 }

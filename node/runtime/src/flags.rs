@@ -95,7 +95,7 @@ pub struct Flags {
     /// Directory of the CNI plugins, checked at start if the runtime does not report its own.
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/cni")]
     pub cni_bin_dir: PathBuf,
-    /// Path MTU of the pod network, in bytes; 0 uses the kernel's default.
+    /// MTU of pods, in bytes; 0 uses that of the node's interface, less VXLAN's headers if needed.
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub network_plugin_mtu: u32,
     /// Addresses of the cluster's DNS service.

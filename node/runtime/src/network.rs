@@ -1,5 +1,10 @@
 //! The node's network services: the pod network, NetworkPolicies, the service proxy, load balancers' addresses and DNS.
 
+pub(crate) mod checkpoint;
+mod cni;
+mod firewall;
+mod saved_cache;
+
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -13,28 +18,29 @@ use k8s_openapi::api::{
     core::v1::{Node, Service},
     discovery::v1::EndpointSlice,
 };
-use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, ObjectKey};
-use xebec_machine::files::write_atomically;
+use xebec_client::Cache;
 use xebec_node_core::{
-    cni, egress,
-    pod_network::{Mode, Peer},
-    proxy::{Family, Options},
+    dns_failover, network_policy,
+    pod_network::Mode,
+    proxy::{Family, Options, Ruleset},
 };
 
+use self::{checkpoint::Checkpoint, saved_cache::SavedCache};
 use crate::{
-    Flags,
+    Enforcer, Flags,
     announcer::Announcer,
-    dns, machine,
-    nftables::{self, Table},
+    dns::{self, failover::Failover},
+    machine,
+    network_policy::Sources,
+    nftables,
     proxy::{HealthServers, Proxy},
     restart::Loops,
     routes,
 };
 
-/// Interface that carries the address of cluster DNS on every node.
-const DNS_INTERFACE: &str = "xebec-dns";
+/// Time that rules and routes stay as they are after a start, before they are set from the checkpoints, which may be older.
+const MASTERS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Pause before DNS tries again to listen.
 const DNS_RETRY: Duration = Duration::from_secs(2);
 /// kube-proxy's `--conntrack-min`.
@@ -42,16 +48,47 @@ const CONNTRACK_ENTRIES_MIN: u64 = 131_072;
 
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) flags: Arc<Flags>,
-    pub(crate) node_name: String,
-    pub(crate) nodes: Cache<Node>,
-    pub(crate) services: Cache<Service>,
-    pub(crate) slices: Cache<EndpointSlice>,
+    flags: Arc<Flags>,
+    node_name: String,
+    nodes: SavedCache<Node>,
+    services: SavedCache<Service>,
+    slices: SavedCache<EndpointSlice>,
 }
 
 impl Network {
+    /// Begins with the objects that the last run saved, until the caches are synced.
+    pub(crate) fn open(
+        flags: Flags,
+        node_name: String,
+        nodes: Cache<Node>,
+        services: Cache<Service>,
+        slices: Cache<EndpointSlice>,
+    ) -> Self {
+        let checkpoint = |name| Checkpoint::new(&flags.data_dir, name);
+        Self {
+            nodes: SavedCache::open(nodes, checkpoint("nodes"), saved_cache::strip_node),
+            services: SavedCache::open(services, checkpoint("services"), saved_cache::strip_service),
+            slices: SavedCache::open(slices, checkpoint("endpointslices"), saved_cache::strip_slice),
+            flags: Arc::new(flags),
+            node_name,
+        }
+    }
+
+    pub(crate) fn enforce_policies(&self, loops: &mut Loops, enforcer: Arc<Enforcer>, sources: Sources) {
+        let checkpoint = Checkpoint::new(&self.flags.data_dir, "policies");
+        let dns_addresses = self.dns_addresses();
+        loops.spawn("network policy", sources, move |sources| {
+            enforcer.clone().run(sources, checkpoint.clone(), dns_addresses.clone())
+        });
+    }
+
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
     pub(crate) fn start(self, loops: &mut Loops, stop: &CancellationToken) {
+        loops.tasks.spawn(self.nodes.clone().run(stop.clone()));
+        loops.tasks.spawn(self.services.clone().run(stop.clone()));
+        loops.tasks.spawn(self.slices.clone().run(stop.clone()));
+        loops.spawn("network cleanup", self.clone(), Self::remove_disabled);
+
         if self.flags.pod_network != Mode::None {
             self.enable_forwarding();
             loops.spawn("pod network", self.clone(), Self::keep_pod_network);
@@ -61,28 +98,81 @@ impl Network {
             size_conntrack(self.flags.conntrack_max_per_core);
             loops.spawn("service proxy", self.clone(), Self::run_proxy);
         }
-        for address in self.dns_addresses() {
-            loops.spawn("DNS", (self.clone(), stop.clone()), move |(network, stop)| network.serve_dns(address, stop));
+        if !self.dns_addresses().is_empty() {
+            self.start_dns(loops, stop);
         }
         loops.spawn("announcer", self, |Self { node_name, nodes, services, slices, .. }| {
-            Announcer { node_name, nodes, services, slices }.run()
+            Announcer { node_name, nodes: nodes.cache, services: services.cache, slices: slices.cache }.run()
         });
     }
 
+    fn start_dns(&self, loops: &mut Loops, stop: &CancellationToken) {
+        for address in self.dns_addresses() {
+            loops.spawn("DNS", (self.clone(), stop.clone()), move |(network, stop)| network.serve_dns(address, stop));
+        }
+
+        let has_other_cni = self.flags.pod_network == Mode::None;
+        if has_other_cni {
+            tracing::warn!(
+                "kube-dns has no endpoints; a CNI plugin that handles Services in eBPF needs --disable-dns and CoreDNS"
+            );
+        }
+        let failover = Failover {
+            addresses: self.dns_addresses(),
+            domain: self.flags.cluster_domain.clone(),
+            node_name: self.node_name.clone(),
+            nodes: self.nodes.cache.clone(),
+            cluster_cidrs: if has_other_cni { Vec::new() } else { self.cluster_cidrs() },
+            has_other_proxy: self.flags.disable_proxy,
+        };
+        loops.spawn("DNS failover", failover, Failover::run);
+    }
+
+    /// Removes what an earlier run left of the services that are now off; it would shadow their replacements.
+    async fn remove_disabled(self) {
+        let removal = |table| format!("add table inet {table}\ndelete table inet {table}\n");
+        let mut transaction = String::new();
+        if self.flags.disable_proxy {
+            transaction += &Ruleset::removal();
+        }
+        if self.flags.disable_network_policy || self.flags.pod_network == Mode::None {
+            transaction += &removal(network_policy::TABLE);
+        }
+        if self.flags.disable_dns {
+            transaction += &removal(dns_failover::TABLE);
+            if let Err(error) = dns::interface::remove().await {
+                tracing::warn!(%error, "failed to remove the interface of cluster DNS");
+            }
+        }
+
+        if !transaction.is_empty()
+            && let Err(error) = nftables::apply(&transaction).await
+        {
+            tracing::warn!(%error, "failed to remove the rules of disabled network services");
+        }
+    }
+
+    async fn wait_for_masters(&self) {
+        let current = futures::future::join3(self.nodes.current(), self.services.current(), self.slices.current());
+        tokio::time::timeout(MASTERS_WAIT_MAX, current).await.ok();
+    }
+
     async fn keep_routes(self) {
+        self.wait_for_masters().await;
         let cluster = self.cluster_cidrs();
-        routes::follow(self.node_name, self.flags.pod_network, cluster, self.nodes).await;
+        routes::follow(self.node_name, self.flags.pod_network, cluster, self.nodes.cache).await;
     }
 
     async fn run_proxy(self) {
+        self.wait_for_masters().await;
         let proxy = Proxy {
             ipv4: self.proxy_options(),
             ipv6: self.has_ipv6().then(|| self.proxy_options()),
             node_port_ranges: self.flags.nodeport_addresses.clone(),
-            nodes: self.nodes,
+            nodes: self.nodes.cache,
             health: HealthServers::new(self.flags.proxy_healthz_port),
         };
-        proxy.run(self.services, self.slices).await;
+        proxy.run(self.services.cache, self.slices.cache).await;
     }
 
     fn cluster_cidrs(&self) -> Vec<IpNet> {
@@ -122,42 +212,6 @@ impl Network {
         }
     }
 
-    /// Masquerades the pods' traffic to the outside, and then writes the CNI configuration, which makes the node ready.
-    async fn keep_pod_network(self) {
-        let (changed, key) = (Arc::new(Notify::new()), ObjectKey::cluster(&self.node_name));
-        let (wake, own) = (changed.clone(), key.clone());
-        self.nodes.on_change(move |change| {
-            if change.key == own {
-                wake.notify_one()
-            }
-        });
-        let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
-        loop {
-            let ranges = self.nodes.get(&key).map(|node| Peer::of(&node).ranges).unwrap_or_default();
-            if !ranges.is_empty() {
-                table.check().await;
-                if let Err(error) = table.set(egress::masquerading(&ranges, &self.cluster_cidrs())).await {
-                    tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
-                }
-                self.write_cni_config(&ranges);
-            }
-            tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.ok();
-        }
-    }
-
-    fn write_cni_config(&self, ranges: &[IpNet]) {
-        let (dir, leases) = (&self.flags.cni_conf_dir, self.flags.data_dir.join("cni-leases"));
-        let (path, text) =
-            (dir.join(cni::FILE_NAME), cni::conflist(ranges, self.flags.network_plugin_mtu, &leases.to_string_lossy()));
-        if fs::read_to_string(&path).is_ok_and(|old| old == text) {
-            return;
-        }
-        match fs::create_dir_all(dir).and_then(|()| write_atomically(&path, text.as_bytes(), 0o644)) {
-            Ok(()) => tracing::info!(path = %path.display(), "pod network configured"),
-            Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
-        }
-    }
-
     async fn serve_dns(self, address: IpAddr, stop: CancellationToken) {
         // Cluster DNS runs on the host's network, so it can use a loopback resolver.
         let servers = machine::read_resolv(&self.flags.resolv_conf).unwrap_or_default().servers;
@@ -168,13 +222,13 @@ impl Network {
         let options = dns::Options {
             address: Ipv4Addr::UNSPECIFIED,
             port: dns::PORT,
-            interface: Some(DNS_INTERFACE.to_owned()),
+            interface: Some(dns::interface::NAME.to_owned()),
             domain: self.flags.cluster_domain.clone(),
             upstreams: upstreams.map(|server| SocketAddr::new(server, dns::PORT)).collect(),
         };
         loop {
             match dns::Server::bind_to(address, self.flags.dns_stub_domain.clone(), options.clone()).await {
-                Ok(server) => return server.serve(self.services, self.slices, stop).await,
+                Ok(server) => return server.serve(self.services.cache, self.slices.cache, stop).await,
                 Err(error) => tracing::error!(%error, "failed to serve cluster DNS; retrying"),
             }
             tokio::time::sleep(DNS_RETRY).await;

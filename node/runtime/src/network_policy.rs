@@ -1,9 +1,15 @@
 //! Keeps the NetworkPolicy rules of this node's pods. The rules stay when the agent ends.
 
+mod rules;
+mod sandboxes;
+
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     net::IpAddr,
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -12,14 +18,12 @@ use kube::api::{Api, ListParams};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy, addresses};
+use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy};
 use xebec_client::{Cache, ObjectKey};
-use xebec_node_core::{
-    network_policy::{CHAIN, Rendered, TABLE, render},
-    pod,
-};
+use xebec_node_core::policy_subjects::{Addresses, Subjects};
 
-use crate::nftables::{self, Table};
+use self::{rules::Rules, sandboxes::Sandboxes};
+use crate::{network::checkpoint::Checkpoint, nftables, runtime::Runtime};
 
 /// Shortest time between two transactions.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -29,21 +33,53 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
 
+type Policies = Arc<Mutex<BTreeMap<ObjectKey, Arc<Policy>>>>;
+
+/// What the rules are made from.
+#[derive(Clone)]
+pub(crate) struct Sources {
+    pub(crate) client: kube::Client,
+    /// This node's.
+    pub(crate) pods: Cache<Pod>,
+    pub(crate) runtime: Arc<dyn Runtime>,
+}
+
 /// Enforces NetworkPolicies on this node's pods.
 #[derive(Debug, Default)]
 pub struct Enforcer {
-    /// By the pod's UID, until its status has them: the addresses of a new sandbox, and the change that added them.
+    /// By the pod's UID: the addresses of its sandbox, and the change for which its containers wait.
     starting: Mutex<HashMap<String, (Vec<IpAddr>, u64)>>,
     /// Counts changes.
     changes: watch::Sender<u64>,
-    /// The last change that the rules have.
-    applied: watch::Sender<u64>,
+    /// Whether the runtime's sandboxes are as last listed. Policies change far more often than a node's own pods.
+    are_sandboxes_known: AtomicBool,
+    applied: watch::Sender<Applied>,
+}
+
+/// What the kernel's rules have.
+#[derive(Debug, Default)]
+struct Applied {
+    change: u64,
+    /// `None` if there is no policy.
+    pods: Option<Addresses>,
+}
+
+impl Applied {
+    fn covers(&self, uid: &str, ips: &[IpAddr]) -> bool {
+        let Some(pods) = &self.pods else { return true };
+        pods.get(uid).is_some_and(|known| ips.iter().all(|ip| known.contains(ip)))
+    }
 }
 
 impl Enforcer {
     fn change(&self) -> u64 {
         self.changes.send_modify(|count| *count += 1);
         *self.changes.borrow()
+    }
+
+    fn change_of_pod(&self) -> u64 {
+        self.are_sandboxes_known.store(false, Ordering::SeqCst);
+        self.change()
     }
 
     /// Waits until the rules have a pod's addresses, so that its containers never run without them; `false` if they do not yet.
@@ -53,27 +89,94 @@ impl Enforcer {
             let mut starting = self.starting.lock();
             match starting.get(uid).filter(|(known, _)| *known == ips) {
                 Some((_, change)) => *change,
-                None => starting.entry(uid.to_owned()).insert_entry((ips, self.change())).get().1,
+                None => starting.entry(uid.to_owned()).insert_entry((ips.clone(), self.change_of_pod())).get().1,
             }
         };
-        tokio::time::timeout(WAIT_MAX, self.applied.subscribe().wait_for(|applied| *applied >= change)).await.is_ok()
+
+        let is_covered = |applied: &Applied| applied.change >= change && applied.covers(uid, &ips);
+        tokio::time::timeout(WAIT_MAX, self.applied.subscribe().wait_for(is_covered)).await.is_ok()
     }
 
     pub(crate) fn forget(&self, uid: &str) {
         self.starting.lock().remove(uid);
+        self.change_of_pod();
     }
 
-    /// `pods` are this node's.
-    pub(crate) async fn run(self: Arc<Self>, client: kube::Client, pods: Cache<Pod>) {
+    pub(crate) async fn run(self: Arc<Self>, sources: Sources, checkpoint: Checkpoint, dns_addresses: Vec<IpAddr>) {
         // The cache of policies ends with this run.
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
+
+        let enforcer = self.clone();
+        sources.pods.on_change(move |_| {
+            enforcer.change_of_pod();
+        });
+
+        let synced = OnceLock::new();
+        let syncing = async {
+            let policies = self.watch_policies(sources.client.clone(), stop).await;
+            sources.pods.synced().await;
+            synced.get_or_init(|| policies);
+            self.change_of_pod();
+        };
+        tokio::join!(syncing, self.keep_rules(Rules::open(checkpoint, dns_addresses), &sources, &synced));
+    }
+
+    /// Works from the checkpoint until `synced` is set. New containers wait for that.
+    async fn keep_rules(&self, mut rules: Rules, sources: &Sources, synced: &OnceLock<Policies>) {
+        let mut sandboxes = Sandboxes::default();
+        let mut changes = self.changes.subscribe();
+        let mut checks = tokio::time::interval(nftables::CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let change = *changes.borrow_and_update();
+            let live = synced.get();
+            if let Some(policies) = live {
+                rules.policies = Some(policies.lock().values().cloned().collect());
+            }
+
+            if !rules.has_policies() {
+                rules.subjects = Subjects::default();
+                self.are_sandboxes_known.store(false, Ordering::SeqCst);
+            } else if !self.are_sandboxes_known.swap(true, Ordering::SeqCst) {
+                let pods = sources.pods.list();
+                let pods: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
+                let addresses = sandboxes.list(&*sources.runtime).await;
+                rules.subjects.update(live.is_some().then_some(&pods), addresses.as_ref());
+            }
+
+            match rules.apply().await {
+                Ok(()) if live.is_some() => {
+                    self.applied.send_replace(Applied {
+                        change,
+                        pods: rules.has_policies().then(|| rules.subjects.addresses()),
+                    });
+                }
+                Ok(()) => {}
+                Err(error) => tracing::error!(%error, "failed to apply NetworkPolicy rules; retrying"),
+            }
+
+            tokio::time::sleep(PAUSE_MIN).await;
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = checks.tick() => {
+                    rules.table.check().await;
+                    self.are_sandboxes_known.store(false, Ordering::SeqCst);
+                }
+            }
+        }
+    }
+
+    /// Returns the resolved policies once they are listed; they stay current until `stop`.
+    async fn watch_policies(self: &Arc<Self>, client: kube::Client, stop: CancellationToken) -> Policies {
         let api = Api::<ConfigMap>::namespaced(client, NAMESPACE);
         self.until_served(&api).await;
-        let (sources, policies) =
-            (Cache::builder(api).start(stop), Arc::new(Mutex::new(BTreeMap::<ObjectKey, Arc<Policy>>::new())));
-        let (enforcer, parsed) = (self.clone(), policies.clone());
-        sources.on_change(move |change| {
+
+        let config_maps = Cache::builder(api).start(stop);
+        let policies = Policies::default();
+        let parsed = policies.clone();
+        let enforcer = self.clone();
+        config_maps.on_change(move |change| {
             let text = change.new.as_ref().and_then(|source| source.data.as_ref()?.get(KEY));
             match text.map(|text| serde_json::from_str(text)) {
                 Some(Ok(policy)) => drop(parsed.lock().insert(change.key.clone(), Arc::new(policy))),
@@ -82,42 +185,9 @@ impl Enforcer {
             }
             enforcer.change();
         });
-        let enforcer = self.clone();
-        pods.on_change(move |_| {
-            enforcer.change();
-        });
-        tokio::join!(sources.synced(), pods.synced());
-        let (mut table, mut changes) = (Table::new(["inet", TABLE, CHAIN]), self.changes.subscribe());
-        let mut checks = tokio::time::interval(nftables::CHECK_INTERVAL);
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut truncated = BTreeSet::new();
-        loop {
-            let change = *changes.borrow_and_update();
-            let current: Vec<Arc<Policy>> = policies.lock().values().cloned().collect();
-            let rendered = self.rules(&current, &pods.list());
-            for namespace in rendered.truncated.difference(&truncated) {
-                tracing::warn!(namespace, "NetworkPolicies exceed the limit of a namespace; some rules allow nothing");
-            }
-            truncated = rendered.truncated;
-            match table.set(rendered.transaction).await {
-                Ok(()) => drop(self.applied.send_replace(change)),
-                Err(error) => tracing::error!(%error, "failed to apply NetworkPolicy rules; retrying"),
-            }
-            tokio::time::sleep(PAUSE_MIN).await;
-            tokio::select! {
-                _ = changes.changed() => {}
-                _ = checks.tick() => table.check().await,
-            }
-        }
-    }
 
-    fn rules(&self, policies: &[Arc<Policy>], pods: &[Arc<Pod>]) -> Rendered {
-        let starting = self.starting.lock();
-        let with_addresses = pods
-            .iter()
-            .filter(|pod| !pod::has_ended(pod))
-            .map(|pod| (&**pod, starting.get(pod::uid(pod)).map_or_else(|| addresses(pod), |(ips, _)| ips.clone())));
-        render(&policies.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &with_addresses.collect::<Vec<_>>())
+        config_maps.synced().await;
+        policies
     }
 
     /// Another control plane than Xebec's resolves no policies; pods start without rules there.
@@ -126,7 +196,7 @@ impl Enforcer {
         loop {
             match api.list_metadata(&ListParams::default().limit(1)).await {
                 Ok(_) => {
-                    self.applied.send_replace(0);
+                    self.applied.send_replace(Applied::default());
                     return;
                 }
                 Err(kube::Error::Api(status)) if status.code == 403 => {
@@ -135,7 +205,7 @@ impl Enforcer {
                             "NetworkPolicies are not enforced: the control plane does not resolve them for nodes"
                         );
                     }
-                    self.applied.send_replace(u64::MAX);
+                    self.applied.send_replace(Applied { change: u64::MAX, pods: None });
                     tokio::time::sleep(FORBIDDEN_RETRY).await;
                 }
                 Err(_) => tokio::time::sleep(RETRY).await,

@@ -16,6 +16,13 @@ pub(crate) async fn apply(transaction: &str) -> io::Result<()> {
     process::output(Command::new("nft").args(["-f", "-"]), transaction.as_bytes(), TIMEOUT).await.map(drop)
 }
 
+/// A table without the elements of its sets. Fails if it does not exist.
+pub(crate) async fn list(family: &str, table: &str) -> io::Result<String> {
+    let listed =
+        process::output(Command::new("nft").args(["--terse", "list", "table", family, table]), &[], TIMEOUT).await?;
+    Ok(String::from_utf8_lossy(&listed).into_owned())
+}
+
 /// Whether a chain, given as family, table and name, exists and has rules. It must have no hook.
 pub(crate) async fn has_rules(chain: [&str; 3]) -> bool {
     let listed =
@@ -36,9 +43,13 @@ impl Table {
         Self { probe, applied: None }
     }
 
+    pub(crate) fn has(&self, transaction: &str) -> bool {
+        self.applied.as_deref() == Some(transaction)
+    }
+
     /// Applies `transaction` unless it was the last one applied.
     pub(crate) async fn set(&mut self, transaction: String) -> io::Result<()> {
-        if self.applied.as_ref() != Some(&transaction) {
+        if !self.has(&transaction) {
             self.applied = None;
             apply(&transaction).await?;
             self.applied = Some(transaction);

@@ -23,13 +23,14 @@ type Step = fn(&Setting) -> anyhow::Result<()>;
 #[test]
 fn the_main_job_runs_end_to_end() {
     let setting = Setting::up().expect("the cluster comes up");
-    let steps: [(&str, Step); 13] = [
+    let steps: [(&str, Step); 14] = [
         ("guestbook is applied and rolls out", applications::apply_and_roll_out),
         ("kubectl's verbs and tables", applications::kubectl_verbs),
         ("pods reach each other by name and address across nodes", containers::network),
         ("a killed container restarts, a deleted pod is replaced", containers::replacement),
         ("a StatefulSet finds its data again", volumes::data_outlives_its_pod),
         ("NetworkPolicies block and admit", networking::policies_block_and_admit),
+        ("a node's network outlives its agent and its masters", networking::network_outlives_agent_and_masters),
         ("a load balancer's address moves when its node dies", networking::load_balancer_moves),
         ("the store's leader is killed while clients write", failover::kill_store_leader),
         ("the controllers' leader is killed", failover::kill_controllers_leader),

@@ -116,6 +116,56 @@ pub fn policies_block_and_admit(setting: &Setting) -> Result<()> {
     clean_up(setting)
 }
 
+pub fn network_outlives_agent_and_masters(setting: &Setting) -> Result<()> {
+    let host = setting.cluster.spec.worker(1);
+    let namespace = host.network_namespace.as_deref().context("no namespace")?;
+    let nft = |commands: &str| shell::run("ip", &["netns", "exec", namespace, "nft", commands]);
+    let has_rule = |text: &str| {
+        setting.eventually(&format!("a rule with `{text}`"), || Ok(nft("list ruleset")?.contains(text).then_some(())))
+    };
+
+    let address = serve(setting, "client", "n1")?[0];
+    serve(setting, "backend", "n2")?;
+    setting.apply(&service("backend", json!({"selector": {"name": "backend"}})))?;
+    // Allows DNS at its Service's address only.
+    let dns = json!({"namespaceSelector": {}, "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}});
+    let spec =
+        json!({"podSelector": {"matchLabels": {"name": "client"}}, "egress": [{"to": [dns, {"podSelector": {}}]}]});
+    setting.apply(&json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "client"}, "spec": spec}))?;
+
+    // Through the runtime, since `kubectl exec` needs the agent.
+    let pod = setting.kubectl.get(&["pod", "client"])?;
+    let id = pod["status"]["containerStatuses"][0]["containerID"]
+        .as_str()
+        .context("no container")?
+        .trim_start_matches("containerd://");
+    let socket = format!("--address={}", host.dir.join("containerd.sock").display());
+    let fetch = ["timeout", "5", "wget", "-qO-", "http://backend.default.svc.cluster.local.:8080"];
+    let exec = [&[&socket, "--namespace=k8s.io", "task", "exec", "--exec-id=fetch", id], &fetch[..]].concat();
+    let is_served =
+        |when: &str| setting.eventually(&format!("DNS and the Service {when}"), || shell::run("ctr", &exec).map(Some));
+
+    let isolation = format!("ip saddr {address} goto egress");
+    has_rule(&isolation)?;
+    has_rule("th dport 53 dnat ip to numgen")?;
+    is_served("at first")?;
+    setting.cluster.component(&host).stop()?;
+    is_served("without the agent")?;
+
+    // No rules, as after a reboot.
+    nft("flush ruleset; add table ip cut; add chain ip cut out { type filter hook output priority 0; }")?;
+    nft("add rule ip cut out tcp dport 6443 reject")?;
+    xebec_cluster::start_host(&setting.cluster, &host)?;
+    has_rule(&isolation)?;
+    is_served("without the masters")?;
+
+    nft("delete table ip cut")?;
+    setting.kubectl.run(&["delete", "networkpolicy/client", "service/backend"])?;
+    reaches(setting, "client", &url(address))?;
+    setting.eventually("n1 to be ready", || Ok(is_ready(&setting.kubectl.get(&["node", "n1"])?).then_some(())))?;
+    clean_up(setting)
+}
+
 pub fn load_balancer_moves(setting: &Setting) -> Result<()> {
     serve(setting, "one", "n1")?;
     serve(setting, "two", "n2")?;

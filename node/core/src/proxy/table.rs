@@ -1,7 +1,6 @@
 //! The content of the proxy's table, and the transactions that change it.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::Ipv4Addr;
 
 use super::Family;
@@ -58,22 +57,51 @@ impl Ruleset {
     /// The input of one `nft -f -` that turns `previous` into this one atomically, and touches only what differs. Without a
     /// previous version, whatever is there is replaced.
     pub fn transaction(&self, previous: Option<&Self>) -> String {
-        let (table, mut text) = (format!("{} {TABLE}", self.family), String::new());
-        let mut line = |verb: &str, rest: &str| {
-            writeln!(text, "{}", format!("{verb} {table} {rest}").trim_end()).expect("a String takes any text")
-        };
-        let empty = Self::default();
-        if previous.is_none() {
-            ["add table", "delete table", "add table"].into_iter().for_each(|verb| line(verb, ""));
-            for (name, has_address) in MAPS {
-                let address = if has_address { format!("{} . ", self.address_type) } else { String::new() };
-                line("add map", &format!("{name} {{ type {address}inet_proto . inet_service : verdict; }}"));
-            }
-            for (name, hook) in BASE_CHAINS {
-                line("add chain", &format!("{name} {{ {hook} }}"));
+        match previous {
+            Some(previous) => self.changes(previous),
+            None => self.reset("delete table") + &self.changes(&Self::default()),
+        }
+    }
+
+    /// As [`Self::transaction`], from a table that `nft --terse list table` printed as `listing`. The affinity sets that
+    /// are still needed keep their clients.
+    pub fn takeover(&self, listing: &str) -> String {
+        let mut text = self.reset("flush table");
+        for (name, _) in MAPS {
+            text += &self.command("flush map", name);
+        }
+
+        for line in listing.lines() {
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                ["chain", name, "{"] if !self.chains.contains_key(name) => text += &self.command("delete chain", name),
+                ["set", name, "{"] if !self.sets.contains_key(name) => text += &self.command("delete set", name),
+                _ => {}
             }
         }
-        let previous = previous.unwrap_or(&empty);
+        text + &self.changes(&Self::default())
+    }
+
+    fn command(&self, verb: &str, rest: &str) -> String {
+        format!("{verb} {} {TABLE} {rest}", self.family).trim_end().to_owned() + "\n"
+    }
+
+    /// Clears the table with `verb`, and adds what every version of it has.
+    fn reset(&self, verb: &str) -> String {
+        let mut text = ["add table", verb, "add table"].map(|verb| self.command(verb, "")).concat();
+        for (name, has_address) in MAPS {
+            let address = if has_address { format!("{} . ", self.address_type) } else { String::new() };
+            text +=
+                &self.command("add map", &format!("{name} {{ type {address}inet_proto . inet_service : verdict; }}"));
+        }
+        for (name, hook) in BASE_CHAINS {
+            text += &self.command("add chain", &format!("{name} {{ {hook} }}"));
+        }
+        text
+    }
+
+    fn changes(&self, previous: &Self) -> String {
+        let mut text = String::new();
+        let mut line = |verb: &str, rest: &str| text += &self.command(verb, rest);
         for (name, seconds) in differing(&self.sets, &previous.sets) {
             line(
                 "add set",

@@ -2,9 +2,12 @@
 
 use hickory_proto::{op::Message, rr::Name};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
+
+use super::health::Health;
 
 /// How long each upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,16 +37,17 @@ impl std::str::FromStr for StubDomain {
     }
 }
 
-/// Queries the upstream servers in turn.
+/// Queries the upstream servers in turn, the healthy ones first.
 pub(super) struct Forwarder {
     upstreams: Vec<SocketAddr>,
     pub(super) stub_domains: Vec<StubDomain>,
     cache: super::cache::Cache,
+    health: Arc<Health>,
 }
 
 impl Forwarder {
     pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
-        Self { upstreams, stub_domains: Vec::new(), cache: Default::default() }
+        Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), health: Arc::default() }
     }
 
     /// Whether there is an upstream server.
@@ -68,21 +72,35 @@ impl Forwarder {
         // A random ID and port for each query, against spoofed responses.
         let fresh: [u8; 2] = rand::random();
         let question = [&fresh[..], rest].concat();
-        for upstream in self.servers(query) {
-            let asking =
-                async { if tcp { ask_tcp(*upstream, &question).await } else { ask_udp(*upstream, &question).await } };
-            match tokio::time::timeout(UPSTREAM_TIMEOUT, asking).await {
-                Ok(Ok(mut answer)) => {
-                    self.cache.put(rest, tcp, &answer);
-                    answer.get_mut(..2)?.copy_from_slice(id);
-                    return Some(answer);
-                }
-                Ok(Err(error)) => tracing::debug!(%upstream, %error, "failed to query an upstream DNS server"),
-                Err(_) => tracing::debug!(%upstream, "upstream DNS server timed out"),
+        let servers = self.servers(query);
+
+        // A copy of the query checks a failed server, so that no client waits for it.
+        for upstream in self.health.take_due_checks(servers) {
+            let health = self.health.clone();
+            let question = question.clone();
+            tokio::spawn(async move { exchange(&health, upstream, &question, tcp).await });
+        }
+
+        for upstream in self.health.in_order(servers) {
+            if let Some(mut answer) = exchange(&self.health, upstream, &question, tcp).await {
+                self.cache.put(rest, tcp, &answer);
+                answer.get_mut(..2)?.copy_from_slice(id);
+                return Some(answer);
             }
         }
         None
     }
+}
+
+/// Queries one server, and records whether it responded.
+async fn exchange(health: &Health, upstream: SocketAddr, question: &[u8], tcp: bool) -> Option<Vec<u8>> {
+    let asking = async {
+        if tcp { ask_tcp(upstream, question).await } else { ask_udp(&connect_udp(upstream).await?, question).await }
+    };
+    let result = tokio::time::timeout(UPSTREAM_TIMEOUT, asking).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+
+    health.record(upstream, result.is_ok());
+    result.inspect_err(|error| tracing::debug!(%upstream, %error, "failed to query an upstream DNS server")).ok()
 }
 
 /// Whether `answer` has the ID and the question of `question`.
@@ -94,13 +112,17 @@ fn answers(question: &[u8], answer: &[u8]) -> bool {
         }
 }
 
-async fn ask_udp(upstream: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+pub(super) async fn connect_udp(upstream: SocketAddr) -> std::io::Result<UdpSocket> {
     let any: SocketAddr = match upstream {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(any).await?;
     socket.connect(upstream).await?;
+    Ok(socket)
+}
+
+pub(super) async fn ask_udp(socket: &UdpSocket, question: &[u8]) -> std::io::Result<Vec<u8>> {
     socket.send(question).await?;
     let mut buffer = vec![0; MESSAGE_BYTES_MAX];
     loop {

@@ -15,6 +15,8 @@ use super::message::{Reply, reply, udp_limit};
 
 /// Largest question over UDP, in bytes.
 const QUESTION_BYTES_MAX: usize = 4_096;
+/// A record with a compressed name and no data.
+const RECORD_BYTES_MIN: usize = 12;
 /// TCP connections at a time.
 const CONNECTIONS_MAX: usize = 128;
 /// UDP queries that wait for an upstream server, each with a socket.
@@ -62,13 +64,22 @@ impl Responder {
     }
 }
 
-/// The message in bytes; truncated, and marked so, if it is longer than `limit`.
+/// The message in at most `limit` bytes. A truncated one keeps the records that fit: musl before 1.2.4 never retries over TCP.
 fn encode(message: &Message, limit: usize) -> Option<Vec<u8>> {
     let encoded = message.to_vec().ok()?;
     if encoded.len() <= limit {
         return Some(encoded);
     }
-    message.truncate().to_vec().ok()
+
+    let with_answers = |count: usize| {
+        let mut shorter = message.truncate();
+        shorter.answers = message.answers[..count].to_vec();
+        // Additional records may be left out without notice (RFC 2181, section 9).
+        shorter.metadata.truncation = message.metadata.truncation || count < message.answers.len();
+        shorter.to_vec().ok()
+    };
+    let counts: Vec<usize> = (1..=message.answers.len().min(limit / RECORD_BYTES_MIN)).collect();
+    with_answers(counts.partition_point(|count| with_answers(*count).is_some_and(|bytes| bytes.len() <= limit)))
 }
 
 /// Answers over UDP. Cluster names are answered at once; only forwarded ones need a task each.
@@ -179,6 +190,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_truncated_response_keeps_the_records_that_fit() {
+        let name = Name::from_ascii("many.a.svc.cluster.local.").unwrap();
+        let mut response = Message::query();
+        response.add_query(Query::query(name.clone(), RecordType::A));
+        response.add_answers((0..40).map(|last| Record::from_rdata(name.clone(), 5, RData::A(A::new(10, 0, 0, last)))));
+
+        for (limit, expected) in [(512, (29, true)), (1232, (40, false))] {
+            let sent = Message::from_vec(&encode(&response, limit).unwrap()).unwrap();
+            assert_eq!((sent.answers.len(), sent.metadata.truncation), expected);
+        }
+    }
 
     #[tokio::test]
     async fn an_external_name_resolves_to_the_address_of_its_target() {

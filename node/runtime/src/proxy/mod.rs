@@ -89,7 +89,7 @@ impl Proxy {
     pub(crate) async fn run(mut self, services: Cache<Service>, slices: Cache<EndpointSlice>) {
         let changed = self.changes(&services, &slices);
         // Rules from half a cluster would cut off the other half.
-        tokio::join!(services.synced(), slices.synced());
+        tokio::join!(services.synced(), slices.synced(), self.nodes.synced());
         let (mut ipv4, mut ipv6) = (Table::new(self.ipv4.clone()), self.ipv6.clone().map(Table::new));
         let (mut pause, mut pending) = (RETRY_MIN, None);
         let mut warned = std::collections::BTreeSet::new();

@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, io, sync::Arc};
 use ipnet::IpNet;
 use k8s_openapi::api::{core::v1::Service, discovery::v1::EndpointSlice};
 use tokio::{process::Command, time::Instant};
-use xebec_node_core::proxy::{Family, Options, Ruleset, ServicePort, UdpTarget, stale_flows};
+use xebec_node_core::proxy::{Family, Options, Ruleset, ServicePort, UdpTarget, misdirected_flows, stale_flows};
 
-use crate::{nftables, process};
+use crate::{nftables, process, routes};
 
 /// UDP flows deleted per change; the others time out by themselves.
 const FLOWS_DELETED_MAX: usize = 256;
@@ -41,11 +41,26 @@ impl<A: Family> Table<A> {
         if self.applied.as_ref() == Some(&ruleset) {
             return Ok(());
         }
-        // After a failure the next attempt replaces the whole table: another program may have changed it.
-        nftables::apply(&ruleset.transaction(self.applied.take().as_ref())).await?;
+
+        // Taken, so that the attempt after a failure assumes nothing: another program may have changed the table.
+        let stale = match self.applied.take() {
+            Some(applied) => {
+                nftables::apply(&ruleset.transaction(Some(&applied))).await?;
+                stale_flows(&self.ports, &ports)
+            }
+            None => {
+                take_over(&ruleset).await?;
+                find_misdirected_flows(&ports).await.unwrap_or_else(|error| {
+                    tracing::debug!(%error, "failed to list conntrack entries");
+                    BTreeSet::new()
+                })
+            }
+        };
         tracing::debug!(family = A::NAME, ports = ports.len(), "service rules applied");
-        delete_flows(stale_flows(&self.ports, &ports)).await;
-        (self.applied, self.ports) = (Some(ruleset), ports);
+
+        delete_flows(stale).await;
+        self.applied = Some(ruleset);
+        self.ports = ports;
         Ok(())
     }
 
@@ -60,6 +75,27 @@ impl<A: Family> Table<A> {
         self.checked = Instant::now();
         self.applied.is_some()
     }
+}
+
+/// Replaces the rules of whatever table is there, and keeps its session affinity if possible.
+async fn take_over(ruleset: &Ruleset) -> io::Result<()> {
+    let [family, table, _] = ruleset.probe();
+    if let Ok(listing) = nftables::list(family, table).await {
+        match nftables::apply(&ruleset.takeover(&listing)).await {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::warn!(%error, "failed to keep session affinity; replacing the service rules"),
+        }
+    }
+    nftables::apply(&ruleset.transaction(None)).await
+}
+
+async fn find_misdirected_flows<A: Family>(ports: &[ServicePort<A>]) -> io::Result<BTreeSet<UdpTarget<A>>> {
+    let mut conntrack = Command::new("conntrack");
+    conntrack.args(["-L", "-f", &A::NAME.to_lowercase(), "-p", "udp"]);
+    let listing = process::output(&mut conntrack, &[], process::TIMEOUT).await?;
+
+    let own: Vec<_> = routes::interfaces()?.iter().map(|(_, subnet)| subnet.addr()).collect();
+    Ok(misdirected_flows(&String::from_utf8_lossy(&listing), ports, &own))
 }
 
 /// Deletes the conntrack entries of UDP flows to endpoints that are gone. Without `conntrack` they time out by themselves.

@@ -1,0 +1,94 @@
+//! Keeps the rules by which other nodes answer this node's queries while its agent is down.
+
+use std::{io, net::IpAddr, time::Duration};
+
+use hickory_proto::{
+    op::{Message, Query, ResponseCode},
+    rr::{Name, RecordType},
+};
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use xebec_api::typed::pod_cidr;
+use xebec_client::{Cache, ObjectKey};
+use xebec_node_core::dns_failover::{self, CHAIN, TABLE};
+
+use super::{PORT, forward};
+use crate::nftables::{self, Table};
+
+/// Time for another node to respond to a health check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct Failover {
+    /// Where this node serves DNS.
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) domain: String,
+    pub(crate) node_name: String,
+    pub(crate) nodes: Cache<Node>,
+    /// Empty with another CNI plugin, which may give any address to a pod.
+    pub(crate) cluster_cidrs: Vec<IpNet>,
+    pub(crate) has_other_proxy: bool,
+}
+
+impl Failover {
+    pub(crate) async fn run(self) {
+        self.nodes.synced().await;
+
+        let mut table = Table::new(["inet", TABLE, CHAIN]);
+        let mut has_warned = false;
+        loop {
+            table.check().await;
+            if let Err(error) = table.set(self.ruleset().await).await
+                && !has_warned
+            {
+                tracing::warn!(%error, "failed to set up DNS failover; the kernel may lack the module nft_socket");
+                has_warned = true;
+            }
+            tokio::time::sleep(nftables::CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn ruleset(&self) -> String {
+        if self.has_other_proxy {
+            return dns_failover::untracked_ruleset(&self.addresses);
+        }
+
+        let node = self.nodes.get(&ObjectKey::cluster(&self.node_name));
+        let mut own = node.as_deref().map(pod_cidr::claimed).unwrap_or_default();
+        own.retain(|range| self.cluster_cidrs.iter().any(|cluster| cluster.contains(range)));
+        own.retain(|range| self.addresses.iter().any(|address| address.is_ipv4() == range.addr().is_ipv4()));
+
+        let mut peers = Vec::new();
+        for candidate in self.candidates(&own) {
+            if let Ok(Ok(ResponseCode::NoError)) = tokio::time::timeout(CHECK_TIMEOUT, self.check(candidate)).await {
+                peers.push(candidate);
+            }
+        }
+        dns_failover::ruleset(&self.addresses, &own, &peers)
+    }
+
+    fn candidates(&self, own: &[IpNet]) -> Vec<IpAddr> {
+        let nodes = self.nodes.list();
+        let others =
+            nodes.iter().map(AsRef::as_ref).filter(|node| node.metadata.name.as_ref() != Some(&self.node_name));
+        let ranges: Vec<IpNet> =
+            pod_cidr::routable(others, &self.cluster_cidrs, own).into_iter().map(|(_, range)| range).collect();
+        own.iter().flat_map(|own| dns_failover::candidates(*own, &ranges)).collect()
+    }
+
+    async fn check(&self, peer: IpAddr) -> io::Result<ResponseCode> {
+        let zone = Name::from_ascii(format!("{}.", self.domain.trim_matches('.'))).map_err(io::Error::other)?;
+        let mut query = Message::query();
+        query.add_query(Query::query(zone, RecordType::SOA));
+
+        // One hop: a node without these rules would pass the query on to its default gateway.
+        let socket = forward::connect_udp((peer, PORT).into()).await?;
+        match peer {
+            IpAddr::V4(_) => socket.set_ttl(1)?,
+            IpAddr::V6(_) => socket2::SockRef::from(&socket).set_unicast_hops_v6(1)?,
+        }
+
+        let response = forward::ask_udp(&socket, &query.to_vec().map_err(io::Error::other)?).await?;
+        Ok(Message::from_vec(&response).map_err(io::Error::other)?.metadata.response_code)
+    }
+}

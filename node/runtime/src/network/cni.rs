@@ -1,0 +1,100 @@
+//! What new pods need of the host: masquerading, a way through the firewall, and the CNI configuration.
+
+use std::{fs, sync::Arc};
+
+use futures::TryStreamExt as _;
+use ipnet::IpNet;
+use netlink_packet_route::link::LinkAttribute;
+use tokio::sync::Notify;
+use xebec_client::ObjectKey;
+use xebec_machine::files::write_atomically;
+use xebec_node_core::{
+    cni, egress,
+    pod_network::{self, Peer},
+};
+
+use super::{Network, firewall};
+use crate::{
+    nftables::{self, Table},
+    routes,
+};
+
+/// The largest MTU of a veth pair. The loopback interface's is larger, and says nothing about the network.
+const MTU_MAX: u32 = 65_535;
+
+impl Network {
+    pub(super) async fn keep_pod_network(self) {
+        let changed = Arc::new(Notify::new());
+        let wake = changed.clone();
+        self.nodes.cache.on_change(move |change| {
+            if change.old.as_deref().map(Peer::of) != change.new.as_deref().map(Peer::of) {
+                wake.notify_one();
+            }
+        });
+        self.wait_for_masters().await;
+
+        let key = ObjectKey::cluster(&self.node_name);
+        let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
+        loop {
+            let ranges = self.nodes.cache.get(&key).map(|node| Peer::of(&node).ranges).unwrap_or_default();
+            if !ranges.is_empty() {
+                self.set_rules(&mut table, &ranges).await;
+                // Last, since it makes the node ready.
+                self.write_cni_config(&ranges, self.pod_mtu().await.unwrap_or(0));
+            }
+            tokio::time::timeout(nftables::CHECK_INTERVAL, changed.notified()).await.ok();
+        }
+    }
+
+    async fn set_rules(&self, table: &mut Table, ranges: &[IpNet]) {
+        table.check().await;
+        if let Err(error) =
+            table.set(egress::masquerading(ranges, &self.cluster_cidrs()) + &egress::mss_clamping()).await
+        {
+            tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
+        }
+
+        for range in self.cluster_cidrs() {
+            firewall::accept_pods(range).await;
+        }
+    }
+
+    /// `None` if the node's address is on none of its network interfaces, as behind NAT.
+    async fn pod_mtu(&self) -> Option<u32> {
+        if self.flags.network_plugin_mtu > 0 {
+            return Some(self.flags.network_plugin_mtu);
+        }
+
+        let own = self.flags.node_ip?;
+        let interfaces = routes::interfaces().ok()?;
+        let (uplink, _) = interfaces.iter().find(|(_, subnet)| subnet.addr() == own)?;
+        let uplink_mtu = link_mtu(uplink).await.filter(|mtu| *mtu <= MTU_MAX)?;
+
+        let mode = self.flags.pod_network;
+        let links: Vec<IpNet> = interfaces.iter().map(|(_, subnet)| *subnet).collect();
+        let hops = pod_network::hops(mode, &links, self.nodes.cache.list().iter().map(|node| Peer::of(node)));
+        Some(pod_network::pod_mtu(mode, own, uplink_mtu, &hops))
+    }
+
+    fn write_cni_config(&self, ranges: &[IpNet], mtu: u32) {
+        let dir = &self.flags.cni_conf_dir;
+        let path = dir.join(cni::FILE_NAME);
+        let own = cni::conflist(ranges, mtu, &self.flags.data_dir.join("cni-leases").to_string_lossy());
+        let Some(text) = cni::updated(&fs::read_to_string(&path).unwrap_or_default(), &own) else { return };
+
+        match fs::create_dir_all(dir).and_then(|()| write_atomically(&path, text.as_bytes(), 0o644)) {
+            Ok(()) => tracing::info!(path = %path.display(), mtu, "pod network configured"),
+            Err(error) => tracing::error!(path = %path.display(), %error, "failed to write the CNI configuration"),
+        }
+    }
+}
+
+/// By netlink, because `/sys/class/net` may belong to another network namespace.
+async fn link_mtu(name: &str) -> Option<u32> {
+    let (handle, _connection) = routes::connect().ok()?;
+    let link = handle.link().get().match_name(name.to_owned()).execute().try_next().await.ok()??;
+    link.attributes.iter().find_map(|attribute| match attribute {
+        LinkAttribute::Mtu(mtu) => Some(*mtu),
+        _ => None,
+    })
+}
