@@ -135,7 +135,10 @@ pub fn start_host(cluster: &Cluster, host: &Host) -> Result<()> {
         Role::Master => cluster.start_master(host).map(drop),
         Role::Worker => {
             let authorities = ClusterAuthorities::load_or_create(&cluster.spec.dir.join("pki"))?;
-            let entry = Worker { token: create_token(cluster)?, ca_hash: authorities.ca_hash()? };
+            // A node that has its certificate needs no token, and so no master.
+            let has_joined = host.dir.join("data/pki/kubelet-client.crt").exists();
+            let token = if has_joined { String::new() } else { create_token(cluster)? };
+            let entry = Worker { token, ca_hash: authorities.ca_hash()? };
             start_worker(cluster, host, &entry)
         }
     }

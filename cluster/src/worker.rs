@@ -90,7 +90,9 @@ impl Cluster {
     /// The token is passed in the environment, because command lines are visible to all users.
     fn node_environment(&self, host: &Host, entry: &Worker) -> Vec<(String, String)> {
         let mut environment = self.spec.clock_environment(host);
-        environment.push(("XEBEC_TOKEN".into(), entry.token.clone()));
+        if !entry.token.is_empty() {
+            environment.push(("XEBEC_TOKEN".into(), entry.token.clone()));
+        }
         environment
     }
 
