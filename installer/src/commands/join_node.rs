@@ -22,7 +22,7 @@ use crate::{
     Role, files,
     machine::{
         API_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile, interface,
-        named_files::NamedFiles, preflight, service::Service, url,
+        named_files::NamedFiles, pod_network, preflight, service::Service, url,
     },
 };
 
@@ -147,6 +147,8 @@ async fn perform(machine: &mut Machine, step: Step, token: &JoinToken, virtual_i
 }
 
 async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAddr>) -> Result<()> {
+    pod_network::prepare(machine).await?;
+
     let servers: Vec<_> =
         token.masters.iter().copied().chain(virtual_ip).map(|address| url(address, API_PORT)).collect();
     let ca_hash = format!("sha256:{}", token.ca_hash);

@@ -160,7 +160,9 @@ async fn remove_pods(machine: &Machine) -> Result<()> {
 
 fn remove_node_files(machine: &Machine) -> Result<()> {
     let (config, name) = (&machine.config, &machine.installation.name);
-    for dir in [machine.node_dir(), Path::new("/run/xebec").join(name)] {
+    // Resolved, because the kernel lists mounts by their real paths.
+    let pods = Path::new(config.node_arg("kubelet-dir").unwrap_or("/var/lib/kubelet")).join("pods").canonicalize();
+    for dir in pods.into_iter().chain([machine.node_dir(), Path::new("/run/xebec").join(name)]) {
         // Unmounted first: a subPath mount leads into a volume, whose data is not ours to delete.
         unmount_below(&dir)?;
         remove_dir(&dir)?;
@@ -181,6 +183,7 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
 }
 
 fn remove_network() -> Result<()> {
+    crate::machine::pod_network::firewall::remove_agent_rules()?;
     for line in shell::run("nft", &["list", "tables"])?.lines().filter(|line| line.contains(" xebec-")) {
         shell::run("nft", &["delete", line])?;
     }
@@ -189,7 +192,10 @@ fn remove_network() -> Result<()> {
     if Path::new("/proc/net/if_inet6").exists() {
         shell::run("ip", &["-6", "route", "flush", "proto", "88"])?;
     }
-    for link in ["xebec-dns", "xebec-vxlan"].into_iter().filter(|link| shell::succeeds("ip", &["link", "show", link])) {
+    for link in ["dummy-xebec", "xebec-dns", "xebec-vxlan"]
+        .into_iter()
+        .filter(|link| shell::succeeds("ip", &["link", "show", link]))
+    {
         shell::run("ip", &["link", "delete", link])?;
     }
     Ok(())

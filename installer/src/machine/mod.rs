@@ -7,6 +7,7 @@ pub(crate) mod encryption;
 pub(crate) mod interface;
 pub(crate) mod keys;
 pub(crate) mod named_files;
+pub(crate) mod pod_network;
 pub(crate) mod preflight;
 pub(crate) mod program;
 pub(crate) mod records;

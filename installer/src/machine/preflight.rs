@@ -18,7 +18,7 @@ use xebec_proto::runtime::v1::{VersionRequest, runtime_service_client::RuntimeSe
 
 use super::{
     API_PORT, JOIN_PORT, Machine, NODE_BALANCER_PORT_BESIDE_MASTER, STORE_CLIENT_PORT, STORE_PEER_PORT, config::Config,
-    interface::Interface,
+    interface::Interface, pod_network,
 };
 
 const FREE_BYTES_MIN: u64 = 2 << 30;
@@ -53,12 +53,8 @@ pub async fn check(machine: &Machine, is_master: bool, is_node: bool) -> Result<
         }
         let programs = [("ip", "iproute2"), ("conntrack", "conntrack")];
         results.extend(programs.map(|(program, package)| check_program(program, package)));
-        results.extend([
-            check_nftables(),
-            check_cgroups(),
-            check_cni(&machine.config),
-            check_runtime(&machine.config).await,
-        ]);
+        results.extend([check_nftables(), check_cgroups(), check_runtime(&machine.config).await]);
+        results.extend(pod_network::check(machine).await);
     }
     results.extend(ports.iter().map(|port| preflight::check_port_free((Ipv4Addr::UNSPECIFIED, *port).into())));
     let failures: Vec<_> = results.into_iter().filter_map(Result::err).map(|error| format!("\n  - {error}")).collect();
@@ -141,15 +137,6 @@ fn check_cgroups() -> Result<()> {
     Ok(())
 }
 
-fn check_cni(config: &Config) -> Result<()> {
-    let dir = config.node_arg("cni-bin-dir").unwrap_or(preflight::CNI_BIN_DIR);
-    ensure!(
-        Path::new(dir).join("ptp").exists(),
-        "{dir} has no CNI plugins; install the package containernetworking-plugins, or set cni-bin-dir under args.node"
-    );
-    Ok(())
-}
-
 async fn check_runtime(config: &Config) -> Result<()> {
     let responds = runtime(config).version(VersionRequest::default()).await.is_ok();
     ensure!(
@@ -209,13 +196,12 @@ mod tests {
     #[tokio::test]
     async fn a_failed_check_names_the_cause_and_the_remedy() {
         let config = crate::machine::config_file::ConfigFile::parse(
-            "args: {node: [container-runtime-endpoint=unix:///nonexistent.sock, --cni-bin-dir=/none]}",
+            "args: {node: [container-runtime-endpoint=unix:///nonexistent.sock]}",
         )
         .unwrap()
         .config;
         let runtime = check_runtime(&config).await.unwrap_err().to_string();
         assert!(runtime.contains("at /nonexistent.sock; install and start containerd"), "{runtime}");
-        assert!(check_cni(&config).unwrap_err().to_string().starts_with("/none has no CNI plugins; install"));
         assert!(check_disk(Path::new("/dev/shm/new/dir")).unwrap_err().to_string().contains("in memory; set dataDir"));
     }
 }
