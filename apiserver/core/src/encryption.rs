@@ -205,8 +205,10 @@ impl EncryptionConfig {
         if name.is_empty() || name.contains(':') || is_taken {
             return Err(format!("kms {name:?}: the name must be unique, not empty and without ':'"));
         }
-        let socket = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/') && !path.starts_with("/@"));
-        let socket = socket.ok_or_else(|| format!("kms {name:?}: endpoint must be unix:///path/of/a/socket/file"))?;
+        let socket = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/'));
+        let socket = socket.ok_or_else(|| {
+            format!("kms {name:?}: endpoint must be unix:///path/of/a/socket/file or unix:///@abstract")
+        })?;
         let timeout = timeout.unwrap_or(KMS_TIMEOUT_DEFAULT);
         if timeout.is_zero() {
             return Err(format!("kms {name:?}: timeout must be positive"));

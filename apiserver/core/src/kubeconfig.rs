@@ -81,7 +81,24 @@ struct Context {
 ///
 /// # Errors
 /// A message for the operator that contains no secret.
-pub fn parse(mut document: Value) -> Result<(Cluster, Credentials), String> {
+pub fn parse(document: Value) -> Result<(Cluster, Credentials), String> {
+    parse_with_schemes(document, &["https://"])
+}
+
+/// As [`parse`], for the audit webhook. It decides nothing, so it may be plain http, as Falco's is.
+///
+/// # Errors
+/// As [`parse`], or an http server has credentials.
+pub fn parse_for_audit(document: Value) -> Result<(Cluster, Credentials), String> {
+    let (cluster, user) = parse_with_schemes(document, &["https://", "http://"])?;
+    let credentials = [&user.token, &user.token_file, &user.client_certificate, &user.client_certificate_data];
+    if cluster.server.starts_with("http://") && credentials.iter().any(|value| !value.is_empty()) {
+        return Err("credentials are sent only to an https server".into());
+    }
+    Ok((cluster, user))
+}
+
+fn parse_with_schemes(mut document: Value, schemes: &[&str]) -> Result<(Cluster, Credentials), String> {
     if let Some(fields) = document.as_object_mut() {
         fields.entry("apiVersion").or_insert("v1".into());
         fields.entry("kind").or_insert("Config".into());
@@ -91,7 +108,7 @@ pub fn parse(mut document: Value) -> Result<(Cluster, Credentials), String> {
     let context = context.ok_or_else(|| format!("current-context {:?} is not defined", file.current_context))?.context;
     let cluster = file.clusters.into_iter().find(|cluster| cluster.name == context.cluster);
     let cluster = cluster.ok_or_else(|| format!("cluster {:?} is not defined", context.cluster))?.cluster;
-    if !cluster.server.starts_with("https://") || cluster.insecure_skip_tls_verify {
+    if !schemes.iter().any(|scheme| cluster.server.starts_with(scheme)) || cluster.insecure_skip_tls_verify {
         return Err("server must be an https URL, and insecure-skip-tls-verify is not supported".into());
     }
     match file.users.into_iter().find(|user| user.name == context.user) {

@@ -45,7 +45,15 @@ pub struct KubeconfigWebhook {
 impl KubeconfigWebhook {
     /// Reads a kubeconfig file, and the files that it names.
     pub fn load(path: &Path, egress: &Egress) -> Result<Self, Error> {
-        let (cluster, user) = ConfigFile::read(path)?.parse(kubeconfig::parse)?;
+        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::parse)?, egress)
+    }
+
+    /// As [`Self::load`]; the server may be plain http.
+    pub fn load_for_audit(path: &Path, egress: &Egress) -> Result<Self, Error> {
+        Self::new(path, ConfigFile::read(path)?.parse(kubeconfig::parse_for_audit)?, egress)
+    }
+
+    fn new(path: &Path, (cluster, user): (Cluster, Credentials), egress: &Egress) -> Result<Self, Error> {
         let directory = path.parent().unwrap_or(Path::new(""));
         let invalid = |reason: String| file_error(path, reason);
         let tls = tls_config(directory, &cluster, &user).map_err(invalid)?;

@@ -52,6 +52,18 @@ pub(super) fn status(new: &mut Value, old: &Value) {
     if meta::kind(old) == "Pod" && !class.is_empty() && meta::str_at(new, &["status", "qosClass"]).is_empty() {
         meta::set(new, &["status", "qosClass"], class.into());
     }
+    if meta::kind(old) == "Pod" {
+        drop_replaced_pod_ips(new, old);
+    }
+}
+
+/// Node agents up to release 0.2 merge a new sandbox's addresses into the old ones. Rejecting that would freeze the status.
+fn drop_replaced_pod_ips(new: &mut Value, old: &Value) {
+    let stored = meta::list_at(old, &["status", "podIPs"]);
+    let Some(addresses) = meta::get_mut(new, &["status", "podIPs"]).and_then(Value::as_array_mut) else { return };
+
+    let mut families = std::collections::BTreeSet::new();
+    addresses.retain(|entry| families.insert(meta::str_at(entry, &["ip"]).contains(':')) || !stored.contains(entry));
 }
 
 /// A new Namespace is Active and is finalized by the namespace controller.

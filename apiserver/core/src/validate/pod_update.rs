@@ -145,7 +145,6 @@ fn pod_status_update(pod: &Cursor<'_>) {
     }
 }
 
-/// Upstream also allows only one address per IP family. The node agent reports every address that the runtime gives it.
 fn pod_ips(status: &Cursor<'_>) {
     for entry in status.each("podIPs").chain(status.each("hostIPs")) {
         formats::ip(&entry.with(&entry.value["ip"], entry.path.clone()));
@@ -153,6 +152,11 @@ fn pod_ips(status: &Cursor<'_>) {
     for list in ["podIPs", "hostIPs"] {
         let mut seen = HashSet::new();
         status.each(list).filter(|entry| !seen.insert(entry.text("ip"))).for_each(|one| one.duplicate(one.text("ip")));
+
+        let families: HashSet<bool> = seen.iter().map(|ip| ip.contains(':')).collect();
+        if families.len() < seen.len() {
+            status.at(list).invalid("may specify no more than one IP for each IP family");
+        }
     }
     if let Some(first) = status.each("hostIPs").next().filter(|first| first.text("ip") != status.text("hostIP")) {
         first.at("ip").invalid("must be equal to `hostIP`");

@@ -45,7 +45,7 @@ impl Auditor {
             backends.push(Backend::start("log", flags.audit_log_mode, log_sink(path, flags)?, LOG_BATCHING));
         }
         if let Some(path) = &flags.audit_webhook_config_file {
-            let webhook = Box::new(KubeconfigWebhook::load(path, egress)?);
+            let webhook = Box::new(KubeconfigWebhook::load_for_audit(path, egress)?);
             let sink = Sink::Webhook { webhook, backoff: flags.audit_webhook_initial_backoff };
             let batching = Batching {
                 queued_events_max: flags.audit_webhook_batch_buffer_size as usize,

@@ -34,6 +34,8 @@ struct Connector {
     /// `None`: the host of the URL is dialled.
     service: Option<ServiceReference>,
     config: Arc<ClientConfig>,
+    /// By the configured URL alone: one from a response must not turn TLS off.
+    is_plain_http: bool,
 }
 
 impl tower::Service<Uri> for Connector {
@@ -46,8 +48,13 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Self { egress, service, config } = self.clone();
+        let Self { egress, service, config, is_plain_http } = self.clone();
         Box::pin(async move {
+            if is_plain_http {
+                let endpoint = Endpoint::direct(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
+                return super::connection::dial(&endpoint).await.map(TokioIo::new);
+            }
+
             let endpoint = Endpoint::direct(uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
             let tls = Tls::new(config, &endpoint.host);
             let connection = match &service {
@@ -75,7 +82,8 @@ impl WebhookClient {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-        Self { client: builder.build(Connector { egress: egress.clone(), service, config }), url }
+        let is_plain_http = url.starts_with("http://");
+        Self { client: builder.build(Connector { egress: egress.clone(), service, config, is_plain_http }), url }
     }
 
     /// A client of a `WebhookClientConfig`: `url` or `service`, and `caBundle`. It presents no client certificate.

@@ -55,7 +55,9 @@ struct WriteKey {
 impl Kms {
     /// Connects when first used.
     pub(super) fn new(name: &str, socket: &str, timeout: Duration) -> Self {
-        let connector = TlsConnector::plaintext().through_socket(Path::new(socket));
+        // The address of an abstract socket begins with a null byte.
+        let socket = socket.strip_prefix("/@").map_or_else(|| socket.to_owned(), |name| format!("\0{name}"));
+        let connector = TlsConnector::plaintext().through_socket(Path::new(&socket));
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector);
         let now = Instant::now();
         let state =
