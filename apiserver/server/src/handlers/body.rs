@@ -193,7 +193,11 @@ pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result
 fn expect_kind(gvk: &GroupVersionKind, api_version: &str, kind: &str) -> Result<(), Status> {
     let wanted = gvk.api_version();
     let generic = gvk.kind == "DeleteOptions" && kind == "DeleteOptions";
-    if (kind.is_empty() || kind == gvk.kind) && (api_version.is_empty() || api_version == wanted) || generic {
+    // It has the same fields, and cluster-autoscaler and fabric8 still send it.
+    let is_old_eviction = gvk.group == "policy" && gvk.kind == "Eviction" && api_version == "policy/v1beta1";
+    if (kind.is_empty() || kind == gvk.kind) && (api_version.is_empty() || api_version == wanted || is_old_eviction)
+        || generic
+    {
         return Ok(());
     }
     let given = GroupVersionKind::from_api_version(api_version, kind).unwrap_or_default();

@@ -3,8 +3,9 @@
 use super::ResourceRequest;
 use crate::admission::Admission;
 use crate::egress::Tls;
+use crate::http::websocket::is_websocket;
 use crate::http::{Reply, bytes_reply, text_reply};
-use crate::proxy::{Target, forward, forward_log, is_websocket, rewrite_links, stream_path};
+use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
 use hyper::body::Incoming;

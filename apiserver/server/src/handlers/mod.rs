@@ -277,7 +277,9 @@ pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>)
     let (group, resource) = (&request.info.api_group, &request.info.resource);
     request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
-    if reads {
+    if request.info.verb == Verb::Watch && crate::http::websocket::is_websocket(&request.headers) {
+        crate::watch::upgrade(http_request, Box::pin(read(&request)).await?)
+    } else if reads {
         Box::pin(read(&request)).await
     } else {
         change(&request, &body::Payload::read(&request, http_request).await?).await

@@ -117,9 +117,20 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                 let render = move |entry: &Entry| {
                     let object = served.typed(entry.value());
                     let metadata = json!({"resourceVersion": entry.revision.to_string()});
-                    let rows = if meta::name(&object).is_empty() { &[] } else { std::slice::from_ref(&object) };
+                    // A bookmark has a row only for its annotation, since a Table's own metadata has none.
+                    let is_initial_end =
+                        meta::name(&object).is_empty() && object["metadata"]["annotations"].is_object();
+                    let rows = if meta::name(&object).is_empty() && !is_initial_end {
+                        &[]
+                    } else {
+                        std::slice::from_ref(&object)
+                    };
                     let columns = first.swap(false, Ordering::Relaxed);
-                    let table = tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
+                    let mut table =
+                        tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
+                    if is_initial_end && table["rows"][0]["object"].is_null() {
+                        table["rows"][0]["object"] = partial(&object, version);
+                    }
                     whole(table.to_string())
                 };
                 ("application/json", Framing::JsonLines, Arc::new(render))

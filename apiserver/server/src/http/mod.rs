@@ -7,6 +7,7 @@ mod listener;
 mod metrics;
 mod reply;
 mod throttle;
+pub mod websocket;
 
 pub use body::{BodyBudget, Reservation, read_body};
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};

@@ -9,5 +9,5 @@ mod streams;
 pub use forward::{Target, forward};
 pub use kubelet_path::stream_path;
 pub use links::rewrite_links;
-pub use log_socket::{forward_log, is_websocket};
+pub use log_socket::forward_log;
 pub use streams::NodeStreams;

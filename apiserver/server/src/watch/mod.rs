@@ -1,7 +1,9 @@
 //! Watches as clients see them: frames, selectors, bookmarks, the end of the stream.
 
 mod frame;
+mod socket;
 mod stream;
 
 pub use frame::{FrameEncoder, Framing, Render, RenderStatus};
+pub use socket::upgrade;
 pub use stream::{WatchPlan, body};
