@@ -220,9 +220,7 @@ impl Records {
             ["svc" | "pod"] => Answer::NoData,
             [namespace, "svc"] => self.answer_namespace(namespace),
             [namespace, "pod"] => self.answer_namespace(namespace),
-            [pod, _, "pod"] => {
-                dashed_address(pod).map_or(Answer::NoName, |address| one(&name, Data::from(address), kind))
-            }
+            [pod, _, "pod"] => dashed_address(pod).map_or(Answer::NoName, |address| answer_pod(&name, address, kind)),
             [head @ .., service, namespace, "svc"] => self.answer_service(&name, head, (*namespace, *service), kind),
             _ => Answer::NoName,
         }
@@ -268,7 +266,7 @@ impl Records {
                     match kind {
                         _ if answers.is_empty() => Answer::NoName,
                         Type::Srv | Type::Any => Answer::Found { answers, additionals },
-                        _ => Answer::NoData,
+                        _ => records_of_type(name, additionals.into_iter().map(|target| target.data), kind),
                     }
                 }
                 _ => Answer::NoName,
@@ -342,16 +340,32 @@ fn found(answers: Vec<Record>) -> Answer {
 
 /// A name with exactly one record.
 fn one(name: &str, data: Data, kind: Type) -> Answer {
-    let fits = matches!(
-        (&data, kind),
-        (_, Type::Any)
-            | (Data::A(_), Type::A)
-            | (Data::Aaaa(_), Type::Aaaa)
-            | (Data::Txt(_), Type::Txt)
-            | (Data::Soa, Type::Soa)
-            | (Data::Ns(_), Type::Ns)
-    );
-    if fits { found(vec![record(name, data)]) } else { Answer::NoData }
+    records_of_type(name, [data], kind)
+}
+
+fn records_of_type(name: &str, all: impl IntoIterator<Item = Data>, kind: Type) -> Answer {
+    let fits = |data: &Data| {
+        matches!(
+            (data, kind),
+            (_, Type::Any)
+                | (Data::A(_), Type::A)
+                | (Data::Aaaa(_), Type::Aaaa)
+                | (Data::Txt(_), Type::Txt)
+                | (Data::Soa, Type::Soa)
+                | (Data::Ns(_), Type::Ns)
+        )
+    };
+    let answers: Vec<Record> = all.into_iter().filter(fits).map(|data| record(name, data)).collect();
+    if answers.is_empty() { Answer::NoData } else { found(answers) }
+}
+
+/// As with CoreDNS, a pod's name is also its own SRV target.
+fn answer_pod(name: &str, address: IpAddr, kind: Type) -> Answer {
+    if kind != Type::Srv {
+        return one(name, address.into(), kind);
+    }
+    let location = Data::Srv { weight: 100, port: 0, target: name.to_owned() };
+    Answer::Found { answers: vec![record(name, location)], additionals: vec![record(name, address.into())] }
 }
 
 /// SRV records of the ports wanted, and the addresses of their targets.

@@ -44,6 +44,7 @@ fn services_answer_by_address_port_and_reverse() {
     assert_eq!(data(records.answer("WEB.shop.svc.cluster.local.", Type::A)), [ip(10, 96, 1, 2)]);
     let location = Data::Srv { weight: 100, port: 80, target: "web.shop.svc.cluster.local".into() };
     assert_eq!(data(records.answer("_http._tcp.web.shop.svc.cluster.local", Type::Srv)), [location]);
+    assert_eq!(data(records.answer("_http._tcp.web.shop.svc.cluster.local", Type::A)), [ip(10, 96, 1, 2)]);
     assert_eq!(
         data(records.answer("2.1.96.10.in-addr.arpa", Type::Ptr)),
         [Data::Ptr("web.shop.svc.cluster.local".into())]

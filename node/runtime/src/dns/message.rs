@@ -14,6 +14,8 @@ pub(super) const EDNS_BYTES: u16 = 1232;
 const REFRESH_SECONDS: i32 = 7_200;
 const RETRY_SECONDS: i32 = 1_800;
 const EXPIRE_SECONDS: i32 = 86_400;
+/// The TTL of `dns-version`, the only TXT record, as with CoreDNS.
+const VERSION_TTL_SECONDS: u32 = 28_800;
 /// Bytes of a message's header.
 const HEADER_BYTES: usize = 12;
 
@@ -177,5 +179,6 @@ fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record
             ))
         }
     };
-    Some(Record::from_rdata(owner, TTL_SECONDS, data))
+    let ttl = if matches!(data, RData::TXT(_)) { VERSION_TTL_SECONDS } else { TTL_SECONDS };
+    Some(Record::from_rdata(owner, ttl, data))
 }
