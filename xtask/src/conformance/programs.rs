@@ -52,6 +52,16 @@ pub fn kubernetes_server() -> Result<PathBuf> {
     Ok(program)
 }
 
+/// The stock kubelet.
+pub fn kubelet() -> Result<PathBuf> {
+    from_conda_forge("kubernetes", "kubernetes-node=1.34.3", "kubelet")
+}
+
+/// CoreDNS.
+pub fn coredns() -> Result<PathBuf> {
+    from_conda_forge("coredns", "coredns=1.8.4", "coredns")
+}
+
 /// Builds the main package of a Go module of the checkout.
 pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))

@@ -1,0 +1,52 @@
+//! The differences that `docs/kubernetes-compatibility.md` explains.
+
+use crate::snapshot::Difference;
+
+const NO_DATA: &str = "NoError [] [soa] []";
+const NO_NAME: &str = "NXDomain [] [soa] []";
+
+struct Known {
+    /// How its row on the page begins.
+    row: &'static str,
+    /// Of the path, our value and the stock one. An absent value is empty.
+    matches: fn(&str, &str, &str) -> bool,
+}
+
+const KNOWN: &[Known] = &[
+    Known {
+        row: "A pod's DNS name resolves in any namespace",
+        matches: |path, _, stock| path.contains(".absent.pod.") && stock == NO_NAME,
+    },
+    Known {
+        row: "NXDOMAIN does not depend on the query's type",
+        matches: |path, ours, stock| match (ours, stock) {
+            (NO_NAME, NO_DATA) => path.ends_with(".TXT"),
+            (NO_DATA, NO_NAME) => path.starts_with("dns[_tcp.") || path.starts_with("dns[dns-version."),
+            _ => false,
+        },
+    },
+    Known {
+        row: "An ExternalName Service is one CNAME",
+        matches: |path, ours, stock| {
+            (path.contains(".alias-") && ours == NO_NAME) || (path.starts_with("dns[alias-") && stock == NO_DATA)
+        },
+    },
+];
+
+pub(crate) fn explain(difference: &Difference) -> Option<&'static str> {
+    let [ours, stock] = [&difference.ours, &difference.stock].map(|value| value.as_deref().unwrap_or_default());
+    KNOWN.iter().find(|known| (known.matches)(&difference.path, ours, stock)).map(|known| known.row)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_compatibility_page_has_each_known_difference() {
+        let page = include_str!("../../../docs/kubernetes-compatibility.md");
+        for known in KNOWN {
+            assert!(page.contains(&format!("| {}", known.row)), "{}", known.row);
+        }
+    }
+}
