@@ -4,7 +4,9 @@
 //! and Services get the TLS configuration that the caller passes, which has no client certificate unless the purpose
 //! needs one. Masters need no route to the pod network: a pod is reached through its node's agent (HTTP CONNECT).
 
+mod ca_leaf;
 mod connection;
+mod ecdsa;
 mod proxy;
 pub mod tls;
 mod webhook_client;

@@ -1,5 +1,7 @@
 //! The TLS settings of an outgoing connection.
 
+use super::ca_leaf::CaLeaf;
+use super::ecdsa::PROVIDER;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject as _;
@@ -38,17 +40,11 @@ pub fn verifying(bundle: &[u8]) -> Result<ClientConfig, String> {
         let config = xebec_pki::system_client_config(None, &[], &xebec_pki::TlsPolicy::default());
         return config.map(Arc::unwrap_or_clone).map_err(|error| error.to_string());
     }
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(bundle).filter_map(Result::ok).collect();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
-    let chains = chains.map_err(|_| "unable to load root certificates: unable to parse bytes as PEM block")?;
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let verifier =
+        BundleVerifier::new(bundle).ok_or("unable to load root certificates: unable to parse bytes as PEM block")?;
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?.dangerous();
-    Ok(builder
-        .with_custom_certificate_verifier(Arc::new(BundleVerifier { chains, certificates }))
-        .with_no_client_auth())
+    Ok(builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
 /// Verifies as Go does, where a server may present the self-signed CA certificate of the bundle itself. webpki alone
@@ -57,6 +53,20 @@ pub fn verifying(bundle: &[u8]) -> Result<ClientConfig, String> {
 struct BundleVerifier {
     chains: Arc<WebPkiServerVerifier>,
     certificates: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+}
+
+impl BundleVerifier {
+    fn new(bundle: &[u8]) -> Option<Self> {
+        let certificates: Vec<_> = CertificateDer::pem_slice_iter(bundle).filter_map(Result::ok).collect();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+
+        let roots = Arc::new(roots);
+        let chains =
+            WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&PROVIDER)).build().ok()?;
+        Some(Self { chains, certificates, roots })
+    }
 }
 
 impl ServerCertVerifier for BundleVerifier {
@@ -72,11 +82,16 @@ impl ServerCertVerifier for BundleVerifier {
             let end = xebec_pki::Identity::from_der(leaf).map_or(0, |identity| identity.not_after_unix_seconds);
             u64::try_from(end).is_ok_and(|end| end > now.as_secs())
         };
-        if self.certificates.iter().any(|trusted| trusted == leaf) && is_current() {
-            verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
-            return Ok(ServerCertVerified::assertion());
+        let is_in_bundle = self.certificates.iter().any(|trusted| trusted == leaf) && is_current();
+        if !is_in_bundle {
+            match CaLeaf::of(leaf) {
+                Some(leaf) => leaf.verify_chain(&self.roots, intermediates, now)?,
+                None => return self.chains.verify_server_cert(leaf, intermediates, name, ocsp, now),
+            }
         }
-        self.chains.verify_server_cert(leaf, intermediates, name, ocsp, now)
+
+        verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -99,5 +114,42 @@ impl ServerCertVerifier for BundleVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.chains.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use xebec_machine::{shell, skip};
+
+    #[test]
+    fn certificates_that_go_accepts_verify_by_their_own_ca_name_and_time() {
+        if shell::find_program("openssl").is_none() {
+            return skip::report("needs openssl");
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        for (curve, hash, is_ca) in
+            [(521, 512, false), (521, 256, false), (384, 512, false), (256, 512, false), (256, 256, true)]
+        {
+            let script = format!(
+                "cd $0; issue() {{ openssl req -x509 -nodes -days 1 -newkey ec -pkeyopt ec_paramgen_curve:P-{curve} -sha{hash} -keyout $1.key -out $@; }}
+                 issue ca -subj /CN=ca; issue other -subj /CN=ca
+                 issue leaf -subj /CN=hook -CA ca -CAkey ca.key -addext subjectAltName=DNS:hook -addext basicConstraints=CA:{is_ca}"
+            );
+            shell::run("sh", &["-ec", &script, &dir.path().to_string_lossy()]).unwrap();
+
+            let leaf = CertificateDer::from_pem_file(dir.path().join("leaf")).unwrap();
+            let verified = [("ca", "hook", 1), ("other", "hook", 1), ("ca", "other", 1), ("ca", "hook", 48)].map(
+                |(ca, name, hours)| {
+                    let time =
+                        UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs() + hours * 3600));
+                    let verifier = BundleVerifier::new(&std::fs::read(dir.path().join(ca)).unwrap()).unwrap();
+                    verifier.verify_server_cert(&leaf, &[], &name.try_into().unwrap(), &[], time).is_ok()
+                },
+            );
+            assert_eq!(verified, [true, false, false, false], "P-{curve}, SHA-{hash}");
+        }
     }
 }
