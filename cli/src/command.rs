@@ -12,7 +12,7 @@ use xebec_installer::{
 };
 use xebec_store::LogLevel;
 
-use crate::{installed, log, master, package};
+use crate::{envtest, installed, log, master, package};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
@@ -32,6 +32,11 @@ enum Command {
     Task(Task),
     /// Manage the reference cluster on this machine: three masters and their nodes
     Cluster(xebec_cluster::CommandLine),
+    /// Write a directory for KUBEBUILDER_ASSETS, with which controller-runtime's envtest runs Xebec; prints its path
+    Envtest {
+        /// The directory; it is created if it is missing
+        dir: PathBuf,
+    },
     /// Print the script with which a shell completes commands and flags
     Completion {
         /// The shell
@@ -58,7 +63,7 @@ enum Task {
     /// Run a member of the key-value store; accepts etcd's flags and serves the etcd v3 API
     Store(Box<xebec_store::StoreCommand>),
     /// Run the Kubernetes API server
-    Apiserver(Box<xebec_apiserver::Flags>),
+    Apiserver(Box<xebec_apiserver::CommandLine>),
     /// Run the scheduler
     Scheduler(Box<xebec_scheduler::Flags>),
     /// Run the controller manager
@@ -117,6 +122,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Token(command) => runtime()?.block_on(command.run()),
         // Blocks, and keeps the default signal handling.
         Command::Cluster(command) => command.run(),
+        Command::Envtest { dir } => envtest::run(&dir),
         Command::Completion { shell } => package::print_completion(Arguments::command(), shell),
         Command::PackageFiles { prefix } => package::write_files(Arguments::command(), &prefix),
     }
@@ -128,7 +134,7 @@ async fn perform(task: Task) -> Result<()> {
         Task::Master(flags) => master::run(*flags, stop).await,
         Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
-        Task::Apiserver(flags) => Ok(xebec_apiserver::run(*flags, stop).await?),
+        Task::Apiserver(flags) => Ok(flags.run(stop).await?),
         Task::Scheduler(flags) => Ok(xebec_scheduler::run(*flags, stop).await?),
         Task::Controllers(flags) => Ok(xebec_controllers::run(*flags, stop).await?),
         Task::CloudController(flags) => xebec_controllers::cloud_manager::run(*flags, stop).await,

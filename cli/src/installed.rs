@@ -67,7 +67,7 @@ pub fn check_args(config: &Config) -> Result<()> {
         .context("cluster.loadBalancerAddresses in config.yaml")?;
     }
     check::<xebec_store::Flags>("store", &config.args.store)?;
-    check::<xebec_apiserver::Flags>("apiserver", &config.args.apiserver)?;
+    check::<xebec_apiserver::CommandLine>("apiserver", &config.args.apiserver)?;
     check::<xebec_scheduler::Flags>("scheduler", &config.args.scheduler)?;
     check::<xebec_controllers::Flags>("controllers", &config.args.controllers)?;
     check::<xebec_controllers::cloud_manager::Flags>("cloud-controller", &config.args.cloud_controller)?;

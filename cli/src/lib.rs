@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod command;
+mod envtest;
 mod installed;
 mod log;
 mod master;

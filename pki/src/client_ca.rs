@@ -46,7 +46,22 @@ pub fn server_config_for_client_cas(
     others: Vec<ClientCa>,
     alpn: Vec<Vec<u8>>,
 ) -> Result<Arc<ServerConfig>, Error> {
-    verifying(Arc::new(ReloadingKey::load(cert, key)?), AnyClientCa { primary, others }, alpn)
+    server_config_for_client_cas_with(cert, key, primary, others, alpn, &TlsPolicy::default())
+}
+
+/// As [`server_config_for_client_cas`], with the versions and cipher suites of `policy`.
+///
+/// # Errors
+/// A file cannot be used, or the policy cannot be satisfied.
+pub fn server_config_for_client_cas_with(
+    cert: &Path,
+    key: &Path,
+    primary: ClientCa,
+    others: Vec<ClientCa>,
+    alpn: Vec<Vec<u8>>,
+    policy: &TlsPolicy,
+) -> Result<Arc<ServerConfig>, Error> {
+    verifying(Arc::new(ReloadingKey::load(cert, key)?), AnyClientCa { primary, others }, alpn, policy)
 }
 
 /// As [`server_config_for_client_cas`], with the serving certificate and protocols of `config`.
@@ -58,15 +73,20 @@ pub fn with_client_cas(
     primary: ClientCa,
     others: Vec<ClientCa>,
 ) -> Result<Arc<ServerConfig>, Error> {
-    verifying(config.cert_resolver.clone(), AnyClientCa { primary, others }, config.alpn_protocols.clone())
+    verifying(
+        config.cert_resolver.clone(),
+        AnyClientCa { primary, others },
+        config.alpn_protocols.clone(),
+        &TlsPolicy::default(),
+    )
 }
 
 fn verifying(
     certificate: Arc<dyn rustls::server::ResolvesServerCert>,
     cas: AnyClientCa,
     alpn: Vec<Vec<u8>>,
+    policy: &TlsPolicy,
 ) -> Result<Arc<ServerConfig>, Error> {
-    let policy = TlsPolicy::default();
     let mut config = ServerConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)?
         .with_client_cert_verifier(Arc::new(cas))

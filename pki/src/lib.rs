@@ -29,7 +29,7 @@ mod verifier;
 
 pub use authority::{Authority, CertificateRequest, Issued, KeyAndRequest, SignOptions, Usage, write_private};
 pub use certificate::{CertificateSummary, certificate_pem};
-pub use client_ca::{ClientCa, server_config_for_client_cas, with_client_cas};
+pub use client_ca::{ClientCa, server_config_for_client_cas, server_config_for_client_cas_with, with_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
 #[allow(deprecated, reason = "keeps the released name")]
 pub use deprecated::unvouched_server_config;

@@ -32,8 +32,10 @@ pub struct Settings {
     pub port: u16,
     /// The PodSecurity admission plugin with its defaults and exemptions.
     pub pod_security: xebec_apiserver_core::admission::PodSecurity,
-    /// Whether the admission plugin DenyServiceExternalIPs is on.
-    pub denies_external_ips: bool,
+    /// The other built-in admission plugins.
+    pub plugins: xebec_apiserver_core::admission::Plugins,
+    /// Whether a pod's default token is signed for a year.
+    pub extends_tokens: bool,
     /// The ranges of ClusterIPs: the primary one, and in a dual-stack cluster one of the other family.
     pub service_ranges: Vec<ipnet::IpNet>,
     /// Range of node ports.
@@ -78,6 +80,8 @@ pub struct App {
     pub fairness: Fairness,
     /// Ends watches and streams at shutdown.
     pub stop: CancellationToken,
+    /// Takes the server out of load balancers and of the `kubernetes` Service, before `stop`.
+    pub draining: CancellationToken,
     /// Whether the store is reachable.
     pub store_health: StoreHealth,
     /// Routes to aggregated API servers.
@@ -116,6 +120,7 @@ impl App {
             metrics: Metrics::new(),
             fairness,
             store_health: StoreHealth::new(stop.clone()),
+            draining: stop.child_token(),
             stop,
             aggregator: parts.aggregator,
             summaries: Summaries::default(),

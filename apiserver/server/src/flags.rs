@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
+use xebec_apiserver_core::admission::Plugins;
 
 /// Flags of the API server. Names and meanings are kube-apiserver's; authentication and authorization cannot be
 /// switched off.
@@ -33,10 +34,10 @@ pub struct Flags {
     #[arg(long, default_value = "/registry")]
     pub etcd_prefix: String,
     /// Serving certificate (PEM, with intermediates).
-    #[arg(long)]
+    #[arg(long, default_value = "CERT_DIR/apiserver.crt")]
     pub tls_cert_file: PathBuf,
     /// Key of the serving certificate.
-    #[arg(long)]
+    #[arg(long, default_value = "CERT_DIR/apiserver.key")]
     pub tls_private_key_file: PathBuf,
     /// Authority whose client certificates are accepted: CN is the user, O the groups.
     #[arg(long)]
@@ -44,7 +45,7 @@ pub struct Flags {
     /// Issuer of ServiceAccount tokens; the first one signs, all are accepted.
     #[arg(long, value_delimiter = ',', default_value = "https://kubernetes.default.svc.cluster.local")]
     pub service_account_issuer: Vec<String>,
-    /// Keys (PEM, public or private) that verify ServiceAccount tokens; may be repeated.
+    /// Keys (PEM: public, private or certificates) that verify ServiceAccount tokens; may be repeated.
     #[arg(long, required = true)]
     pub service_account_key_file: Vec<PathBuf>,
     /// Private key that signs ServiceAccount tokens.
@@ -59,11 +60,11 @@ pub struct Flags {
     /// AdmissionConfiguration file (YAML) with the defaults and exemptions of the PodSecurity plugin.
     #[arg(long)]
     pub admission_control_config_file: Option<PathBuf>,
-    /// Admission plugins to turn on. DenyServiceExternalIPs is off by default; the others that Xebec has are always on.
+    /// Admission plugins to turn on. AlwaysPullImages and DenyServiceExternalIPs are off by default.
     #[arg(long, value_delimiter = ',', value_parser = built_in_plugin)]
     pub enable_admission_plugins: Vec<String>,
-    /// Rejected: no admission plugin can be turned off.
-    #[arg(long, value_delimiter = ',', value_parser = |_: &str| Err::<String, _>("admission plugins cannot be turned off"))]
+    /// Admission plugins to turn off.
+    #[arg(long, value_delimiter = ',', value_parser = [SERVICE_ACCOUNT, ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS])]
     pub disable_admission_plugins: Vec<String>,
     /// Only true: Pod Security admission forbids privileged containers, by namespace or by default.
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true",
@@ -127,9 +128,28 @@ pub struct Flags {
     pub encryption: crate::encryption::EncryptionFlags,
 }
 
-/// The one admission plugin that is off unless it is named.
-pub(crate) const DENY_EXTERNAL_IPS_PLUGIN: &str = "DenyServiceExternalIPs";
-/// The admission plugins that every write passes, by upstream's names.
+impl Flags {
+    pub(crate) fn plugins(&self) -> Result<Plugins, crate::Error> {
+        let enabled = &self.enable_admission_plugins;
+        if let Some(name) = self.disable_admission_plugins.iter().find(|name| enabled.contains(name)) {
+            return Err(crate::Error::Flag {
+                flag: "disable-admission-plugins",
+                reason: format!("{name} is also enabled"),
+            });
+        }
+
+        let mut plugins = Plugins::default();
+        plugins.always_pull_images = enabled.iter().any(|name| name == ALWAYS_PULL_IMAGES);
+        plugins.deny_external_ips = enabled.iter().any(|name| name == DENY_EXTERNAL_IPS);
+        plugins.skip_service_account = self.disable_admission_plugins.iter().any(|name| name == SERVICE_ACCOUNT);
+        Ok(plugins)
+    }
+}
+
+const ALWAYS_PULL_IMAGES: &str = "AlwaysPullImages";
+const DENY_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
+const SERVICE_ACCOUNT: &str = "ServiceAccount";
+/// The admission plugins that are on by default, by upstream's names.
 const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction ClusterTrustBundleAttest \
     DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy \
     MutatingAdmissionWebhook NamespaceLifecycle NodeRestriction PersistentVolumeClaimResize PodSecurity PodTopologyLabels \
@@ -137,7 +157,8 @@ const ADMISSION_PLUGINS: &str = "CertificateApproval CertificateSigning Certific
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
 fn built_in_plugin(name: &str) -> Result<String, &'static str> {
-    let is_known = name == DENY_EXTERNAL_IPS_PLUGIN || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
+    let is_known = [ALWAYS_PULL_IMAGES, DENY_EXTERNAL_IPS].contains(&name)
+        || ADMISSION_PLUGINS.split(' ').any(|known| known == name);
     is_known.then(|| name.to_owned()).ok_or("Xebec has no such admission plugin; an admission policy may replace it")
 }
 

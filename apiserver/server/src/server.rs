@@ -13,7 +13,7 @@ use crate::http::serve;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::store::{Store, StoreConfig};
-use crate::{Error, Flags, post_start, router};
+use crate::{CommandLine, Error, Flags, post_start, router};
 use futures::{FutureExt as _, future::BoxFuture};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::RangeInclusive;
@@ -31,14 +31,7 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 /// # Errors
 /// Flags, files or the port cannot be used. An absent store is no error: the server starts and is not ready.
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, stop).boxed()
-}
-
-async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
-    let address = SocketAddr::new(flags.bind_address, flags.secure_port);
-    let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
-    run_on(flags, listener, stop).await
+    CommandLine::from(flags).run(stop)
 }
 
 /// Serves on a listener that is open already.
@@ -46,36 +39,64 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
 /// # Errors
 /// As [`run`].
 pub fn run_on(flags: Flags, listener: TcpListener, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
-    serve_on(flags, listener, stop).boxed()
+    CommandLine::from(flags).run_on(listener, stop)
 }
 
-/// Reads the flags and their files as a start does, without listening or connecting. It needs a tokio runtime.
-///
-/// # Errors
-/// Flags or files cannot be used.
-pub fn check(flags: &Flags) -> Result<(), Error> {
-    let stopped = CancellationToken::new();
-    stopped.cancel();
+// The futures are boxed: compiled here once, and not into every program that waits for them.
+impl CommandLine {
+    /// As [`run`].
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+        let address = SocketAddr::new(self.flags.bind_address, self.flags.secure_port);
+        Box::pin(async move {
+            let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+            self.run_on(listener, stop).await
+        })
+    }
 
-    let app = build(flags, flags.secure_port, &stopped, &stopped)?;
-    app.authenticator.client_cas.server_config(&flags.tls_cert_file, &flags.tls_private_key_file).map(drop)
+    /// As [`run_on`].
+    pub fn run_on(self, listener: TcpListener, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+        serve_on(self, listener, stop).boxed()
+    }
+
+    /// Reads the flags and their files as a start does, without listening or connecting. It needs a tokio runtime.
+    ///
+    /// # Errors
+    /// Flags or files cannot be used.
+    pub fn check(&self) -> Result<(), Error> {
+        let stopped = CancellationToken::new();
+        stopped.cancel();
+
+        let app = build(self, self.flags.secure_port, &stopped, &stopped)?;
+        self.serving.tls(&self.flags, &app.authenticator).map(drop)
+    }
 }
 
-async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) -> Result<(), Error> {
+/// Stops the server `delay` after `signal`, so that load balancers notice first.
+async fn drain(app: Arc<App>, signal: CancellationToken, delay: Duration) {
+    signal.cancelled().await;
+    app.draining.cancel();
+    tokio::time::sleep(delay).await;
+    app.stop.cancel();
+}
+
+async fn serve_on(line: CommandLine, listener: TcpListener, signal: CancellationToken) -> Result<(), Error> {
+    let flags = &line.flags;
     let local = listener
         .local_addr()
         .map_err(|source| Error::Listen { address: SocketAddr::new(flags.bind_address, 0), source })?;
     // Watches end at once; requests in flight get the grace period.
-    let streams = stop.child_token();
+    let stop = CancellationToken::new();
+    let _stop_on_drop = stop.clone().drop_guard();
     let background = CancellationToken::new();
-    let app = Arc::new(build(&flags, local.port(), &streams, &background)?);
-    let tls = app.authenticator.client_cas.server_config(&flags.tls_cert_file, &flags.tls_private_key_file)?;
+    let app = Arc::new(build(&line, local.port(), &stop, &background)?);
+    let tls = line.serving.tls(flags, &app.authenticator)?;
     let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(drain(Arc::clone(&app), signal, line.shutdown_delay_duration));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
     tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
     tasks.spawn(post_start::bootstrap(Arc::clone(&app)));
     tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
+    tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), line.event_ttl));
     tasks.spawn(post_start::run_crd_controller(Arc::clone(&app)));
     tasks.spawn(post_start::run_flow_control(Arc::clone(&app)));
     tasks.spawn(post_start::register_api_services(Arc::clone(&app)));
@@ -108,7 +129,13 @@ async fn serve_on(flags: Flags, listener: TcpListener, stop: CancellationToken) 
     Ok(())
 }
 
-fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &CancellationToken) -> Result<App, Error> {
+fn build(
+    line: &CommandLine,
+    port: u16,
+    streams: &CancellationToken,
+    background: &CancellationToken,
+) -> Result<App, Error> {
+    let flags = &line.flags;
     let advertise_address = flags.advertise_address.unwrap_or_else(|| default_address(flags.bind_address));
     let store = Store::new(&StoreConfig {
         identity: SocketAddr::new(advertise_address, port).to_string(),
@@ -133,10 +160,8 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
     let pod_security = pod_security.map_err(|reason| Error::Flag { flag: "admission-control-config-file", reason })?;
     let settings = Settings {
         pod_security: pod_security.unwrap_or_default(),
-        denies_external_ips: flags
-            .enable_admission_plugins
-            .iter()
-            .any(|name| name == crate::flags::DENY_EXTERNAL_IPS_PLUGIN),
+        plugins: flags.plugins()?,
+        extends_tokens: line.service_account_extend_token_expiration,
         advertise_address,
         port,
         service_ranges: service_ranges(&flags.service_cluster_ip_range)
@@ -145,7 +170,10 @@ fn build(flags: &Flags, port: u16, streams: &CancellationToken, background: &Can
         min_watch_seconds: flags.min_request_timeout,
         request_timeout: flags.request_timeout,
         max_token_seconds: flags.service_account_max_token_expiration_seconds,
-        control_plane: crate::nonresource::ControlPlane::new(flags),
+        control_plane: crate::nonresource::ControlPlane::new(&Flags {
+            tls_cert_file: line.serving.cert_file(flags)?,
+            ..flags.clone()
+        }),
     };
     Ok(App::new(AppParts {
         objects,

@@ -97,7 +97,7 @@ async fn run_components(flags: &Flags, stop: CancellationToken) -> Result<()> {
     let components = Components::configure(&master, env::vars_os())?;
     match flags.child {
         Child::Store => Ok(xebec_store::run(components.store, stop).await?),
-        Child::Apiserver => Ok(xebec_apiserver::run(components.apiserver, stop).await?),
+        Child::Apiserver => Ok(components.apiserver.run(stop).await?),
         Child::ControlLoops => run_control_loops(components, stop).await,
     }
 }
@@ -124,7 +124,7 @@ fn attach_to_supervisor() -> Result<super::Flags> {
 }
 
 async fn run_control_loops(components: Components, stop: CancellationToken) -> Result<()> {
-    stop.run_until_cancelled(wait_for_port(&components.apiserver)).await;
+    stop.run_until_cancelled(wait_for_port(&components.apiserver.flags)).await;
 
     let mut loops = JoinSet::new();
     let scheduler = xebec_scheduler::run(components.scheduler, stop.clone());

@@ -23,7 +23,7 @@ const STORE_LOG_FLAGS: [&str; 3] = ["log_level", "log_format", "log_outputs"];
 #[derive(Debug)]
 pub(super) struct Components {
     pub(super) store: xebec_store::Flags,
-    pub(super) apiserver: xebec_apiserver::Flags,
+    pub(super) apiserver: xebec_apiserver::CommandLine,
     pub(super) scheduler: xebec_scheduler::Flags,
     pub(super) controllers: xebec_controllers::Flags,
     pub(super) cloud_controller: Option<cloud_manager::Flags>,
@@ -40,7 +40,7 @@ impl Components {
         let apiserver = apiserver(master, &store)?;
         let data_dir = &master.data_dir;
         fs::create_dir_all(data_dir).with_context(|| format!("failed to create {}", data_dir.display()))?;
-        let (scheduler, controllers) = (scheduler(master, &apiserver)?, controllers(master, &apiserver)?);
+        let (scheduler, controllers) = (scheduler(master, &apiserver.flags)?, controllers(master, &apiserver.flags)?);
         let has_cloud = !master.cloud_controller_arg.is_empty();
         let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
         Ok(Self { store, apiserver, scheduler, controllers, cloud_controller })
@@ -50,7 +50,7 @@ impl Components {
 /// Has the components read their flags and files as at a start. It can run beside the master.
 pub(crate) fn check(master: &Flags) -> Result<()> {
     let store = store(master, std::env::vars_os())?;
-    xebec_apiserver::check(&apiserver(master, &store)?).context("args.apiserver")?;
+    apiserver(master, &store)?.check().context("args.apiserver")?;
 
     let scheduler = Overrides::new::<xebec_scheduler::Flags>("scheduler", &master.scheduler_arg)?.over_defaults()?;
     xebec_scheduler::check(&scheduler).context("args.scheduler")?;
@@ -120,9 +120,15 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
     Ok(flags)
 }
 
-fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::Flags> {
-    let overrides = Overrides::new::<xebec_apiserver::Flags>("apiserver", &master.apiserver_arg)?;
-    let mut flags: xebec_apiserver::Flags = overrides.over_defaults()?;
+fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::CommandLine> {
+    let overrides = Overrides::new::<xebec_apiserver::CommandLine>("apiserver", &master.apiserver_arg)?;
+    let mut line: xebec_apiserver::CommandLine = overrides.over_defaults()?;
+    anyhow::ensure!(
+        line.shutdown_delay_duration.is_zero(),
+        "--apiserver-arg: shutdown-delay-duration is for `xebec apiserver` only: a master stops its children within a fixed time"
+    );
+
+    let flags = &mut line.flags;
     let file = |name: &str| master.cert_dir.join(name);
     let service_ranges = [master.service_cluster_ip_range]
         .into_iter()
@@ -165,7 +171,7 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
             aggregation.proxy_client_key_file: Some(file("front-proxy-client.key")),
         });
     }
-    Ok(flags)
+    Ok(line)
 }
 
 fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_scheduler::Flags> {

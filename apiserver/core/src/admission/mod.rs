@@ -4,6 +4,7 @@
 //! [`run_mutating`] runs before defaulting ends, [`run_validating`] after the strategy has validated. Plugins look
 //! objects up in a [`Snapshot`].
 
+mod always_pull;
 mod attributes;
 mod connect;
 mod devices;
@@ -16,6 +17,7 @@ mod node_pods;
 mod permissions;
 #[cfg(test)]
 mod plugin_tests;
+mod plugins;
 mod pod;
 mod pod_security;
 pub mod policy;
@@ -39,6 +41,7 @@ pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
 pub(crate) use storage::{DEFAULT_CLASS_ANNOTATIONS, class_of as storage_class_of};
 
+pub use plugins::Plugins;
 pub use pod_security::PodSecurity;
 
 use crate::context::RequestContext;
@@ -125,19 +128,7 @@ pub fn run_validating(snapshot: &dyn Snapshot, attributes: &Attributes<'_>, obje
 /// # Errors
 /// The Status that rejects the request.
 pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value) -> Result<(), Status> {
-    namespace::lifecycle(snapshot, request)?;
-    node::taint_new(request, object);
-    limits::default_limits(snapshot, request, object);
-    service_account::admit(snapshot, request, object)?;
-    node::restrict(snapshot, request, object)?;
-    pod::priority(snapshot, request, object)?;
-    pod::toleration_seconds(request, object);
-    storage::default_storage_class(snapshot, request, object);
-    storage::protect_in_use(request, object);
-    runtime_class::admit(snapshot, request, object)?;
-    storage::default_ingress_class(snapshot, request, object);
-    pod::topology_labels(snapshot, request, object);
-    Ok(())
+    Plugins::default().mutate(snapshot, request, object)
 }
 
 /// Runs the plugins that only reject.
@@ -145,13 +136,7 @@ pub fn mutate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &mut Value
 /// # Errors
 /// The Status that rejects the request.
 pub fn validate(snapshot: &dyn Snapshot, request: &Request<'_>, object: &Value) -> Result<(), Status> {
-    limits::check_limits(snapshot, request, object)?;
-    service_account::validate(snapshot, request, object)?;
-    pod::single_default_priority(snapshot, request, object)?;
-    storage::check_resize(snapshot, request, object)?;
-    runtime_class::validate(snapshot, request, object)?;
-    permissions::restrict_subject(request, object)?;
-    devices::check_admin_access(snapshot, request, object)
+    Plugins::default().validate(snapshot, request, object)
 }
 
 #[cfg(test)]

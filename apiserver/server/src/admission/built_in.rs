@@ -16,7 +16,8 @@ pub async fn mutate(
     reinvocation: &mut Reinvocation,
 ) -> Result<(), Status> {
     let before = reinvocation.depends_on_changes().then(|| object.clone());
-    with_snapshot(request, |snapshot| admission::run_mutating(snapshot, attributes, object)).await??;
+    with_snapshot(request, |snapshot| request.app.settings.plugins.mutate(snapshot, &attributes.request, object))
+        .await??;
     if before.is_some_and(|before| before != *object) {
         reinvocation.object_changed();
     }
@@ -26,12 +27,9 @@ pub async fn mutate(
 /// The validating phase.
 pub async fn validate(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<(), Status> {
     let admitted = &attributes.request;
-    if request.app.settings.denies_external_ips {
-        admission::deny_service_external_ips(admitted, object)?;
-    }
     let audience = with_snapshot(request, |snapshot| {
         request.app.settings.pod_security.validate(snapshot, attributes, object)?;
-        admission::run_validating(snapshot, attributes, object)?;
+        request.app.settings.plugins.validate(snapshot, admitted, object)?;
         Ok::<_, Status>(admission::unlisted_token_audience(snapshot, admitted, object))
     });
     let (user, authorizer) = (&request.ctx.user, &request.app.authorizer);

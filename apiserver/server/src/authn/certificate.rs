@@ -61,10 +61,15 @@ impl ClientCas {
     }
 
     /// The listener's TLS configuration.
-    pub fn server_config(&self, cert: &Path, key: &Path) -> Result<Arc<rustls::ServerConfig>, Error> {
+    pub fn server_config(
+        &self,
+        cert: &Path,
+        key: &Path,
+        policy: &xebec_pki::TlsPolicy,
+    ) -> Result<Arc<rustls::ServerConfig>, Error> {
         let alpn = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let others = self.front_proxy.iter().cloned().collect();
-        xebec_pki::server_config_for_client_cas(cert, key, self.client.clone(), others, alpn)
+        xebec_pki::server_config_for_client_cas_with(cert, key, self.client.clone(), others, alpn, policy)
             .map_err(|error| Error::Tls(error.to_string()))
     }
 

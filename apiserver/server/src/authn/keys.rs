@@ -165,12 +165,17 @@ impl SigningKey {
     }
 }
 
-/// Reads the verifying keys of a PEM file of public or private keys.
+/// Reads the verifying keys of a PEM file of public keys, private keys or certificates.
 pub fn read_verifying_keys(path: &Path) -> Result<Vec<VerifyingKey>, String> {
     let pem = std::fs::read(path).map_err(|error| error.to_string())?;
     let mut keys = Vec::new();
     for spki in SubjectPublicKeyInfoDer::pem_slice_iter(&pem) {
         keys.push(VerifyingKey::of_spki(&spki.map_err(|error| error.to_string())?)?);
+    }
+    for certificate in rustls::pki_types::CertificateDer::pem_slice_iter(&pem) {
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|error| error.to_string())?;
+        keys.push(VerifyingKey::of_spki(parsed.public_key().raw)?);
     }
     for private in PrivateKeyDer::pem_slice_iter(&pem) {
         keys.push(SigningKey::of(&private.map_err(|error| error.to_string())?)?.public);

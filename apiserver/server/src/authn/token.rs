@@ -55,6 +55,9 @@ pub struct Binding {
     pub secret: Option<ObjectName>,
     /// ServiceAccount.
     pub serviceaccount: ObjectName,
+    /// When an extended token should have been replaced, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnafter: Option<i64>,
 }
 
 /// Name and uid.

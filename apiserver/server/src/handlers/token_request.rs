@@ -16,6 +16,9 @@ const LIFETIME_SECONDS_MIN: i64 = 600;
 const LIFETIME_SECONDS_MAX: i64 = 1 << 32;
 /// Lifetime where none is asked for, in seconds.
 const LIFETIME_SECONDS_DEFAULT: i64 = 3600;
+/// The lifetime that the ServiceAccount admission plugin asks for, and the one that such a token is signed for (KEP-1205).
+const LIFETIME_SECONDS_OF_PODS: i64 = 3607;
+const LIFETIME_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
 /// POST of a TokenRequest.
 pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
@@ -41,13 +44,22 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         node: None,
         pod: None,
         secret: None,
+        warnafter: None,
         serviceaccount: ObjectName { name: name.to_owned(), uid: meta::uid(&account).to_owned() },
     };
     bind(request, &token_request, name, &mut binding).await?;
     let now = request.ctx.now.as_second();
+
+    // The node is told the short lifetime, and renews the token by that.
+    let is_extended = request.app.settings.extends_tokens
+        && lifetime == LIFETIME_SECONDS_OF_PODS
+        && binding.pod.is_some()
+        && audiences.iter().all(|audience| request.app.authenticator.audiences.contains(audience));
+    binding.warnafter = is_extended.then_some(now + lifetime);
+
     let claims = Claims {
         aud: Audiences(audiences.clone()),
-        exp: now + lifetime,
+        exp: now + if is_extended { bounded(request, LIFETIME_SECONDS_EXTENDED) } else { lifetime },
         iat: now,
         nbf: now,
         iss: request.app.authenticator.issuers.first().cloned().unwrap_or_default(),
@@ -56,7 +68,8 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         kubernetes: binding,
     };
     let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
-    let end = jiff::Timestamp::from_second(claims.exp).map_err(|error| Status::internal_error(&error.to_string()))?;
+    let end =
+        jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
     meta::set_namespace(&mut token_request, namespace);
     meta::set_uid(&mut token_request, meta::uid(&account));
     meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
@@ -79,8 +92,12 @@ fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Sta
     if wanted > LIFETIME_SECONDS_MAX {
         return invalid("may not specify a duration larger than 2^32 seconds");
     }
+    Ok(bounded(request, wanted))
+}
+
+fn bounded(request: &ResourceRequest, wanted: i64) -> i64 {
     let bound = i64::try_from(request.app.settings.max_token_seconds).unwrap_or(i64::MAX);
-    Ok(if bound > 0 { wanted.min(bound) } else { wanted })
+    if bound > 0 { wanted.min(bound) } else { wanted }
 }
 
 /// Binds the token to the object it is asked for, which has to be there and be the account's.

@@ -27,7 +27,7 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
             "poststarthook/rbac/bootstrap-roles",
             if app.bootstrapped() { Ok(()) } else { Err("not finished") },
         ));
-        checks.push(("shutdown", if app.stop.is_cancelled() { Err("process is shutting down") } else { Ok(()) }));
+        checks.push(("shutdown", if app.draining.is_cancelled() { Err("process is shutting down") } else { Ok(()) }));
     }
     checks
 }

@@ -35,7 +35,7 @@ pub async fn present(app: Arc<App>) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            () = app.stop.cancelled() => break,
+            () = app.draining.cancelled() => break,
             _ = ticks.tick() => {}
         }
         rounds += 1;

@@ -1,5 +1,5 @@
 //! Post-start hooks and the API server's own controllers: bootstrap objects, the `kubernetes` Service and its endpoints,
-//! compaction, CRDs, local APIServices, ServiceCIDRs and the flow control configuration.
+//! compaction, the expiry of Events, CRDs, local APIServices, ServiceCIDRs and the flow control configuration.
 
 mod api_services;
 mod authentication_trust;
@@ -7,6 +7,7 @@ mod bootstrap;
 mod compaction;
 mod crd;
 mod endpoints;
+mod event_expiry;
 mod flow_control;
 mod policy_status;
 mod service_cidr;
@@ -16,6 +17,7 @@ pub use bootstrap::bootstrap;
 pub use compaction::compact;
 pub use crd::run_crd_controller;
 pub use endpoints::present;
+pub use event_expiry::expire_events;
 pub use flow_control::run_flow_control;
 pub use policy_status::run_policy_status_controller;
 pub use service_cidr::run_service_cidrs;

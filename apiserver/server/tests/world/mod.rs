@@ -32,7 +32,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 #[derive(clap::Parser)]
 struct Cli {
     #[command(flatten)]
-    flags: xebec_apiserver::Flags,
+    flags: xebec_apiserver::CommandLine,
 }
 
 /// Waits until `condition` holds.
@@ -72,6 +72,11 @@ impl World {
         Self { store, directory, stop: CancellationToken::new() }
     }
 
+    /// Tells the API servers to stop, as SIGTERM does.
+    pub fn signal_shutdown(&self) {
+        self.stop.cancel();
+    }
+
     /// A file of the certificate directory, such as `ca.crt`.
     pub fn pki(&self, name: &str) -> PathBuf {
         self.directory.path().join("pki").join(name)
@@ -98,7 +103,7 @@ impl World {
     async fn start(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
-        tokio::spawn(xebec_apiserver::run_on(self.flags(flags).expect("valid flags"), listener, self.stop.clone()));
+        tokio::spawn(self.flags(flags).expect("valid flags").run_on(listener, self.stop.clone()));
         url
     }
 
@@ -106,13 +111,13 @@ impl World {
     pub async fn startup_error(&self, flags: &[&str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let running = match self.flags(flags) {
-            Ok(flags) => xebec_apiserver::run_on(flags, listener, self.stop.clone()),
+            Ok(flags) => flags.run_on(listener, self.stop.clone()),
             Err(usage) => return usage.to_string(),
         };
         tokio::time::timeout(PATIENCE, running).await.expect("it stops").expect_err("it fails").to_string()
     }
 
-    fn flags(&self, flags: &[&str]) -> Result<xebec_apiserver::Flags, clap::Error> {
+    fn flags(&self, flags: &[&str]) -> Result<xebec_apiserver::CommandLine, clap::Error> {
         let path = |name: &str| self.pki(name).display().to_string();
         let cli = Cli::try_parse_from(
             [
