@@ -72,6 +72,15 @@ impl IsolatedCluster {
         self.cluster("up")
     }
 
+    /// Runs `work` while the namespace has the cluster's bridge, at `address`, and no cluster.
+    pub fn with_bridge_only(address: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        shell::run("ip", &["netns", "add", NAMESPACE])?;
+        let links =
+            format!("link set lo up\nlink add xebec-br0 up type bridge\naddress add {address}/24 dev xebec-br0\n");
+        let result = Self::output(Path::new("ip"), &["-batch", "-"], &links).and_then(|_| work());
+        result.and(shell::run("ip", &["netns", "del", NAMESPACE]).map(drop))
+    }
+
     pub fn down(&self) -> Result<()> {
         if namespace_path(NAMESPACE).exists() {
             self.cluster("down")?;

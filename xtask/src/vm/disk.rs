@@ -12,7 +12,7 @@ use xebec_machine::shell;
 use super::{GUEST_ADDRESS, HOST_ADDRESS, REGISTRY, guest::SHELL_PORT};
 
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,udev,dbus,procps,\
-    containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack";
+    containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack,iptables";
 const DISK_SIZE: &str = "6G";
 
 /// Returns the root file system of `suite`, which is installed once.
@@ -43,9 +43,18 @@ pub fn install(root: &Path, package: &Path, kubectl: &Path) -> Result<()> {
     Ok(fs::copy(kubectl, root.join("usr/local/bin/kubectl")).map(drop)?)
 }
 
+/// How containerd is configured, apart from the registry.
+#[derive(Clone, Copy)]
+pub enum Containerd {
+    /// With systemd's cgroup driver, and Debian's directory of CNI plugins.
+    Recommended,
+    /// With cgroupfs, and `/opt/cni/bin`, where Debian installs nothing.
+    UpstreamDefaults,
+}
+
 /// Writes the configuration into `root`, and returns a disk image of it.
-pub fn write_image(dir: &Path, root: &Path) -> Result<PathBuf> {
-    for (path, content) in configuration() {
+pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathBuf> {
+    for (path, content) in configuration(runtime) {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("a file has no directory")?)?;
         fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
@@ -57,7 +66,7 @@ pub fn write_image(dir: &Path, root: &Path) -> Result<PathBuf> {
     Ok(image)
 }
 
-fn configuration() -> [(String, String); 8] {
+fn configuration(runtime: Containerd) -> [(String, String); 8] {
     let file = |path: &str, content: String| (path.to_owned(), content);
     [
         file("etc/hostname", "vm\n".into()),
@@ -75,12 +84,16 @@ fn configuration() -> [(String, String); 8] {
             format!("[Socket]\nListenStream={SHELL_PORT}\nAccept=yes\n[Install]\nWantedBy=multi-user.target\n"),
         ),
         file("etc/systemd/system/shell@.service", "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n".into()),
-        file("etc/containerd/config.toml", containerd()),
+        file("etc/containerd/config.toml", containerd(runtime)),
         file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("[host.\"http://{REGISTRY}\"]\n")),
     ]
 }
 
-fn containerd() -> String {
+fn containerd(runtime: Containerd) -> String {
+    let (is_systemd, bin_dir) = match runtime {
+        Containerd::Recommended => (true, "/usr/lib/cni"),
+        Containerd::UpstreamDefaults => (false, "/opt/cni/bin"),
+    };
     format!(
         r#"version = 2
 [plugins."io.containerd.grpc.v1.cri"]
@@ -88,9 +101,9 @@ fn containerd() -> String {
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-      SystemdCgroup = true
+      SystemdCgroup = {is_systemd}
   [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "/usr/lib/cni"
+    bin_dir = "{bin_dir}"
   [plugins."io.containerd.grpc.v1.cri".registry]
     config_path = "/etc/containerd/certs.d"
 "#

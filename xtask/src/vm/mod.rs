@@ -1,16 +1,18 @@
-//! `cargo xtask vm`: a node on an ordinary Debian machine (systemd, cgroup v2, systemd-resolved) joins the reference cluster,
-//! and then a fresh machine becomes a cluster of its own.
+//! `cargo xtask vm`: Xebec on an ordinary Debian machine, with systemd, cgroup v2 and systemd-resolved.
 //! See `docs/testing/scenarios.md`.
 
 mod checks;
 mod disk;
+mod features;
 mod guest;
 mod installation;
+mod join;
+mod master;
 
 use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 use xebec_machine::{preflight, shell};
 
@@ -19,7 +21,9 @@ use crate::{
     conformance::{cluster::IsolatedCluster, images, oci::Store, programs},
     dist,
 };
+use disk::Containerd;
 use guest::Guest;
+use master::Master;
 
 /// The address of the cluster's bridge, where the registry and the name server listen.
 const HOST_ADDRESS: &str = "10.77.0.1";
@@ -49,12 +53,25 @@ pub struct Flags {
     /// Only install the machine's root file system in the cache
     #[arg(long)]
     prepare: bool,
-    /// Only the second boot, in which the machine is a cluster of its own
-    #[arg(long)]
+    /// The scenarios to run, each on a fresh disk
+    #[arg(long, value_delimiter = ',', default_value = "agent,join,init")]
+    only: Vec<Scenario>,
+    /// The same as --only=init
+    #[arg(long, conflicts_with = "only")]
     skip_join: bool,
 }
 
-/// Builds the machine, joins it to a reference cluster of its own, checks it, and removes both.
+#[derive(Clone, Copy, ValueEnum)]
+enum Scenario {
+    /// `xebec node` joins the reference cluster
+    Agent,
+    /// `xebec join` with containerd's upstream defaults and a firewall; kernel features, a reboot, eviction
+    Join,
+    /// `xebec init --with-node`
+    Init,
+}
+
+/// Builds the machine, and boots it for each scenario.
 pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "debootstrap and the reference cluster need root");
     build::install_missing(Need::Cluster)?;
@@ -65,27 +82,38 @@ pub fn run(flags: &Flags) -> Result<()> {
     if flags.prepare {
         return Ok(());
     }
-    IsolatedCluster::check_no_other()?;
+
     let (xebec, kubectl) = (build::xebec(Profile::Release)?, programs::kubectl()?);
     disk::install(&root, &dist::package(&xebec, &dir)?.deb, &kubectl)?;
     let images = dir.join("images");
     write_images(&images)?;
-    let cluster = IsolatedCluster::new(xebec);
-    let result = cluster.up().and_then(|()| {
+
+    let cluster = IsolatedCluster::new(xebec.clone());
+    let boot = |runtime, check: &dyn Fn(&Guest) -> Result<()>| {
         let _registry = cluster.start_private_registry(&images, &dir, HOST_ADDRESS, REGISTRY_AUTH)?;
-        let boot = |check: &dyn Fn(&Guest) -> Result<()>| {
-            let image = disk::write_image(&dir, &root)?;
-            let guest = Guest::boot(&dir, &root, &image, &flags.accel);
-            fs::remove_file(image)?;
-            let guest = guest?;
-            check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
-        };
-        if !flags.skip_join {
-            boot(&|guest| checks::run(&cluster, &kubectl, guest))?;
+        let image = disk::write_image(&dir, &root, runtime)?;
+        let guest = Guest::boot(&dir, &root, &image, &flags.accel);
+        fs::remove_file(image)?;
+        let guest = guest?;
+        check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
+    };
+
+    for scenario in if flags.skip_join { &[Scenario::Init] } else { &flags.only[..] } {
+        match scenario {
+            Scenario::Agent => {
+                let check = |guest: &Guest| checks::run(&cluster, &kubectl, guest);
+                cluster.up().and_then(|()| boot(Containerd::Recommended, &check)).and(cluster.down())?;
+            }
+            Scenario::Join => IsolatedCluster::with_bridge_only(HOST_ADDRESS, || {
+                let master = Master::init(&xebec, &kubectl, &dir.join("master"))?;
+                boot(Containerd::UpstreamDefaults, &|guest| join::run(&master, guest))
+            })?,
+            Scenario::Init => {
+                IsolatedCluster::with_bridge_only(HOST_ADDRESS, || boot(Containerd::Recommended, &installation::run))?;
+            }
         }
-        boot(&installation::run)
-    });
-    result.and(cluster.down())
+    }
+    Ok(())
 }
 
 /// Writes `pause:1`, and a busybox as `private:1`.
@@ -96,5 +124,7 @@ pub fn write_images(dir: &Path) -> Result<()> {
     let store = Store::create(dir)?;
     let pause = store.layer(images::pause)?;
     store.image("pause:1", &[&pause], json!({"Entrypoint": ["/pause"]}))?;
-    store.image("private:1", &[&store.layer(images::base)?], json!({"Cmd": ["sleep", "86400"]}))
+    // A group that `supplementalGroupsPolicy: Strict` must leave out.
+    let groups = store.layer(|tree| tree.file("/etc/group", "root:x:0:\nimplicit:x:5000:root\n"))?;
+    store.image("private:1", &[&store.layer(images::base)?, &groups], json!({"Cmd": ["sleep", "86400"]}))
 }
