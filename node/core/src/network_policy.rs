@@ -344,7 +344,7 @@ mod tests {
     fn a_namespace_beyond_the_limit_stays_isolated_and_costs_no_other_its_rules() {
         let policies: Vec<Policy> =
             (1..=12).map(|first| policy("a", first, 30_000)).chain([policy("b", 80, 1)]).collect();
-        let Rendered { transaction, truncated } = rendered(&policies, &["a", "b"]);
+        let Rendered { transaction, truncated, .. } = rendered(&policies, &["a", "b"]);
         assert_eq!(Vec::from_iter(truncated), ["a"]);
         assert_eq!((transaction.matches("dport @").count(), transaction.matches("drop").count()), (8, 2));
         assert!(transaction.contains("tcp dport 80 accept"));
