@@ -42,7 +42,9 @@ impl Guest {
 
         let console = dir.join("console.log");
         let mut qemu = IsolatedCluster::command(Path::new("qemu-system-x86_64"));
-        qemu.args(["-accel", accel, "-cpu", "max", "-smp", "2", "-m", "2048", "-nodefaults", "-display", "none"]);
+        // Wide vector instructions and five-level paging are slow to emulate.
+        let cpu = if accel == "tcg" { "Westmere" } else { "max" };
+        qemu.args(["-accel", accel, "-cpu", cpu, "-smp", "2", "-m", "2048", "-nodefaults", "-display", "none"]);
         qemu.arg("-kernel").arg(boot_file(root, "vmlinuz-")?).arg("-initrd").arg(boot_file(root, "initrd.img-")?);
         qemu.args(["-append", "root=/dev/vda rw console=ttyS0 mitigations=off", "-device", "virtio-rng-pci"]);
         qemu.args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", image.display())]);

@@ -81,6 +81,7 @@ impl Master {
 
     /// Waits until `script` prints `expected` in a pod.
     pub fn expect_in(&self, pod: &str, script: &str, expected: &str) -> Result<()> {
+        self.kubectl(&["wait", "--for=condition=Ready", "--timeout=10m", "pod", pod], "")?;
         wait::until(&format!("`{script}` prints `{expected}` in the pod {pod}"), STEP_MAX, || {
             let printed = self.kubectl(&["exec", pod, "--", "sh", "-c", script], "")?;
             ensure!(printed.trim() == expected, "it prints `{printed}`");

@@ -191,9 +191,10 @@ async fn the_audit_webhook_may_be_plain_http_without_credentials() {
     );
 
     config["users"] = json!([]);
-    world.server_with(&[&policy, &flag("audit-webhook-config-file", &config)]).await;
-    world.signal_shutdown();
-    let (stream, _) = receiver.accept().await.expect("a connection");
+    let flags = [&policy, &flag("audit-webhook-config-file", &config), "--audit-webhook-batch-max-wait=1ms"];
+    admin(&world, &flags).await.get(HERE).await;
+    let accepted = tokio::time::timeout(crate::world::PATIENCE, receiver.accept()).await.expect("an event");
+    let (stream, _) = accepted.expect("a connection");
     let request = BufReader::new(stream).lines().next_line().await.expect("text");
     assert_eq!(request.as_deref(), Some("POST /k8s-audit HTTP/1.1"));
 }

@@ -25,7 +25,7 @@ use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 
 /// Longest wait for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two looks at a condition that nothing announces.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
