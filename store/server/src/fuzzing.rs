@@ -13,7 +13,6 @@ use xebec_proto::etcdserverpb as pb;
 use xebec_store_core::{Command, Range, Revision, validate};
 use xebec_store_raft::Member;
 
-pub use crate::authority::mend_authorities;
 use crate::{
     Error, Flags, MAX_TXN_OPS_DEFAULT,
     auth::{self, Authenticator, TokenChecker},
@@ -26,6 +25,7 @@ use crate::{
     operate::{self, NewMemberFlags, RestoreFlags},
     run::{client_router, limits},
 };
+pub use xebec_h2_authority::mend_authorities;
 
 /// A request of the KV service that passed every check.
 #[derive(Debug)]

@@ -8,7 +8,6 @@
 mod access;
 mod auth;
 mod auth_records;
-mod authority;
 mod background;
 mod client_versions;
 mod cluster;
@@ -25,8 +24,6 @@ mod exposition;
 mod fast_path;
 mod flags;
 mod fragments;
-#[cfg(test)]
-mod frames;
 pub mod fuzzing;
 mod gateway;
 mod health;

@@ -21,12 +21,12 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
+use xebec_h2_authority::Rewriting;
 use xebec_pki::Identity;
 use xebec_store_write_coalescing::CoalescingStream;
 
 use crate::{
     auth::CommonName,
-    authority::Rewriting,
     endpoint::{Listener, Port, Security, Wire},
     fast_path::ConnectionService,
     flags::{CONCURRENT_STREAMS_DEFAULT, ConnectionFlags},
@@ -314,7 +314,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
-    use crate::frames::{END_HEADERS, GOAWAY, HEADERS, PING, REQUEST, RST_STREAM, connection, frame};
+    use xebec_h2_authority::frames::{END_HEADERS, GOAWAY, HEADERS, PING, REQUEST, RST_STREAM, connection, frame};
 
     #[tokio::test]
     async fn a_client_that_cancels_many_calls_at_once_keeps_its_connection() {

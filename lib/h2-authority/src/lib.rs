@@ -1,12 +1,17 @@
 //! Rewrites an invalid HTTP/2 `:authority` before the HTTP/2 library sees it.
 //!
 //! etcd's own clients have sent whole URLs there (etcdctl 3.4, in `endpoint status --cluster` and similar) and lists of
-//! endpoints (client 3.5.0, etcd-io/etcd issue 13192). Go servers ignore the value, but h2 resets such a stream before
+//! endpoints (client 3.5.0, etcd-io/etcd issue 13192), and grpc-go sends the path of a unix socket.
+//! Go servers ignore the value, but h2 resets such a stream before
 //! any service sees it (RFC 3986, 3.2; hyperium/h2 issue 525).
 //!
 //! A client sends the same authority in all requests of a connection. If the first is valid, or the connection is not
 //! HTTP/2, the rest passes through without inspection or copying.
 
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod frames;
 mod hpack;
 
 use std::{
@@ -31,7 +36,7 @@ const HEADERS: u8 = 1;
 const BEFORE_FIELDS: [(u8, usize); 2] = [(0x08, 1), (0x20, 5)];
 
 /// A client connection whose reads have a valid `:authority`. Writes pass through.
-pub(crate) struct Rewriting<S> {
+pub struct Rewriting<S> {
     stream: S,
     /// `None` once no more rewriting is needed.
     rewriter: Option<AuthorityRewriter>,
