@@ -48,9 +48,8 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>) -> Opti
     })
 }
 
-/// Rejects a pod that does not fit on the node beside `others`, or that its labels or `NoExecute` taints exclude.
-pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
-    let reject = |reason, message: String| Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
+/// The first resource of which the node has too little for a pod beside `others`, and a message with the amounts.
+pub fn short_resource(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<(String, String)> {
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref()).map(resources::amounts);
     let requests = |pod: &Pod| resources::pod_requests(pod).into_iter().chain([("pods".to_owned(), 1)]);
     let mut used = resources::Amounts::new();
@@ -59,18 +58,32 @@ pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
         *sum = sum.saturating_add(amount);
     }
     for (name, wanted) in requests(pod).filter(|(_, wanted)| *wanted > 0) {
-        // A resource that the node does not list is cluster-wide, and a scheduler extender's to count.
-        let Some(capacity) = allocatable.as_ref().and_then(|all| all.get(&name)) else { continue };
+        let capacity = match allocatable.as_ref()?.get(&name) {
+            Some(capacity) => *capacity,
+            None if name.starts_with("hugepages-") => 0,
+            // Any other resource that the node does not list is cluster-wide, and a scheduler extender's to count.
+            None => continue,
+        };
         let used = used.get(&name).copied().unwrap_or(0);
-        if used.saturating_add(wanted) > *capacity {
-            let known = ["OutOfcpu", "OutOfmemory", "OutOfpods", "OutOfephemeral-storage"];
-            let reason = known.into_iter().find(|reason| reason.strip_prefix("OutOf") == Some(&name));
+        if used.saturating_add(wanted) > capacity {
             let message = format!(
                 "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
             );
-            return reject(reason.unwrap_or("UnexpectedAdmissionError"), message);
+            return Some((name, message));
         }
     }
+    None
+}
+
+/// Rejects a pod that does not fit on the node beside `others`, or that its labels or `NoExecute` taints exclude.
+pub fn misfit(pod: &Pod, node: &Node, others: &[&Pod]) -> Option<Rejection> {
+    let reject = |reason, message: String| Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
+    if let Some((name, message)) = short_resource(pod, node, others) {
+        let known = ["OutOfcpu", "OutOfmemory", "OutOfpods", "OutOfephemeral-storage"];
+        let reason = known.into_iter().find(|reason| reason.strip_prefix("OutOf") == Some(&name));
+        return reject(reason.unwrap_or("UnexpectedAdmissionError"), message);
+    }
+
     let spec = pod::spec(pod);
     if !selector::node_matches(spec, node.metadata.name.as_deref().unwrap_or_default(), node.metadata.labels.as_ref()) {
         return reject(

@@ -36,11 +36,16 @@ impl Backoff {
 
     /// Notes that `key` is tried again after a failure: the next one waits twice as long.
     pub fn next(&mut self, key: &str, now: Timestamp) {
+        self.next_after(key, now, now);
+    }
+
+    /// As [`Self::next`], for a run that ended at `event`: the wait since then is no time without a failure.
+    pub fn next_after(&mut self, key: &str, event: Timestamp, now: Timestamp) {
         let entry = self
             .entries
             .entry(key.to_owned())
             .and_modify(|entry| {
-                entry.delay = if now.duration_since(entry.updated_at) > RESET_AFTER {
+                entry.delay = if event.duration_since(entry.updated_at) > RESET_AFTER {
                     DELAY_FIRST
                 } else {
                     (entry.delay * 2).min(DELAY_MAX)
@@ -81,6 +86,9 @@ mod tests {
             assert_eq!(backoff.wait("a", at(now), at(now + expected)), None);
             now += expected;
         }
+        backoff.next_after("a", at(now + 60), at(now + 360));
+        now += 360;
+        assert_eq!(backoff.wait("a", at(now), at(now)).unwrap().1, DELAY_MAX, "a run of six minutes resets nothing");
         backoff.next("a", at(now + 601));
         assert_eq!(backoff.wait("a", at(now + 601), at(now + 601)).unwrap().1, DELAY_FIRST);
         assert_eq!(backoff.wait("b", at(now), at(now)), None, "keys are independent");

@@ -37,7 +37,23 @@ impl ByteBudget {
         Self { bytes_max, bytes: 0 }
     }
 
-    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), TooLarge> {
+    /// Builds the replacement of a part that took `part_bytes`, and updates that number. A failure changes nothing.
+    pub fn replace_part<E>(
+        &mut self,
+        part_bytes: &mut usize,
+        build: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let others = self.bytes.saturating_sub(*part_bytes);
+        let mut trial = Self { bytes: others, ..*self };
+        build(&mut trial)?;
+
+        *part_bytes = trial.bytes - others;
+        *self = trial;
+        Ok(())
+    }
+
+    /// Spends `bytes`.
+    pub fn charge(&mut self, bytes: usize) -> Result<(), TooLarge> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.bytes > self.bytes_max { Err(TooLarge(self.bytes_max)) } else { Ok(()) }
     }

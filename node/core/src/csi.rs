@@ -6,6 +6,7 @@ use k8s_openapi::api::{
     core::v1::{PersistentVolumeClaim, Pod},
     storage::v1::CSIDriverSpec,
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use crate::{pod, resources};
@@ -71,6 +72,9 @@ pub fn pending_expansion(claim: &PersistentVolumeClaim) -> Option<(i64, Value)> 
     let step = status.allocated_resource_statuses.as_ref().and_then(|all| all.get("storage"));
     let is_pending = conditions.iter().any(|condition| condition.type_ == "FileSystemResizePending")
         || step.is_some_and(|step| matches!(step.as_str(), "NodeResizePending" | "NodeResizeInProgress"));
+    if step.is_some_and(|step| step == "NodeResizeInfeasible") {
+        return None;
+    }
     let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref();
     let size = status.allocated_resources.as_ref().or(requests)?.get("storage").filter(|_| is_pending)?;
     let kept: Vec<_> = conditions.iter().filter(|condition| !condition.type_.contains("Resiz")).collect();
@@ -79,6 +83,31 @@ pub fn pending_expansion(claim: &PersistentVolumeClaim) -> Option<(i64, Value)> 
         resources::whole_value(size),
         json!({"metadata": {"resourceVersion": claim.metadata.resource_version}, "status": status}),
     ))
+}
+
+/// The size that a claim has reached, in bytes.
+pub fn capacity_bytes(claim: &PersistentVolumeClaim) -> i64 {
+    claim.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage")).map_or(0, resources::whole_value)
+}
+
+/// The patch that moves a claim's expansion to `step`, such as `NodeResizeInProgress`.
+pub fn expansion_step(claim: &PersistentVolumeClaim, step: &str) -> Value {
+    json!({
+        "metadata": {"resourceVersion": claim.metadata.resource_version},
+        "status": {"allocatedResourceStatuses": {"storage": step}},
+    })
+}
+
+/// As [`expansion_step`], with the driver's error as a condition.
+pub fn failed_expansion(claim: &PersistentVolumeClaim, step: &str, error: &str, now: jiff::Timestamp) -> Value {
+    let old = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let kept = old.filter(|condition| condition.type_ != "NodeResizeError").map(|condition| json!(condition));
+    let failure =
+        json!({"type": "NodeResizeError", "status": "True", "message": error, "lastTransitionTime": Time(now)});
+
+    let mut patch = expansion_step(claim, step);
+    patch["status"]["conditions"] = kept.chain([failure]).collect();
+    patch
 }
 
 #[cfg(test)]

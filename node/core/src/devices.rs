@@ -82,6 +82,17 @@ impl Inventory {
         self.devices.iter().map(|(resource, ids)| (resource.clone(), (ids.len(), healthy(resource)))).collect()
     }
 
+    /// The healthy devices, by resource.
+    pub fn allocatable(&self) -> &BTreeMap<String, DeviceIds> {
+        &self.healthy
+    }
+
+    /// The devices of a container, by resource.
+    pub fn assigned(&self, pod_uid: &str, container: &str) -> BTreeMap<String, DeviceIds> {
+        let own = self.assignments.iter().filter(|each| each.pod_uid == pod_uid && each.container == container);
+        own.map(|each| (each.resource.clone(), each.device_ids.clone())).collect()
+    }
+
     /// The plugin resources that a container asks for, with their counts. Other extended resources are only accounted for.
     pub fn requests(&self, container: &Container) -> Vec<(String, usize)> {
         let count = |resource: &String| {

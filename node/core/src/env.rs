@@ -1,10 +1,11 @@
 //! Environments of containers: references, `$(NAME)` expansion, service links, and the downward API's fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     Container, EnvVarSource, ObjectFieldSelector, PersistentVolumeSpec, Pod, ResourceFieldSelector, Service,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Facts;
@@ -225,7 +226,7 @@ fn source_value(
 pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &DownwardValues) -> Result<String, Error> {
     let path = field.field_path.as_str();
     let map = |map: &Option<BTreeMap<String, String>>| {
-        let lines = map.iter().flatten().map(|(key, value)| format!("{key}={value:?}"));
+        let lines = map.iter().flatten().map(|(key, value)| format!("{key}={}", quoted(value)));
         lines.collect::<Vec<_>>().join("\n")
     };
     let subscript = |prefix: &str| path.strip_prefix(prefix)?.strip_suffix("']");
@@ -254,6 +255,44 @@ pub fn field_value(pod: &Pod, field: &ObjectFieldSelector, facts: &DownwardValue
     })
 }
 
+/// A string as Go's `%q` writes it, which readers of these files parse.
+fn quoted(text: &str) -> String {
+    let escape = |character: char| match u32::from(character) {
+        code @ 7..=13 => format!("\\{}", ['a', 'b', 't', 'n', 'v', 'f', 'r'][code as usize - 7]),
+        _ if matches!(character, '"' | '\\') => format!("\\{character}"),
+        code if character.is_ascii_control() => format!("\\x{code:02x}"),
+        code if character != ' ' && (character.is_control() || character.is_whitespace()) => format!("\\u{code:04x}"),
+        _ => character.to_string(),
+    };
+    format!("\"{}\"", text.chars().map(escape).collect::<String>())
+}
+
+/// The pod as the downward API shows it: a container without a limit has its pod's, or else the node's allocatable amount.
+pub fn with_default_limits(pod: &Pod, allocatable: &resources::Amounts) -> Pod {
+    let mut spec = pod::spec(pod).clone();
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        for (name, unit) in [("cpu", "m"), ("memory", ""), ("ephemeral-storage", "")] {
+            let of_node = || allocatable.get(name).map(|amount| Quantity(format!("{amount}{unit}")));
+            if let Some(limit) = resources::container_limit(pod, container, name).cloned().or_else(of_node) {
+                container
+                    .resources
+                    .get_or_insert_default()
+                    .limits
+                    .get_or_insert_default()
+                    .insert(name.to_owned(), limit);
+            }
+        }
+    }
+    Pod { metadata: pod.metadata.clone(), spec: Some(spec), status: None }
+}
+
+/// The variables that a `subPathExpr` names, and that are unknown or empty. It would select the wrong directory without them.
+pub fn missing_variables<'a>(expression: &'a str, known: &BTreeMap<String, String>) -> BTreeSet<&'a str> {
+    let references = expression.split("$$").flat_map(|part| part.split("$(").skip(1));
+    let names = references.filter_map(|rest| Some(rest.split_once(')')?.0));
+    names.filter(|name| known.get(*name).is_none_or(String::is_empty)).collect()
+}
+
 /// A resource field of the downward API, in units of its divisor, rounded up.
 pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector, facts: &DownwardValues) -> String {
     let named = field.container_name.as_deref().and_then(|name| pod::container(pod, name));
@@ -277,6 +316,10 @@ pub fn resource_value(pod: &Pod, own: &Container, field: &ResourceFieldSelector,
 fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
     let all = pod::spec(pod).enable_service_links.unwrap_or(true);
     let mut links = Vec::new();
+    // The pod's own namespace comes first, since its Service `kubernetes` hides the default one.
+    let mut services = services.to_vec();
+    services.sort_by_key(|service| service.metadata.namespace.as_deref() != Some(pod::namespace(pod)));
+    let mut linked = BTreeSet::new();
     for service in services {
         let name = service.metadata.name.as_deref().unwrap_or_default();
         let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
@@ -289,6 +332,10 @@ fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
         let prefix = name.to_uppercase().replace('-', "_");
         let ports = spec.ports.as_deref().unwrap_or_default();
         let Some(first) = ports.first() else { continue };
+        if !linked.insert(name) {
+            continue;
+        }
+        let host = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
         links.push((format!("{prefix}_SERVICE_HOST"), ip.to_owned()));
         links.push((format!("{prefix}_SERVICE_PORT"), first.port.to_string()));
         for port in ports {
@@ -299,7 +346,7 @@ fn service_links(pod: &Pod, services: &[&Service]) -> Vec<(String, String)> {
         }
         let url = |port: &k8s_openapi::api::core::v1::ServicePort| {
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
-            (format!("{protocol}://{ip}:{}", port.port), protocol)
+            (format!("{protocol}://{host}:{}", port.port), protocol)
         };
         links.push((format!("{prefix}_PORT"), url(first).0));
         for port in ports {
@@ -365,6 +412,22 @@ mod tests {
         let found: Vec<_> = found.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(found[..6], expected);
         assert!(found.contains(&("WEB_PORT_80_TCP_ADDR", "10.96.0.7")), "{found:?}");
+    }
+
+    #[test]
+    fn a_namespaces_own_service_hides_the_default_one_and_ipv6_has_brackets() {
+        let services = [("default", "10.96.0.1"), ("d", "fd00::1")].map(|(namespace, ip)| -> Service {
+            let spec = json!({"clusterIP": ip, "ports": [{"port": 443}]});
+            serde_json::from_value(json!({"metadata": {"name": "kubernetes", "namespace": namespace}, "spec": spec}))
+                .unwrap()
+        });
+        let links: BTreeMap<_, _> = service_links(&example(json!([])).0, &services.each_ref()).into_iter().collect();
+        assert_eq!(links["KUBERNETES_PORT"], "tcp://[fd00::1]:443");
+    }
+
+    #[test]
+    fn values_are_quoted_as_in_go() {
+        assert_eq!(quoted("\"é\n\x1b\u{a0}"), r#""\"é\n\x1b\u00a0""#);
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Which files a ConfigMap, Secret, downward API or projected volume holds.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Component, Path, PathBuf},
+};
 
-use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, DownwardAPIVolumeFile, KeyToPath, Pod, Volume, VolumeMount};
 
 #[allow(deprecated)]
 pub use crate::deprecated::{TokenWish, token_wishes};
@@ -135,9 +138,10 @@ pub fn volume_files_within(
                     expiration_seconds: source.expiration_seconds.unwrap_or(3600),
                 };
                 let token = tokens.get(&projection).ok_or_else(|| Error::Token(projection.audience.clone()))?;
-                // Others cannot read a token unless the pod shares a group for its files (upstream's projected plugin).
-                let private =
+                // Only its owner or the pod's group can read a token, where either is known.
+                let has_group =
                     pod::spec(pod).security_context.as_ref().is_some_and(|context| context.fs_group.is_some());
+                let private = has_group || common_user(pod).is_some();
                 let mode = if private { 0o600 } else { mode };
                 files.insert(&source.path, File { content: token.clone().into_bytes(), mode })?;
             }
@@ -210,12 +214,57 @@ fn downward(
     Ok(())
 }
 
+/// The path without empty and `.` components.
 fn checked(path: &str) -> Result<String, Error> {
-    let good = !path.is_empty()
-        && !path.starts_with('/')
-        && !path.starts_with("..")
-        && path.split('/').all(|part| part != ".." && !part.is_empty());
-    if good { Ok(path.to_owned()) } else { Err(Error::Path(path.to_owned())) }
+    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let is_inside =
+        !path.starts_with('/') && !parts.contains(&"..") && parts.first().is_some_and(|first| !first.starts_with(".."));
+    if is_inside { Ok(parts.join("/")) } else { Err(Error::Path(path.to_owned())) }
+}
+
+/// Whether a volume is made of API objects.
+pub fn has_content(volume: &Volume) -> bool {
+    volume.config_map.is_some()
+        || volume.secret.is_some()
+        || volume.downward_api.is_some()
+        || volume.projected.is_some()
+}
+
+/// The `runAsUser` that all containers of a pod have.
+fn common_user(pod: &Pod) -> Option<u32> {
+    let of_pod = pod::spec(pod).security_context.as_ref().and_then(|context| context.run_as_user);
+    let mut users =
+        pod::containers(pod).map(|each| each.security_context.as_ref().and_then(|own| own.run_as_user).or(of_pod));
+    let first = users.next()??;
+    if users.all(|user| user == Some(first)) { first.try_into().ok() } else { None }
+}
+
+/// The owners of a volume's files that are not root's, by path: a token belongs to the user that all containers run as.
+pub fn owners(pod: &Pod, volume: &Volume) -> BTreeMap<String, u32> {
+    let user = common_user(pod);
+    let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+    sources.filter_map(|source| Some((checked(&source.service_account_token.as_ref()?.path).ok()?, user?))).collect()
+}
+
+/// The directories in a volume at which containers mount other volumes. None takes the name of one of its `files`.
+pub fn nested_mount_points(pod: &Pod, volume: &str, files: &Files) -> BTreeSet<PathBuf> {
+    let taken: BTreeSet<Component<'_>> = files.keys().filter_map(|path| Path::new(path).components().next()).collect();
+    let is_free = |path: &Path| path.components().next().is_some_and(|first| !taken.contains(&first));
+
+    let mut nested = BTreeSet::new();
+    for container in pod::containers(pod).chain(&pod::ephemeral_containers(pod)) {
+        let mounts = container.volume_mounts.as_deref().unwrap_or_default();
+        let is_whole =
+            |mount: &&VolumeMount| [&mount.sub_path, &mount.sub_path_expr].into_iter().flatten().all(String::is_empty);
+        for outer in mounts.iter().filter(|mount| mount.name == volume).filter(is_whole) {
+            let below =
+                mounts.iter().filter_map(|inner| Path::new(&inner.mount_path).strip_prefix(&outer.mount_path).ok());
+            nested.extend(
+                below.filter_map(|path| checked(path.to_str()?).ok()).map(PathBuf::from).filter(|path| is_free(path)),
+            );
+        }
+    }
+    nested
 }
 
 #[cfg(test)]
@@ -250,6 +299,34 @@ mod tests {
             {"downwardAPI": {"items": [{"path": "ns", "fieldRef": {"fieldPath": "metadata.namespace"}}]}}]}});
         assert_eq!(fill(projected).unwrap(), [row("k", "v", 0o644), row("ns", "d", 0o644), row("token", "t", 0o644)]);
         assert_eq!(fill(json!({"name": "v", "secret": {"secretName": "s", "optional": true}})).unwrap(), []);
+    }
+
+    #[test]
+    fn paths_are_cleaned() {
+        assert_eq!(
+            ["./a", "a//b/", "./..data", "."].map(|path| checked(path).ok()),
+            [Some("a".into()), Some("a/b".into()), None, None]
+        );
+    }
+
+    #[test]
+    fn mounts_below_a_volume_get_directories_that_stay_inside_it() {
+        let mounts = [("v", "/app/"), ("w", "/app/a/tls"), ("w", "/apple"), ("w", "/app/../x"), ("w", "/app/file")];
+        let mounts = mounts.map(|(name, path)| json!({"name": name, "mountPath": path}));
+        let pod = serde_json::from_value(json!({"spec": {"containers": [{"volumeMounts": mounts}]}})).unwrap();
+        let files = [("file".to_owned(), File { content: Vec::new(), mode: 0 })].into();
+        assert_eq!(nested_mount_points(&pod, "v", &files), [PathBuf::from("a/tls")].into());
+    }
+
+    #[test]
+    fn a_token_belongs_to_the_user_of_all_containers() {
+        let volume =
+            serde_json::from_value(json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}))
+                .unwrap();
+        for (second, expected) in [(7, Some(&7)), (8, None)] {
+            let spec = json!({"securityContext": {"runAsUser": 7}, "containers": [{}, {"securityContext": {"runAsUser": second}}]});
+            assert_eq!(owners(&serde_json::from_value(json!({"spec": spec})).unwrap(), &volume).get("t"), expected);
+        }
     }
 
     #[test]

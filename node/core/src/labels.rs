@@ -25,6 +25,12 @@ pub const TERMINATION_MESSAGE_POLICY: &str = "io.kubernetes.container.terminatio
 pub const GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 /// Annotation: the resources that the container was made with, see [`crate::resize::text`].
 pub const RESOURCES: &str = "xebec.io/resources";
+/// Annotation: the container's preStop hook as JSON, for pods whose object is gone.
+pub const PRE_STOP: &str = "io.kubernetes.container.preStopHandler";
+/// Annotation: the container's ports as JSON, which that hook may name.
+pub const PORTS: &str = "io.kubernetes.container.ports";
+/// Annotation: the IDs of the images that the container has as volumes, separated by commas.
+pub const MOUNTED_IMAGES: &str = "xebec.io/mounted-images";
 /// Annotation on sandboxes and containers: the node agent that owns them, where one runtime serves several.
 pub const NODE: &str = "xebec.io/node";
 

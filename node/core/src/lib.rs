@@ -8,11 +8,14 @@
 
 pub mod actual;
 pub mod admit;
+pub mod allocation;
 pub mod announcement;
 pub mod backoff;
 pub mod byte_budget;
 pub mod cgroup;
 pub mod cni;
+pub mod cpu_policy;
+pub mod cpu_set;
 pub mod credentials;
 pub mod csi;
 mod deprecated;
@@ -21,12 +24,17 @@ pub mod dns;
 pub mod dns_failover;
 pub mod egress;
 pub mod env;
+pub mod env_file;
 pub mod eviction;
 pub mod files;
 pub mod firewall;
+pub mod huge_pages;
 pub mod image_gc;
+pub mod image_reference;
 pub mod labels;
+pub mod lost_containers;
 pub mod network_policy;
+pub mod persistent_volume;
 pub mod plan;
 pub mod pod;
 pub mod pod_network;
@@ -40,11 +48,15 @@ pub mod resources;
 #[deprecated(note = "use `pod_network`")]
 #[allow(deprecated, reason = "its own items")]
 pub mod routes;
+pub mod runtime_features;
 pub mod security;
 pub mod static_pod;
 pub mod status;
+pub mod status_patch;
 pub mod storage_limits;
+pub mod swap;
 pub mod termination;
 pub mod tunnel;
 pub mod unsupported;
+pub mod user_namespace;
 pub mod validate;

@@ -4,7 +4,7 @@
 //! same function serves a new pod, a running one, an agent that restarted, and a pod on its way out, so there is one
 //! path through all of them (after `computePodActions` in `pkg/kubelet/kuberuntime`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, Pod};
@@ -15,7 +15,7 @@ use crate::{
     actual::{Actual, Container, Sandbox, State},
     backoff::Backoff,
     labels::container_hash,
-    pod,
+    pod::{self, RestartPolicy},
     probe::Kind,
     resize, termination,
 };
@@ -82,12 +82,48 @@ impl WorkerState {
         self.started(spec, id) && (spec.readiness_probe.is_none() || self.verdict(id, Kind::Readiness) == Some(true))
     }
 
+    /// Whether the spec has another image or other resources than the container had. That ends its back-off.
+    pub fn is_outdated(&self, spec: &Spec, found: &Container) -> bool {
+        (!found.hash.is_empty() && found.hash != container_hash(spec))
+            || resize::step(spec, found, self) != resize::Step::Keep
+    }
+
     fn verdict(&self, id: &str, kind: Kind) -> Option<bool> {
         self.verdicts.get(&(id.to_owned(), kind)).copied()
     }
 
     fn failed_probe(&self, id: &str) -> Option<Kind> {
         [Kind::Liveness, Kind::Startup].into_iter().find(|kind| self.verdict(id, *kind) == Some(false))
+    }
+}
+
+/// What the agent has done to a pod that the runtime's state does not show. It is empty after a restart.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct History {
+    /// The IDs of the containers that were killed to be restarted, whatever their exit code.
+    pub restarts_due: BTreeSet<String>,
+    /// The sandboxes that were stopped. One that has died looks the same, but still has its address and host ports.
+    pub stopped_sandboxes: BTreeSet<String>,
+}
+
+impl History {
+    /// Forgets what the runtime no longer has.
+    pub fn prune(&mut self, actual: &Actual) {
+        self.restarts_due.retain(|id| actual.containers.iter().any(|container| container.id == *id));
+        self.stopped_sandboxes.retain(|id| actual.sandboxes.iter().any(|sandbox| sandbox.id == *id));
+    }
+
+    /// Whether a container that has exited starts again in its sandbox.
+    pub(crate) fn restarts(&self, pod: &Pod, spec: &Spec, exited: &Container) -> bool {
+        let has_completed = exited.exit_code == 0 && pod::runs_to_completion(pod, spec);
+        self.restarts_due.contains(&exited.id) || (!has_completed && pod::restarts(pod, spec, exited.exit_code))
+    }
+
+    fn stops(&self, sandboxes: &[Sandbox]) -> Vec<Action> {
+        let unstopped =
+            sandboxes.iter().filter(|sandbox| sandbox.ready || !self.stopped_sandboxes.contains(&sandbox.id));
+        unstopped.map(|sandbox| Action::StopSandbox { id: sandbox.id.clone() }).collect()
     }
 }
 
@@ -104,6 +140,17 @@ pub enum KillReason {
     SpecChanged,
     /// It gets other resources, and does not take them while it runs.
     Resized,
+}
+
+impl KillReason {
+    /// Whether the container starts again even if it exits with 0 on the signal.
+    pub fn restarts(&self, pod: &Pod, spec: &Spec) -> bool {
+        match self {
+            Self::PodEnds => false,
+            Self::SandboxGone | Self::Probe(_) => pod::container_restart_policy(pod, spec) != RestartPolicy::Never,
+            Self::SpecChanged | Self::Resized => true,
+        }
+    }
 }
 
 /// One thing to do.
@@ -164,14 +211,17 @@ pub enum Action {
 
 /// Dead containers of one name that are kept, the newest excepted (upstream's `MaxPerPodContainer`).
 const DEAD_KEPT: usize = 1;
-/// Least grace a kill gets for a container that a probe accuses or that lost its sandbox.
-const GRACE_MIN_SECONDS: i64 = 0;
 
 /// Grace of a pod that is evicted: it is using up a resource that the node needs.
 const EVICTION_GRACE_SECONDS: i64 = 1;
 
-/// Where the pod is headed. Terminal phases never come back (`pkg/kubelet/status`).
+/// [`intent_after`] an empty history.
 pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
+    intent_after(&History::default(), pod, actual, now)
+}
+
+/// Where the pod is headed. Terminal phases never come back (`pkg/kubelet/status`).
+pub fn intent_after(history: &History, pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
     let grace = pod::grace_seconds(pod);
     if pod.metadata.deletion_timestamp.is_some() {
         let grace_seconds = pod.metadata.deletion_grace_period_seconds.unwrap_or(grace);
@@ -189,7 +239,7 @@ pub fn intent(pod: &Pod, actual: &Actual, now: Timestamp) -> Intent {
     if deadline(pod).is_some_and(|deadline| now >= deadline) {
         return Intent::Terminate { cause: Cause::Deadline, grace_seconds: grace };
     }
-    if is_finished(pod, actual) {
+    if is_finished(history, pod, actual) || has_lost_its_only_sandbox(pod, actual) {
         return Intent::Terminate { cause: Cause::Finished, grace_seconds: grace };
     }
     Intent::Run
@@ -203,77 +253,79 @@ pub fn deadline(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Whether every container has ended for good, or an init container has failed for good.
-fn is_finished(pod: &Pod, actual: &Actual) -> bool {
-    let ended = |spec: &Spec| {
-        actual.newest(&spec.name).filter(|container| container.state == State::Exited).map(|found| found.exit_code)
+fn is_finished(history: &History, pod: &Pod, actual: &Actual) -> bool {
+    let final_code = |spec: &Spec| {
+        let found = actual.newest(&spec.name)?;
+        (found.state == State::Exited && !history.restarts(pod, spec, found)).then_some(found.exit_code)
     };
-    let init_failed = pod::init_containers(pod)
-        .iter()
-        .filter(|spec| !pod::is_sidecar(spec))
-        .any(|spec| ended(spec).is_some_and(|code| code != 0 && !pod::restarts(pod, spec, code)));
-    let spec = pod::spec(pod);
-    let all_ended = !spec.containers.is_empty()
-        && spec.containers.iter().all(|spec| ended(spec).is_some_and(|code| !pod::restarts(pod, spec, code)));
-    init_failed || all_ended
+    let regular = &pod::spec(pod).containers;
+    pod::init_containers(pod).iter().filter_map(final_code).any(|code| code != 0)
+        || (!regular.is_empty() && regular.iter().all(|spec| final_code(spec).is_some()))
+}
+
+/// A pod that never restarts gets no second sandbox, in which its init containers would run again.
+fn has_lost_its_only_sandbox(pod: &Pod, actual: &Actual) -> bool {
+    let never_restarts = |spec: &Spec| {
+        pod::container_restart_policy(pod, spec) == RestartPolicy::Never
+            && spec.restart_policy_rules.iter().flatten().count() == 0
+    };
+    usable_sandbox(pod, actual).is_none() && !actual.containers.is_empty() && pod::containers(pod).all(never_restarts)
+}
+
+/// [`plan_after`] a history in which each sandbox that is not ready was stopped.
+pub fn plan(desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
+    let stopped_sandboxes = actual.sandboxes.iter().map(|sandbox| sandbox.id.clone()).collect();
+    plan_after(&History { stopped_sandboxes, ..History::default() }, desired, actual, knowledge)
 }
 
 /// What to do next; empty when the pod is as desired.
-pub fn plan(desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
-    match desired.intent {
-        Intent::Terminate { grace_seconds, cause } => terminate(desired.pod, actual, grace_seconds, cause),
-        Intent::Run => {
-            let Some(sandbox) = usable_sandbox(desired.pod, actual) else {
-                return renew_sandbox(actual);
-            };
-            let mut actions = Run { desired, actual, knowledge, sandbox, actions: Vec::new() }.plan();
-            if let Some(deadline) = deadline(desired.pod) {
-                actions.push(Action::WakeAt(deadline));
-            }
-            actions
-        }
+pub fn plan_after(history: &History, desired: &Desired<'_>, actual: &Actual, knowledge: &WorkerState) -> Vec<Action> {
+    if let Intent::Terminate { grace_seconds, cause } = desired.intent {
+        return terminate(history, desired.pod, actual, grace_seconds, cause);
     }
+    let mut actions = match usable_sandbox(desired.pod, actual) {
+        Some(sandbox) => Run { history, desired, actual, knowledge, sandbox, actions: Vec::new() }.plan(),
+        None => renew_sandbox(history, desired.pod, actual),
+    };
+    actions.extend(deadline(desired.pod).map(Action::WakeAt));
+    actions
 }
 
 fn usable_sandbox<'a>(pod: &Pod, actual: &'a Actual) -> Option<&'a Sandbox> {
     actual.sandbox().filter(|sandbox| pod::host_network(pod) || !sandbox.ips.is_empty())
 }
 
-fn renew_sandbox(actual: &Actual) -> Vec<Action> {
-    let mut actions: Vec<Action> =
-        actual.alive().map(|container| kill(container, GRACE_MIN_SECONDS, KillReason::SandboxGone)).collect();
-    let standing = actual.sandboxes.iter().filter(|sandbox| sandbox.ready);
-    actions.extend(standing.map(|sandbox| Action::StopSandbox { id: sandbox.id.clone() }));
+fn renew_sandbox(history: &History, pod: &Pod, actual: &Actual) -> Vec<Action> {
+    let kills = next_kills(pod, actual, pod::grace_seconds(pod), &KillReason::SandboxGone);
+    if !kills.is_empty() {
+        return kills;
+    }
     let attempt = actual.sandboxes.iter().map(|sandbox| sandbox.attempt.saturating_add(1)).max().unwrap_or(0);
-    actions.push(Action::CreateSandbox { attempt });
-    actions
+    [history.stops(&actual.sandboxes), vec![Action::CreateSandbox { attempt }]].concat()
 }
 
-/// Ends a pod: main containers, then sidecars, then the sandbox, last of all the records.
-fn terminate(pod: &Pod, actual: &Actual, grace_seconds: i64, cause: Cause) -> Vec<Action> {
-    let is_sidecar = |container: &&Container| pod::container(pod, &container.name).is_some_and(pod::is_sidecar);
-    let (sidecars, others): (Vec<_>, Vec<_>) = actual.alive().partition(is_sidecar);
-    // Sidecars stop one at a time in reverse order, since each may depend on those before it (KEP-753).
-    let position =
-        |container: &&Container| pod::init_containers(pod).iter().position(|spec| spec.name == container.name);
-    let first = if others.is_empty() && grace_seconds > 0 {
-        sidecars.into_iter().max_by_key(position).into_iter().collect()
-    } else if others.is_empty() {
-        sidecars
-    } else {
-        others
+/// The containers whose turn it is when all stop. Sidecars come last, one at a time and in reverse order, since each may depend
+/// on those before it (KEP-753).
+fn next_kills(pod: &Pod, actual: &Actual, grace_seconds: i64, reason: &KillReason) -> Vec<Action> {
+    let turn = |container: &Container| {
+        pod::init_containers(pod).iter().rev().position(|spec| spec.name == container.name && pod::is_sidecar(spec))
     };
-    if !first.is_empty() {
-        return first.into_iter().map(|container| kill(container, grace_seconds, KillReason::PodEnds)).collect();
+    let first = actual.alive().map(turn).min().flatten();
+    let next = actual.alive().filter(|container| turn(container) == first || grace_seconds <= 0);
+    next.map(|container| kill(container, grace_seconds, reason.clone())).collect()
+}
+
+/// Ends a pod: its containers, then the sandbox, last of all the records.
+fn terminate(history: &History, pod: &Pod, actual: &Actual, grace_seconds: i64, cause: Cause) -> Vec<Action> {
+    let kills = next_kills(pod, actual, grace_seconds, &KillReason::PodEnds);
+    if !kills.is_empty() {
+        return kills;
     }
-    let standing: Vec<_> = actual
-        .sandboxes
-        .iter()
-        .filter(|sandbox| sandbox.ready)
-        .map(|sandbox| Action::StopSandbox { id: sandbox.id.clone() })
-        .collect();
-    if !standing.is_empty() {
-        return standing;
+    let stops = history.stops(&actual.sandboxes);
+    if !stops.is_empty() {
+        return stops;
     }
+
     // The containers of a pod that ended by itself stay, for `kubectl logs`, until its object goes.
     let mut actions = vec![Action::Finish];
     if cause == Cause::Deleted || pod::is_evicted(pod) {
@@ -295,6 +347,7 @@ enum Gate {
 }
 
 struct Run<'a> {
+    history: &'a History,
     desired: &'a Desired<'a>,
     actual: &'a Actual,
     knowledge: &'a WorkerState,
@@ -332,6 +385,7 @@ impl Run<'_> {
                 self.keep_running(main);
             }
         }
+        self.actions.extend(self.history.stops(&self.actual.sandboxes[1..]));
         self.collect_garbage();
         self.actions
     }
@@ -343,6 +397,8 @@ impl Run<'_> {
     fn init(&mut self, spec: &Spec) -> Gate {
         match self.current(&spec.name).map(|found| (found.state, found.exit_code)) {
             Some((State::Exited, 0)) => Gate::Open,
+            // It may finish even if its image has changed: an exit with 0 on the signal would count as success.
+            Some((State::Running, _)) => Gate::Closed,
             _ => {
                 self.keep_running(spec);
                 Gate::Closed
@@ -365,7 +421,7 @@ impl Run<'_> {
         let here = newest.sandbox_id == self.sandbox.id;
         match newest.state {
             State::Running | State::Unknown if !here => {
-                let action = kill(newest, GRACE_MIN_SECONDS, KillReason::SandboxGone);
+                let action = kill(newest, pod::grace_seconds(self.desired.pod), KillReason::SandboxGone);
                 self.actions.push(action);
             }
             State::Unknown => {
@@ -384,19 +440,12 @@ impl Run<'_> {
                 self.start(spec, count, None);
             }
             State::Exited => {
-                let is_init = !pod::is_sidecar(spec)
-                    && pod::init_containers(self.desired.pod).iter().any(|init| init.name == spec.name);
-                // Init containers run again until they succeed, and run again in a new sandbox.
-                let again = match (is_init, here) {
-                    (true, true) => newest.exit_code != 0 && pod::restarts(self.desired.pod, spec, newest.exit_code),
-                    (true, false) => true,
-                    (false, _) => pod::restarts(self.desired.pod, spec, newest.exit_code),
-                };
-                if again {
+                let pod = self.desired.pod;
+                // A new sandbox is initialized again.
+                if self.history.restarts(pod, spec, newest) || (!here && pod::runs_to_completion(pod, spec)) {
                     let ended_at = newest.finished_at.unwrap_or(newest.created_at);
-                    // A new image deserves a start without back-off.
-                    let is_same = newest.hash.is_empty() || newest.hash == container_hash(spec);
-                    self.start(spec, newest.restart_count.saturating_add(1), (here && is_same).then_some(ended_at));
+                    let backs_off = !self.knowledge.is_outdated(spec, newest);
+                    self.start(spec, newest.restart_count.saturating_add(1), backs_off.then_some(ended_at));
                 }
             }
         }

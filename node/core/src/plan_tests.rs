@@ -95,9 +95,9 @@ fn a_new_pod_gets_its_sandbox_then_all_its_containers() {
 fn a_lost_sandbox_is_replaced_once_and_takes_its_containers_along() {
     let pod = two_containers("Always");
     let running = [container("a", 0, 0, State::Running, 0)];
-    check(&pod, &[sandbox(0, false)], &running, &["kill a0 0s SandboxGone", "sandbox 1"]);
+    check(&pod, &[sandbox(0, false)], &running, &["kill a0 30s SandboxGone"]);
     let dead = [container("a", 0, 0, State::Exited, 137)];
-    check(&pod, &[sandbox(1, true), sandbox(0, false)], &dead, &["start a1", "start b0"]);
+    check(&pod, &[sandbox(1, true), sandbox(0, false)], &dead, &["start a1 again", "start b0"]);
     let doubled = [sandbox(1, true), sandbox(0, true)];
     check(&pod, &doubled, &[], &["stop s1", "stop s0", "sandbox 2"]);
 }
@@ -238,4 +238,43 @@ fn a_restart_rule_wins_over_the_policy() {
     );
     check(&pod, &[sandbox(0, true)], &[container("a", 0, 0, State::Exited, 42)], &["start a1 again"]);
     check(&pod, &[sandbox(0, true)], &[container("a", 0, 0, State::Exited, 1)], &["stop s0"]);
+}
+
+#[test]
+fn a_dead_sandbox_is_stopped_once() {
+    let pod = two_containers("Always");
+    let desired = Desired { pod: &pod, intent: Intent::Run, now: at(NOW) };
+    let actual = Actual::new(vec![sandbox(0, false)], Vec::new());
+    let mut history = History::default();
+    let planned = |history: &History| {
+        plan_after(history, &desired, &actual, &WorkerState::default()).iter().map(short).collect::<Vec<_>>()
+    };
+
+    assert_eq!(planned(&history), ["stop s0", "sandbox 1"]);
+    history.stopped_sandboxes.insert("s0".into());
+    assert_eq!(planned(&history), ["sandbox 1"]);
+}
+
+#[test]
+fn an_init_container_is_neither_interrupted_nor_run_twice_under_never() {
+    let pod = pod(json!({"restartPolicy": "Never",
+        "initContainers": [{"name": "i", "image": "new"}], "containers": [{"name": "m", "image": "i"}]}));
+    check(&pod, &[sandbox(0, true)], &[container("i", 0, 0, State::Running, 0)], &[]);
+    check(&pod, &[sandbox(0, false)], &[container("i", 0, 0, State::Exited, 0)], &["finish"]);
+}
+
+#[test]
+fn a_regular_container_that_always_restarts_is_no_sidecar() {
+    let pod = pod(json!({"containers": [{"name": "a", "restartPolicy": "Always"}, {"name": "b"}]}));
+    let running = ["a", "b"].map(|name| container(name, 0, 0, State::Running, 0));
+    check(&pod, &[sandbox(0, false)], &running, &["kill b0 30s SandboxGone", "kill a0 30s SandboxGone"]);
+}
+
+#[test]
+fn new_resources_end_the_back_off() {
+    let pod = pod(json!({"containers": [{"name": "a", "image": "i", "resources": {"limits": {"memory": "1Gi"}}}]}));
+    let mut knowledge = WorkerState::default();
+    knowledge.backoff.next("a", at(NOW - 5));
+    let killed = Container { resources: "{}".into(), ..container("a", 0, 1, State::Exited, 137) };
+    check_knowing(&pod, &[sandbox(0, true)], &[killed], &knowledge, &["start a2"]);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, Volume};
 
 #[allow(deprecated)]
 pub use crate::deprecated::debugged;
@@ -180,32 +180,83 @@ pub fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
     }
 }
 
+/// The init containers, then the regular ones: the order in which they start.
+pub fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    init_containers(pod).iter().chain(&spec(pod).containers)
+}
+
+/// Whether a container is an init container that must exit before the next one starts.
+pub fn runs_to_completion(pod: &Pod, container: &Container) -> bool {
+    !is_sidecar(container) && init_containers(pod).iter().any(|init| init.name == container.name)
+}
+
+/// The statuses of all containers, of any kind.
+pub fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    let lists = pod.status.iter().flat_map(|status| {
+        [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
+    });
+    lists.flatten().flatten()
+}
+
+/// The status of the container of this name.
+pub fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
+    container_statuses(pod).find(|status| status.name == name)
+}
+
+/// The names of the volumes that a container mounts, has as devices, or reads variables from.
+pub fn volume_names(container: &Container) -> impl Iterator<Item = &str> {
+    let mounts = container.volume_mounts.iter().flatten().map(|mount| &mount.name);
+    let devices = container.volume_devices.iter().flatten().map(|device| &device.name);
+    let files =
+        container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
+    mounts.chain(devices).chain(files.map(|file| &file.volume_name)).map(String::as_str)
+}
+
+/// The volumes that some container uses. No other is set up.
+pub fn used_volumes(pod: &Pod) -> Vec<&Volume> {
+    let ephemeral = ephemeral_containers(pod);
+    let used: BTreeSet<&str> = containers(pod).chain(&ephemeral).flat_map(volume_names).collect();
+    spec(pod).volumes.iter().flatten().filter(|volume| used.contains(volume.name.as_str())).collect()
+}
+
 /// Names of the ConfigMaps and Secrets a pod uses: `(is_secret, name)`.
 pub fn references(pod: &Pod) -> BTreeSet<(bool, String)> {
-    let mut found = BTreeSet::new();
-    let mut note = |secret: bool, name: &str| {
-        if !name.is_empty() {
-            found.insert((secret, name.to_owned()));
-        }
-    };
-    for container in spec(pod).containers.iter().chain(init_containers(pod)).chain(&ephemeral_containers(pod)) {
-        for source in container.env_from.iter().flatten() {
-            source.config_map_ref.iter().for_each(|source| note(false, &source.name));
-            source.secret_ref.iter().for_each(|source| note(true, &source.name));
-        }
-        for source in container.env.iter().flatten().filter_map(|env| env.value_from.as_ref()) {
-            source.config_map_key_ref.iter().for_each(|source| note(false, &source.name));
-            source.secret_key_ref.iter().for_each(|source| note(true, &source.name));
-        }
-    }
-    for volume in spec(pod).volumes.iter().flatten() {
-        volume.config_map.iter().for_each(|source| note(false, &source.name));
-        volume.secret.iter().for_each(|source| note(true, source.secret_name.as_deref().unwrap_or_default()));
-        for source in volume.projected.iter().flat_map(|volume| volume.sources.iter().flatten()) {
-            source.config_map.iter().for_each(|source| note(false, &source.name));
-            source.secret.iter().for_each(|source| note(true, &source.name));
-        }
-    }
-    spec(pod).image_pull_secrets.iter().flatten().for_each(|secret| note(true, &secret.name));
+    let mut found = named(spec(pod).image_pull_secrets.iter().flatten().map(|secret| (true, &secret.name)).collect());
+    found.extend(containers(pod).chain(&ephemeral_containers(pod)).flat_map(container_references));
+    found.extend(spec(pod).volumes.iter().flatten().flat_map(volume_references));
     found
+}
+
+/// The [`references`] of a container's environment.
+pub fn container_references(container: &Container) -> BTreeSet<(bool, String)> {
+    let mut found = Vec::new();
+    for source in container.env_from.iter().flatten() {
+        found.extend(source.config_map_ref.iter().map(|source| (false, &source.name)));
+        found.extend(source.secret_ref.iter().map(|source| (true, &source.name)));
+    }
+    for source in container.env.iter().flatten().filter_map(|env| env.value_from.as_ref()) {
+        found.extend(source.config_map_key_ref.iter().map(|source| (false, &source.name)));
+        found.extend(source.secret_key_ref.iter().map(|source| (true, &source.name)));
+    }
+    named(found)
+}
+
+/// The [`references`] of a volume.
+pub fn volume_references(volume: &Volume) -> BTreeSet<(bool, String)> {
+    let mut found = Vec::new();
+    found.extend(volume.config_map.iter().map(|source| (false, &source.name)));
+    found.extend(volume.secret.iter().flat_map(|source| &source.secret_name).map(|name| (true, name)));
+    for source in volume.projected.iter().flat_map(|volume| volume.sources.iter().flatten()) {
+        found.extend(source.config_map.iter().map(|source| (false, &source.name)));
+        found.extend(source.secret.iter().map(|source| (true, &source.name)));
+    }
+    named(found)
+}
+
+fn named(references: Vec<(bool, &String)>) -> BTreeSet<(bool, String)> {
+    references
+        .into_iter()
+        .filter(|(_, name)| !name.is_empty())
+        .map(|(is_secret, name)| (is_secret, name.clone()))
+        .collect()
 }

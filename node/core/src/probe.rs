@@ -34,6 +34,9 @@ impl Kind {
     }
 }
 
+/// For this long after its start, a container that is not ready yet is probed every second.
+const EAGER_PERIOD: SignedDuration = SignedDuration::from_secs(3);
+
 /// All kinds.
 pub const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
 
@@ -46,6 +49,7 @@ pub struct Machine {
     success_threshold: u32,
     failure_threshold: u32,
     due: Timestamp,
+    started_at: Timestamp,
     run: u32,
     last: Option<bool>,
     verdict: bool,
@@ -69,6 +73,7 @@ impl Machine {
             success_threshold: threshold(probe.success_threshold, 1),
             failure_threshold: threshold(probe.failure_threshold, 3),
             due: started_at.saturating_add(delay).unwrap_or(Timestamp::MAX),
+            started_at,
             run: 0,
             last: None,
             verdict: kind == Kind::Liveness,
@@ -100,10 +105,20 @@ impl Machine {
         self.verdict
     }
 
-    /// Takes one result; answers the verdict if it is a new one, or, for a failed liveness or startup probe, if it is
+    /// Takes the result of an attempt that began at `now`; answers the verdict if it is a new one, or, for a failed liveness or startup probe, if it is
     /// confirmed. After a startup probe has held, it is over.
     pub fn observe(&mut self, success: bool, now: Timestamp) -> Option<bool> {
         self.due = now.saturating_add(self.period).unwrap_or(Timestamp::MAX);
+
+        let age = now.duration_since(self.started_at);
+        if !success && self.kind == Kind::Readiness && age < EAGER_PERIOD {
+            self.due = now.saturating_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX);
+        }
+        // Upstream's first attempt may come a whole period after the start, so an earlier failure must not help to kill.
+        if !success && self.kind != Kind::Readiness && age < self.period {
+            return None;
+        }
+
         self.run = if self.last == Some(success) { self.run.saturating_add(1) } else { 1 };
         let first = self.last.is_none();
         self.last = Some(success);
@@ -155,6 +170,19 @@ mod tests {
         check(Kind::Readiness, 2, 2, &[(true, None), (true, Some(true)), (false, None), (false, Some(false))]);
         check(Kind::Liveness, 1, 2, &[(false, None), (false, Some(false)), (false, None), (false, Some(false))]);
         check(Kind::Startup, 1, 3, &[(false, None), (false, None), (true, Some(true))]);
+    }
+
+    #[test]
+    fn a_failure_at_the_start_does_not_kill_and_does_not_delay_readiness() {
+        let probe = Probe { failure_threshold: Some(1), ..Probe::default() };
+        let mut liveness = Machine::new(Kind::Liveness, &probe, Timestamp::UNIX_EPOCH);
+        assert_eq!([(); 2].map(|()| liveness.observe(false, liveness.due())), [None, Some(false)]);
+
+        let mut readiness = Machine::new(Kind::Readiness, &probe, Timestamp::UNIX_EPOCH);
+        for next in [1, 2, 3, 13] {
+            readiness.observe(false, readiness.due());
+            assert_eq!(readiness.due().as_second(), next);
+        }
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub fn step(spec: &Spec, found: &Container, knowledge: &WorkerState) -> Step {
 
 /// Whether any running container of a pod is to get other resources.
 pub fn is_due(pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> bool {
-    let specs = pod::spec(pod).containers.iter().chain(pod::init_containers(pod));
+    let specs = pod::long_running_containers(pod);
     let mut running = specs.filter_map(|spec| Some((spec, actual.newest(&spec.name)?)));
     running.any(|(spec, found)| found.state == State::Running && step(spec, found, knowledge) != Step::Keep)
 }
@@ -94,7 +94,7 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [
         .into_iter()
         .map(requested)
         .fold([0, 0], |sum, pod| [pod[0].saturating_add(sum[0]), pod[1].saturating_add(sum[1])]);
-    ["cpu", "memory"].into_iter().enumerate().find_map(|(index, name)| {
+    let refusals = ["cpu", "memory"].into_iter().enumerate().filter_map(|(index, name)| {
         let (wanted, used, capacity) = (wanted[index], used[index], node[index]);
         if wanted > capacity {
             let message =
@@ -107,7 +107,8 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [
                 "Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
             ),
         })
-    })
+    });
+    refusals.min_by_key(|refusal| refusal.reason != "Infeasible")
 }
 
 #[cfg(test)]
@@ -164,5 +165,6 @@ mod tests {
         let other = pod("1500m");
         let reason = |cpu: &str| refusal(&pod(cpu), [&other], [4000, 0]).map(|refusal| refusal.reason);
         assert_eq!([reason("2500m"), reason("3"), reason("5")], [None, Some("Deferred"), Some("Infeasible")]);
+        assert_eq!(refusal(&pod("3"), [&other], [4000, -1]).unwrap().reason, "Infeasible", "before a deferred CPU");
     }
 }

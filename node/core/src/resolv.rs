@@ -1,6 +1,6 @@
 //! `resolv.conf`, `/etc/hosts` and the host name of a pod (`pkg/kubelet/network/dns/dns.go`).
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use k8s_openapi::api::core::v1::{HostAlias, Pod};
 
@@ -9,6 +9,7 @@ use crate::pod;
 /// Upstream's limits on what a `resolv.conf` holds.
 const SERVERS_MAX: usize = 3;
 const SEARCHES_MAX: usize = 32;
+const LINE_BYTES_MAX: usize = 2048;
 const HOST_NAME_BYTES_MAX: usize = 63;
 
 /// A resolver configuration.
@@ -30,10 +31,17 @@ pub fn parse(text: &str) -> Resolv {
         let keyword = words.next();
         let rest = words.map(str::to_owned);
         match keyword {
-            Some("nameserver") => found.servers.extend(rest),
+            Some("nameserver") => found.servers.extend(rest.take(1)),
             // systemd-resolved writes `search .` for an empty list.
-            Some("search") => found.searches = rest.filter(|domain| domain != ".").collect(),
-            Some("options") => found.options.extend(rest),
+            Some("search") => {
+                found.searches =
+                    rest.filter(|domain| domain != ".").map(|domain| domain.trim_end_matches('.').to_owned()).collect()
+            }
+            Some("options") => {
+                for option in rest {
+                    set_option(&mut found.options, option);
+                }
+            }
             _ => {}
         }
     }
@@ -51,6 +59,16 @@ pub fn reachable_from_pods(host: Resolv, behind_stub: Option<Resolv>) -> Resolv 
 
 /// The pod's resolver configuration by its `dnsPolicy` and `dnsConfig`.
 pub fn for_pod(pod: &Pod, cluster_dns: &[IpAddr], domain: &str, host: &Resolv) -> Resolv {
+    for_pod_with_warnings(pod, cluster_dns, domain, host).0
+}
+
+/// As [`for_pod`], with the reason and message of an Event for each thing that the pod does not get.
+pub fn for_pod_with_warnings(
+    pod: &Pod,
+    cluster_dns: &[IpAddr],
+    domain: &str,
+    host: &Resolv,
+) -> (Resolv, Vec<(&'static str, String)>) {
     let spec = pod::spec(pod);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let cluster = match policy {
@@ -71,28 +89,47 @@ pub fn for_pod(pod: &Pod, cluster_dns: &[IpAddr], domain: &str, host: &Resolv) -
         _ => host.clone(),
     };
     if let Some(extra) = &spec.dns_config {
-        append_new(&mut resolv.servers, extra.nameservers.iter().flatten());
-        append_new(&mut resolv.searches, extra.searches.iter().flatten());
+        resolv.servers.extend(extra.nameservers.iter().flatten().cloned());
+        resolv.searches.extend(extra.searches.iter().flatten().cloned());
         for option in extra.options.iter().flatten() {
             let name = option.name.as_deref().unwrap_or_default();
-            resolv.options.retain(|old| old.split(':').next() != Some(name));
-            resolv.options.push(match &option.value {
+            let text = match option.value.as_deref() {
+                None | Some("") => name.to_owned(),
                 Some(value) => format!("{name}:{value}"),
-                None => name.to_owned(),
-            });
+            };
+            set_option(&mut resolv.options, text);
         }
     }
-    resolv.servers.truncate(SERVERS_MAX);
-    resolv.searches.truncate(SEARCHES_MAX);
-    resolv
+
+    let mut warnings = Vec::new();
+    if cluster && cluster_dns.is_empty() {
+        warnings.push((
+            "MissingClusterDNS",
+            "The node has no --cluster-dns. Falling back to \"Default\" policy.".to_owned(),
+        ));
+    }
+    for (kind, list, entries_max) in
+        [("Nameserver", &mut resolv.servers, SERVERS_MAX), ("Search Line", &mut resolv.searches, SEARCHES_MAX)]
+    {
+        let mut seen = BTreeSet::new();
+        list.retain(|entry| seen.insert(entry.clone()));
+        list.truncate(entries_max);
+        while list.join(" ").len() > LINE_BYTES_MAX {
+            list.pop();
+        }
+        if list.len() < seen.len() {
+            warnings.push((
+                "DNSConfigForming",
+                format!("{kind} limits were exceeded, the applied line is: {}", list.join(" ")),
+            ));
+        }
+    }
+    (resolv, warnings)
 }
 
-fn append_new<'a>(list: &mut Vec<String>, more: impl Iterator<Item = &'a String>) {
-    for item in more {
-        if !list.contains(item) {
-            list.push(item.clone());
-        }
-    }
+fn set_option(options: &mut Vec<String>, option: String) {
+    options.retain(|old| old.split(':').next() != option.split(':').next());
+    options.push(option);
 }
 
 /// The pod's host name, and its full name if it has a subdomain.
@@ -129,13 +166,14 @@ pub fn hosts(ips: &[String], name: &str, full: Option<&str>, aliases: &[HostAlia
 
 /// The `/etc/hosts` of a host-network pod: the host's own, followed by the pod's aliases.
 pub fn hosts_on_host_network(host: &str, aliases: &[HostAlias]) -> String {
-    format!("# Kubernetes-managed hosts file (host network).\n{}\n{}", host.trim_end(), alias_lines(aliases))
+    format!("# Kubernetes-managed hosts file (host network).\n{host}{}", alias_lines(aliases))
 }
 
 fn alias_lines(aliases: &[HostAlias]) -> String {
     let line =
         |alias: &HostAlias| format!("{}\t{}\n", alias.ip, alias.hostnames.as_deref().unwrap_or_default().join("\t"));
-    aliases.iter().map(line).collect()
+    let lines: String = aliases.iter().map(line).collect();
+    if lines.is_empty() { lines } else { format!("\n# Entries added by HostAliases.\n{lines}") }
 }
 
 #[cfg(test)]
@@ -151,6 +189,21 @@ mod tests {
         let found = for_pod(&pod, &["10.96.0.10".parse().unwrap()], "cluster.local", &host);
         let words = |list: &[&str]| list.iter().map(|word| word.to_string()).collect::<Vec<_>>();
         assert_eq!(found, Resolv { servers: words(servers), searches: words(searches), options: words(options) });
+    }
+
+    #[test]
+    fn the_hosts_file_is_normalized_and_what_does_not_fit_is_reported() {
+        let host = parse(
+            "nameserver 1 # first\nnameserver 2\nnameserver 3\nnameserver 4\nsearch a. a\noptions ndots:1 ndots:2",
+        );
+        let spec = json!({"dnsPolicy": "Default", "dnsConfig": {"options": [{"name": "edns0", "value": ""}]}});
+        let (found, warnings) =
+            for_pod_with_warnings(&serde_json::from_value(json!({"spec": spec})).unwrap(), &[], "", &host);
+        assert_eq!(
+            [found.servers, found.searches, found.options].map(|list| list.join(" ")),
+            ["1 2 3", "a", "ndots:2 edns0"]
+        );
+        assert_eq!(warnings.iter().map(|(reason, _)| *reason).collect::<Vec<_>>(), ["DNSConfigForming"]);
     }
 
     #[test]

@@ -51,6 +51,13 @@ pub fn whole_value(quantity: &Quantity) -> i64 {
     parse(quantity).map_or(0, xebec_api::Quantity::value)
 }
 
+/// Bytes in the largest binary unit that divides them.
+pub fn binary_quantity(bytes: i64) -> Quantity {
+    let units = [(40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")];
+    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes != 0 && bytes % (1 << shift) == 0).unwrap_or((0, ""));
+    Quantity(format!("{}{unit}", bytes >> shift))
+}
+
 fn pick<'a>(list: Option<&'a BTreeMap<String, Quantity>>, name: &str) -> Option<&'a Quantity> {
     list.and_then(|list| list.get(name))
 }
@@ -59,15 +66,13 @@ fn pick<'a>(list: Option<&'a BTreeMap<String, Quantity>>, name: &str) -> Option<
 pub fn cgroup(pod: &Pod, container: &Container, machine_memory_bytes: i64) -> Cgroup {
     let resources = container.resources.as_ref();
     let requests = resources.and_then(|resources| resources.requests.as_ref());
-    let limits = resources.and_then(|resources| resources.limits.as_ref());
     let cpu_limit = container_limit(pod, container, "cpu").map_or(0, milli_value);
     let cpu_request = pick(requests, "cpu").map_or(cpu_limit, milli_value);
-    let memory_request = pick(requests, "memory").or(pick(limits, "memory")).map_or(0, whole_value);
     Cgroup {
         cpu_shares: cpu_shares(cpu_request),
         cpu_quota_micros: if cpu_limit == 0 { 0 } else { cpu_quota_micros(cpu_limit) },
         memory_limit_bytes: container_limit(pod, container, "memory").map_or(0, whole_value),
-        oom_score_adj: oom_score_adj(pod, memory_request, machine_memory_bytes),
+        oom_score_adj: oom_score_adj(pod, protected_memory(pod, container), machine_memory_bytes),
     }
 }
 
@@ -140,6 +145,33 @@ pub(crate) fn cpu_shares(milli: i64) -> i64 {
     if milli == 0 { CPU_SHARES_MIN } else { (milli.saturating_mul(1024) / 1000).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX) }
 }
 
+pub(crate) fn memory_request(container: &Container) -> i64 {
+    let requests = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    pick(requests, "memory").or(own_limit(&container.resources, "memory")).map_or(0, whole_value)
+}
+
+/// The request by which the OOM killer ranks a container.
+fn protected_memory(pod: &Pod, container: &Container) -> i64 {
+    let spec = pod::spec(pod);
+    let mut request = memory_request(container);
+
+    // A sidecar must not be killed before the containers that depend on it.
+    if pod::is_sidecar(container) {
+        request = request.max(spec.containers.iter().map(memory_request).min().unwrap_or(0));
+    }
+
+    // What the pod requests beyond its containers is shared equally.
+    if let Some(of_pod) = spec.resources.as_ref().and_then(|own| pick(own.requests.as_ref(), "memory")) {
+        let mut fields = resource_fields(pod);
+        fields["spec"]["resources"].take();
+        fields["spec"]["overhead"].take();
+        let claimed = integers(pod_resources::of_pod(&fields, "requests")).remove("memory").unwrap_or(0);
+        let count = i64::try_from(pod::containers(pod).count().max(1)).unwrap_or(i64::MAX);
+        request = request.saturating_add(whole_value(of_pod).saturating_sub(claimed) / count);
+    }
+    request
+}
+
 fn oom_score_adj(pod: &Pod, memory_request: i64, machine_memory_bytes: i64) -> i64 {
     match pod::qos_class(pod) {
         _ if pod::is_node_critical(pod) => -997,
@@ -199,6 +231,18 @@ mod tests {
             "Guaranteed",
             Cgroup { cpu_shares: 512, cpu_quota_micros: 50_000, memory_limit_bytes: 64 << 20, oom_score_adj: -997 },
         );
+    }
+
+    #[test]
+    fn a_sidecar_is_not_killed_before_its_containers_and_the_pods_request_is_shared() {
+        let pod: Pod = serde_json::from_value(json!({"spec": {
+            "resources": {"requests": {"memory": "3Gi"}},
+            "initContainers": [{"name": "s", "restartPolicy": "Always"}],
+            "containers": [{"name": "c", "resources": {"requests": {"memory": "1Gi"}}}],
+        }}))
+        .unwrap();
+        let scores: Vec<_> = pod::containers(&pod).map(|each| cgroup(&pod, each, 10 << 30).oom_score_adj).collect();
+        assert_eq!(scores, [800, 800]);
     }
 
     #[test]

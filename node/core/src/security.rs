@@ -3,7 +3,11 @@
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SELinuxOptions};
 
-use crate::{pod, unsupported, validate};
+use crate::{
+    pod,
+    runtime_features::{HandlerFeatures, RuntimeFeatures},
+    unsupported, validate,
+};
 
 /// Sysctls that are namespaced and cannot affect other pods (`pkg/kubelet/sysctl/safe_sysctls.go`).
 const SAFE_SYSCTLS: [&str; 12] = [
@@ -52,11 +56,29 @@ fn reject(reason: &'static str, message: impl Into<String>) -> Result<(), Reject
 }
 
 impl HostSecurity {
-    /// Checks a pod with its regular and init containers. Ephemeral containers are checked when they start.
+    /// [`Self::admit_on`] a runtime without optional features, with the checks that otherwise wait for the runtime handler.
     ///
     /// # Errors
     /// The first field that is invalid or cannot be enforced.
     pub fn admit(&self, pod: &Pod) -> Result<(), Rejection> {
+        self.admit_on(pod, &RuntimeFeatures::default())?;
+        admit_sandbox(pod, HandlerFeatures::default())?;
+        pod::containers(pod).try_for_each(|each| admit_mounts(each, HandlerFeatures::default()))
+    }
+
+    /// [`Self::admit_container_on`] a runtime handler without optional features.
+    ///
+    /// # Errors
+    /// The first field that is invalid or cannot be enforced.
+    pub fn admit_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
+        self.admit_container_on(pod, container, HandlerFeatures::default())
+    }
+
+    /// Checks a pod with its regular and init containers. Ephemeral containers are checked when they start.
+    ///
+    /// # Errors
+    /// The first field that is invalid or cannot be enforced.
+    pub fn admit_on(&self, pod: &Pod, runtime: &RuntimeFeatures) -> Result<(), Rejection> {
         let spec = pod::spec(pod);
         validate::pod_fields(pod).or_else(|message| reject("InvalidPodSpec", message))?;
         if let Some(field) = unsupported::of_pod(pod) {
@@ -65,12 +87,11 @@ impl HostSecurity {
         if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
             return reject("PodOSNotSupported", "spec.os.name: this node runs only linux pods");
         }
-        if spec.host_users == Some(false) {
-            return reject("UserNamespacesNotSupported", "spec.hostUsers: user namespaces are not supported");
-        }
         let context = spec.security_context.clone().unwrap_or_default();
-        if context.supplemental_groups_policy.as_deref().is_some_and(|policy| policy != "Merge") {
-            let message = "spec.securityContext.supplementalGroupsPolicy: only Merge is supported";
+        if context.supplemental_groups_policy.as_deref().is_some_and(|policy| policy != "Merge")
+            && !runtime.supplemental_groups_policy
+        {
+            let message = "spec.securityContext.supplementalGroupsPolicy: the container runtime supports only Merge";
             return reject("SupplementalGroupsPolicyNotSupported", message);
         }
         for sysctl in context.sysctls.iter().flatten() {
@@ -82,14 +103,24 @@ impl HostSecurity {
                 );
             }
         }
-        spec.containers.iter().chain(pod::init_containers(pod)).try_for_each(|each| self.admit_container(pod, each))
+        spec.containers.iter().chain(pod::init_containers(pod)).try_for_each(|each| self.check_container(pod, each))
     }
 
     /// Checks one container, with what it inherits from its pod.
     ///
     /// # Errors
     /// The first field that is invalid or cannot be enforced.
-    pub fn admit_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
+    pub fn admit_container_on(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        handler: HandlerFeatures,
+    ) -> Result<(), Rejection> {
+        self.check_container(pod, container)?;
+        admit_mounts(container, handler)
+    }
+
+    fn check_container(&self, pod: &Pod, container: &Container) -> Result<(), Rejection> {
         let reject = |reason, problem: &str| reject(reason, format!("container {:?}: {problem}", container.name));
         validate::container_fields(container).or_else(|message| reject("InvalidPodSpec", &message))?;
         if let Some(field) = unsupported::of_container(container) {
@@ -105,10 +136,6 @@ impl HostSecurity {
         }
         if !self.selinux && selinux_options(pod, container).is_some_and(needs_selinux) {
             return reject("SELinuxNotSupported", "securityContext.seLinuxOptions: SELinux is not enabled on the host");
-        }
-        if container.volume_mounts.iter().flatten().any(|mount| mount.recursive_read_only.as_deref() == Some("Enabled"))
-        {
-            return reject("RecursiveReadOnlyNotSupported", "volumeMounts.recursiveReadOnly: Enabled is not supported");
         }
         Ok(())
     }
@@ -145,6 +172,31 @@ impl HostSecurity {
         } else {
             Some("not allowlisted by --allowed-unsafe-sysctls")
         }
+    }
+}
+
+/// Checks that a runtime handler can create the pod's sandbox.
+///
+/// # Errors
+/// The pod needs a user namespace, which the handler lacks.
+pub fn admit_sandbox(pod: &Pod, handler: HandlerFeatures) -> Result<(), Rejection> {
+    if pod::spec(pod).host_users == Some(false) && !handler.user_namespaces {
+        return reject(
+            "UserNamespacesNotSupported",
+            "spec.hostUsers: the container runtime does not support user namespaces",
+        );
+    }
+    Ok(())
+}
+
+fn admit_mounts(container: &Container, handler: HandlerFeatures) -> Result<(), Rejection> {
+    let mut mounts = container.volume_mounts.iter().flatten();
+    match mounts.find(|mount| mount.recursive_read_only.as_deref() == Some("Enabled")) {
+        Some(mount) if !handler.recursive_read_only => reject(
+            "RecursiveReadOnlyNotSupported",
+            format!("volume {:?}: the container runtime does not support recursiveReadOnly", mount.name),
+        ),
+        _ => Ok(()),
     }
 }
 

@@ -26,11 +26,15 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
     for volume in pod::spec(pod).volumes.iter().flatten() {
         let (Some(source), Some(used)) = (&volume.empty_dir, volumes.get(&volume.name)) else { continue };
         if let Some(limit) = size_limit(volume).filter(|limit| used > limit) {
-            return Some(format!("Usage of EmptyDir volume {:?} exceeds the limit \"{limit}\".", volume.name));
+            return Some(format!(
+                "Usage of EmptyDir volume {:?} exceeds the limit {:?}.",
+                volume.name,
+                resources::binary_quantity(limit).0
+            ));
         }
-        total += if source.medium.as_deref() == Some("Memory") { 0 } else { *used };
+        total += if source.medium.as_deref().unwrap_or_default().is_empty() { *used } else { 0 };
     }
-    for container in pod::long_running_containers(pod) {
+    for container in &pod::spec(pod).containers {
         let limit = resources::own_limit(&container.resources, RESOURCE);
         let used = containers.get(&container.name).copied().unwrap_or(0);
         if let Some(limit) = limit.filter(|limit| used > resources::whole_value(limit)) {
@@ -41,5 +45,8 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
         }
     }
     let limit = resources::pod_limits(pod).get(RESOURCE).copied().filter(|limit| (1..total).contains(limit))?;
-    Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}."))
+    Some(format!(
+        "Pod ephemeral local storage usage exceeds the total limit of containers {}.",
+        resources::binary_quantity(limit).0
+    ))
 }

@@ -84,10 +84,23 @@ pub fn shutdown_rejection() -> Rejection {
     Rejection { reason: "NodeShutdown", message: "Pod was rejected as the node is shutting down.".into() }
 }
 
-/// The pods to end so that a critical pod `fits` beside the rest: BestEffort before Burstable before Guaranteed, the larger
-/// first, and none that is not needed. `None` if that is not enough.
+/// The pods to end so that a critical pod `fits` beside the rest: BestEffort before Burstable before Guaranteed, as few and as
+/// small as will do, and no critical one. `None` if that is not enough.
 pub fn preemption_victims<'a>(others: &[&'a Pod], fits: impl Fn(&[&'a Pod]) -> bool) -> Option<Vec<&'a Pod>> {
-    let (mut kept, mut candidates): (Vec<&Pod>, Vec<&Pod>) = others.iter().partition(|pod| pod::is_critical(pod));
+    preemption_victims_for(&Pod::default(), others, fits)
+}
+
+/// As [`preemption_victims`], among which may be critical pods of a lower priority than the `preemptor`'s.
+pub fn preemption_victims_for<'a>(
+    preemptor: &Pod,
+    others: &[&'a Pod],
+    fits: impl Fn(&[&'a Pod]) -> bool,
+) -> Option<Vec<&'a Pod>> {
+    let is_lower =
+        |other: &Pod| pod::spec(other).priority.zip(pod::spec(preemptor).priority).is_some_and(|(its, own)| its < own);
+    let (mut kept, mut candidates): (Vec<&Pod>, Vec<&Pod>) =
+        others.iter().partition(|pod| pod::is_critical(pod) && !is_lower(pod));
+    let protected = kept.len();
     if !fits(&kept) {
         return None;
     }
@@ -104,6 +117,17 @@ pub fn preemption_victims<'a>(others: &[&'a Pod], fits: impl Fn(&[&'a Pod]) -> b
         }
         is_victim
     });
+
+    // The largest pods were chosen, where a smaller one of the same class may do.
+    for victim in &mut candidates {
+        for index in protected..kept.len() {
+            std::mem::swap(victim, &mut kept[index]);
+            if pod::qos_class(victim) == pod::qos_class(kept[index]) && fits(&kept) {
+                break;
+            }
+            std::mem::swap(victim, &mut kept[index]);
+        }
+    }
     Some(candidates)
 }
 
@@ -134,6 +158,7 @@ mod tests {
             Some(found.into_iter().map(pod::name).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(victims(9).as_deref(), Some(""));
+        assert_eq!(victims(8).as_deref(), Some("small"));
         assert_eq!(victims(6).as_deref(), Some("large"));
         assert_eq!(victims(1).as_deref(), Some("guaranteed small large"));
         assert_eq!(victims(0), None);

@@ -7,26 +7,21 @@ use crate::pod;
 
 /// The kinds of volume that can be mounted.
 const VOLUME_SOURCES: &str =
-    "configMap csi downwardAPI emptyDir ephemeral hostPath nfs persistentVolumeClaim projected secret";
+    "configMap csi downwardAPI emptyDir ephemeral hostPath image nfs persistentVolumeClaim projected secret";
 /// Paths below `spec`, without list indexes. `=value` limits an entry to one value, and a final `*` stands for any text.
-const POD_FIELDS: [&str; 8] = [
+const POD_FIELDS: [&str; 5] = [
     "resourceClaims",
     "resources.claims",
-    "resources.limits.hugepages-*",
-    "resources.requests.hugepages-*",
     "securityContext.windowsOptions.hostProcess=true",
-    "volumes.emptyDir.medium=HugePages*",
     "volumes.projected.sources.clusterTrustBundle",
     "volumes.projected.sources.podCertificate",
 ];
 /// Likewise, below a container of any kind.
-const CONTAINER_FIELDS: [&str; 8] = [
-    "env.valueFrom.fileKeyRef",
+const CONTAINER_FIELDS: [&str; 6] = [
     "lifecycle.postStart.tcpSocket",
     "lifecycle.preStop.tcpSocket",
     "lifecycle.stopSignal",
     "resources.claims",
-    "resources.limits.hugepages-*",
     "restartPolicyRules.action=RestartAllContainers",
     "securityContext.windowsOptions.hostProcess=true",
 ];

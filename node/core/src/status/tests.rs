@@ -1,7 +1,11 @@
 use serde_json::json;
 
 use super::*;
-use crate::{actual::Sandbox, plan::intent, probe::Kind};
+use crate::{
+    actual::{Container, Sandbox, State},
+    plan::intent,
+    probe::Kind,
+};
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
@@ -117,4 +121,56 @@ fn containers_behind_a_failed_init_container_stay_waiting() {
     let status = compute(&pod, false, vec![failed], &WorkerState::default());
     assert_eq!(summary(&status), "Failed PodInitializing x0 PodScheduled");
     assert!(status.init_container_statuses.unwrap()[1].state.as_ref().unwrap().waiting.is_some());
+}
+
+#[test]
+fn an_init_container_that_succeeded_at_its_second_attempt_is_not_in_back_off() {
+    let mut pod = test_pod("Always", json!({}));
+    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(json!([{"name": "init"}])).unwrap();
+    let mut knowledge = WorkerState::default();
+    knowledge.backoff.next("init", at(98));
+    let done = Container { name: "init".into(), ..found("c", 1, State::Exited, 0, "") };
+    assert_eq!(
+        json!(compute(&pod, true, vec![done], &knowledge))["initContainerStatuses"][0]["state"]["terminated"]["exitCode"],
+        0
+    );
+}
+
+#[test]
+fn containers_are_sorted_and_show_their_mounts_resources_and_part_of_the_messages() {
+    let mut pod = test_pod("Never", json!({}));
+    let own = json!({"name": "a", "image": "newer", "resources": {"requests": {"cpu": "1"}},
+        "volumeMounts": [{"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": "IfPossible"}]});
+    pod.spec.as_mut().unwrap().containers =
+        serde_json::from_value(json!([{"name": "z"}, {"name": "y"}, {"name": "x"}, own])).unwrap();
+    let exited = Container { message: "m".repeat(4096), ..found("c", 0, State::Exited, 1, "") };
+
+    let shown = json!(compute(&pod, true, vec![exited], &WorkerState::default()))["containerStatuses"][0].take();
+    assert_eq!(
+        [&shown["image"], &shown["allocatedResources"]["cpu"], &shown["volumeMounts"][0]["recursiveReadOnly"]],
+        ["i", "1", "Disabled"]
+    );
+    assert_eq!(shown["state"]["terminated"]["message"].as_str().unwrap().len(), 3072);
+}
+
+#[test]
+fn a_pod_that_is_deleted_after_its_deadline_has_failed() {
+    let mut pod = test_pod("Never", json!({"reason": DEADLINE_EXCEEDED}));
+    pod.metadata.deletion_timestamp = Some(Time(at(99)));
+    assert_eq!(
+        compute(&pod, false, vec![found("c", 0, State::Exited, 0, "")], &WorkerState::default()).phase.unwrap(),
+        "Failed"
+    );
+}
+
+#[test]
+fn a_pod_that_is_deleted_during_its_initialization_shows_how_far_it_got() {
+    let mut pod = test_pod("Always", json!({}));
+    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(json!([{"name": "first"}])).unwrap();
+    pod.metadata.deletion_timestamp = Some(Time(at(99)));
+    let status = compute(&pod, false, Vec::new(), &WorkerState::default());
+
+    assert_eq!(summary(&status), "Failed PodInitializing x0 PodScheduled");
+    assert_eq!(json!(status)["initContainerStatuses"][0]["state"]["terminated"]["exitCode"], 137);
+    assert_eq!(json!(status)["conditions"][2]["reason"], "ContainersNotReady");
 }

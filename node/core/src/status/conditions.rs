@@ -1,0 +1,153 @@
+//! The conditions of a pod (`pkg/kubelet/status/generate.go`).
+
+use k8s_openapi::{
+    api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
+
+use super::{Details, Inputs, RESIZE_IN_PROGRESS, RESIZE_PENDING};
+use crate::{pod, resize};
+
+#[derive(Clone)]
+struct Condition {
+    name: &'static str,
+    holds: bool,
+    reason: Option<&'static str>,
+    message: Option<String>,
+}
+
+impl Condition {
+    fn plain(name: &'static str, holds: bool) -> Self {
+        Self { name, holds, reason: None, message: None }
+    }
+
+    fn unmet(name: &'static str, reason: &'static str, message: Option<String>) -> Self {
+        Self { name, holds: false, reason: Some(reason), message }
+    }
+}
+
+/// `mains` and `inits` are in the order of the spec.
+pub(super) fn all(
+    inputs: &Inputs<'_>,
+    details: &Details,
+    phase: &str,
+    mains: &[ContainerStatus],
+    inits: &[ContainerStatus],
+    old: &PodStatus,
+) -> Vec<PodCondition> {
+    let containers = containers_ready(inputs.pod, phase, mains, inits);
+    let mut wanted = if matches!(phase, "Succeeded" | "Failed") { Vec::new() } else { resizes(inputs, details) };
+    wanted.extend([
+        Condition::plain("PodReadyToStartContainers", inputs.actual.sandbox().is_some()),
+        initialized(inputs.pod, phase, mains, inits),
+        pod_ready(inputs.pod, old, &containers),
+        containers,
+        Condition::plain("PodScheduled", true),
+    ]);
+    merge(&wanted, old, inputs)
+}
+
+/// These two are absent unless they hold.
+fn resizes(inputs: &Inputs<'_>, details: &Details) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    if let Some(resize::Refusal { reason, message }) = details.resize_pending.clone() {
+        conditions.push(Condition { name: RESIZE_PENDING, holds: true, reason: Some(reason), message: Some(message) });
+    }
+    if inputs.knowledge.resize_refused.is_none() && resize::is_due(inputs.pod, inputs.actual, inputs.knowledge) {
+        let message = details.resize_error.clone();
+        conditions.push(Condition {
+            name: RESIZE_IN_PROGRESS,
+            holds: true,
+            reason: message.is_some().then_some("Error"),
+            message,
+        });
+    }
+    conditions
+}
+
+fn initialized(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: &str = "Initialized";
+    let incomplete: Vec<&str> = pod::init_containers(pod)
+        .iter()
+        .zip(inits)
+        .filter(|(spec, status)| if pod::is_sidecar(spec) { status.started != Some(true) } else { !status.ready })
+        .map(|(spec, _)| spec.name.as_str())
+        .collect();
+
+    if phase == "Succeeded" {
+        Condition { reason: Some("PodCompleted"), ..Condition::plain(NAME, true) }
+    } else if incomplete.is_empty() || mains.iter().any(|status| status.container_id.is_some()) {
+        Condition::plain(NAME, true)
+    } else {
+        Condition::unmet(
+            NAME,
+            "ContainersNotInitialized",
+            Some(format!("containers with incomplete status: [{}]", incomplete.join(" "))),
+        )
+    }
+}
+
+fn containers_ready(pod: &Pod, phase: &str, mains: &[ContainerStatus], inits: &[ContainerStatus]) -> Condition {
+    const NAME: &str = "ContainersReady";
+    let sidecars =
+        pod::init_containers(pod).iter().zip(inits).filter(|(spec, _)| pod::is_sidecar(spec)).map(|(_, status)| status);
+    let unready: Vec<&str> =
+        sidecars.chain(mains).filter(|status| !status.ready).map(|status| status.name.as_str()).collect();
+
+    // A pod that is deleted before all its containers were created keeps saying which ones it waited for.
+    let was_pending =
+        pod.metadata.deletion_timestamp.is_some() && mains.iter().any(|status| status.container_id.is_none());
+    match phase {
+        "Succeeded" => Condition::unmet(NAME, "PodCompleted", None),
+        "Failed" if !was_pending => Condition::unmet(NAME, "PodFailed", None),
+        _ if unready.is_empty() => Condition::plain(NAME, true),
+        _ => Condition::unmet(
+            NAME,
+            "ContainersNotReady",
+            Some(format!("containers with unready status: [{}]", unready.join(" "))),
+        ),
+    }
+}
+
+/// Readiness gates may keep a pod unready whose containers are ready (KEP-580).
+fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
+    let objection = |gate: &str| match old.conditions.iter().flatten().find(|found| found.type_ == gate) {
+        None => Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist.")),
+        Some(found) if found.status == "True" => None,
+        Some(found) => Some(format!("the status of pod readiness gate {gate:?} is not \"True\", but {}", found.status)),
+    };
+    let objections: Vec<_> =
+        pod::spec(pod).readiness_gates.iter().flatten().filter_map(|gate| objection(&gate.condition_type)).collect();
+
+    if containers.holds && !objections.is_empty() {
+        return Condition::unmet("Ready", "ReadinessGatesNotReady", Some(objections.join(", ")));
+    }
+    Condition { name: "Ready", ..containers.clone() }
+}
+
+fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodCondition> {
+    let old = old.conditions.as_deref().unwrap_or_default();
+    let mut merged: Vec<PodCondition> = wanted
+        .iter()
+        .map(|condition| {
+            let before = old.iter().find(|found| found.type_ == condition.name);
+            let status = if condition.holds { "True" } else { "False" };
+            let since =
+                before.filter(|found| found.status == status).and_then(|found| found.last_transition_time.clone());
+            let since = since.unwrap_or(Time(inputs.now));
+            PodCondition {
+                type_: condition.name.to_owned(),
+                status: status.to_owned(),
+                reason: condition.reason.map(str::to_owned),
+                message: condition.message.clone(),
+                last_probe_time: [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&condition.name).then(|| since.clone()),
+                last_transition_time: Some(since),
+                observed_generation: inputs.pod.metadata.generation,
+            }
+        })
+        .collect();
+
+    let computed: Vec<&str> = wanted.iter().map(|own| own.name).chain([RESIZE_PENDING, RESIZE_IN_PROGRESS]).collect();
+    merged.extend(old.iter().filter(|found| !computed.contains(&found.type_.as_str())).cloned());
+    merged
+}
