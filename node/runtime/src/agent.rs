@@ -119,16 +119,16 @@ pub(crate) async fn run(
         }
         let (runtime, host, importer) = real_parts(&flags, &name, &settings)?;
         let volumes = Arc::new(
-            NodeVolumes::open(host, &flags, &name, client.clone())
+            NodeVolumes::open(host, &flags.data_dir, &flags.kubelet_dir, &name, client.clone())
                 .map_err(|error| Error::io("failed to load the volumes' state", error))?,
         );
         node_volumes = Some(volumes.clone());
         (runtime, volumes as Arc<dyn Volumes>, importer)
     };
     let objects: Arc<dyn ObjectSource> =
-        if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(client.clone())) };
+        if hollow { Arc::new(NoObjects) } else { Arc::new(ApiObjects::new(connection.separate().client()?)) };
     let services = (!hollow).then(|| Cache::<Service>::start(client.clone(), stop.clone()));
-    let kubelet = Kubelet::with_options(
+    let kubelet = Kubelet::with_host(
         Parts {
             settings,
             runtime: runtime.clone(),
@@ -141,6 +141,7 @@ pub(crate) async fn run(
             clock: Arc::new(SystemClock),
         },
         Options { nodes: Some(nodes.clone()), ..options },
+        crate::resource_flags::host_options(&flags, &machine)?,
         stop.clone(),
     );
     let mut loops = Loops::new(stop.clone());

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::Mutex;
 use xebec_node_core::{
     cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
-    pod,
+    huge_pages, pod,
 };
 
 use crate::process;
@@ -52,7 +52,7 @@ pub(crate) struct Cgroups {
 
 impl Cgroups {
     pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str) -> Self {
-        let version = if options.mount.join("cgroup.controllers").exists() { Version::V2 } else { Version::V1 };
+        let version = crate::kernel::cgroup_version(&options.mount);
         let root = Name::root(options.systemd_root.as_deref().filter(|_| driver == Driver::Systemd).unwrap_or(root));
         tracing::info!(?driver, ?version, root = root.path(driver), "cgroup driver selected");
         Self { options, driver, version, root, applied: Mutex::default(), burstable: Default::default() }
@@ -66,6 +66,23 @@ impl Cgroups {
     /// A pod's cgroup in the hierarchy of a controller.
     pub(crate) fn pod_dir(&self, controller: &str, pod: &Pod) -> PathBuf {
         self.dir(&self.hierarchy(controller), &self.root.pod(pod::qos_class(pod), pod::uid(pod)))
+    }
+
+    /// The cgroup of all pods in the hierarchy of a controller.
+    pub(crate) fn root_dir(&self, controller: &str) -> PathBuf {
+        self.dir(&self.hierarchy(controller), &self.root)
+    }
+
+    /// Limits a pod's huge pages, where its cgroup has that controller. systemd has no property for them.
+    pub(crate) fn limit_huge_pages(&self, pod: &Pod) -> io::Result<()> {
+        let suffix = if self.version == Version::V2 { "max" } else { "limit_in_bytes" };
+        for (size, bytes) in huge_pages::pod_limits(pod) {
+            let file = self.pod_dir("hugetlb", pod).join(format!("hugetlb.{}.{suffix}", size.cgroup_name()));
+            if file.exists() {
+                fs::write(file, bytes.to_string())?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates a pod's cgroup and those above it, and writes the settings that changed.

@@ -14,8 +14,8 @@ use crate::{Flags, flags::GoDuration, node_object::parse_taint};
 type Field = (&'static str, &'static str, fn(&mut Flags, &Flags));
 
 macro_rules! fields {
-    ($($key:literal => $flag:ident),* $(,)?) => {
-        &[$(($key, stringify!($flag), |to, from| to.$flag.clone_from(&from.$flag))),*]
+    ($($key:literal => $flag:ident $(in $($part:ident).+)?),* $(,)?) => {
+        &[$(($key, stringify!($flag), |to, from| to$($(.$part)+)?.$flag.clone_from(&from$($(.$part)+)?.$flag))),*]
     };
 }
 
@@ -52,6 +52,13 @@ const FIELDS: &[Field] = fields! {
     "shutdownGracePeriodCriticalPods" => shutdown_grace_period_critical_pods,
     "staticPodPath" => pod_manifest_path,
     "systemReserved" => system_reserved,
+    "cpuManagerPolicy" => cpu_manager_policy in given.resources,
+    "failSwapOn" => fail_swap_on in given.resources,
+    "memorySwap" => memory_swap_behavior in given.resources,
+    "protectKernelDefaults" => protect_kernel_defaults in given.resources,
+    "reservedSystemCPUs" => reserved_cpus in given.resources,
+    "seccompDefault" => seccomp_default in given.resources,
+    "singleProcessOOMKill" => single_process_oom_kill in given.resources,
 };
 
 /// The fields that are no settings here, with the one value that describes what the agent does.
@@ -63,19 +70,15 @@ fn fixed() -> Value {
         "authorization": {"mode": "Webhook"},
         "cgroupsPerQOS": true,
         "cpuCFSQuota": true,
-        "cpuManagerPolicy": "none",
         "enableDebuggingHandlers": true,
         "enableSystemLogHandler": true,
         "enforceNodeAllocatable": ["pods"],
-        "failSwapOn": false,
         "healthzPort": 0,
         "memoryManagerPolicy": "None",
         "mergeDefaultEvictionSettings": true,
-        "protectKernelDefaults": false,
         "readOnlyPort": 0,
         "registerNode": true,
         "rotateCertificates": true,
-        "seccompDefault": false,
         "serializeImagePulls": false,
         "serverTLSBootstrap": true,
         "topologyManagerPolicy": "none",
@@ -135,6 +138,9 @@ fn flag_text(key: &str, value: &Value) -> String {
     let words: Vec<String> = match value {
         Value::Array(items) if key == "registerWithTaints" => items.iter().map(taint).collect(),
         Value::Array(items) => items.iter().map(text).collect(),
+        Value::Object(entries) if key == "memorySwap" && entries.keys().all(|name| name == "swapBehavior") => {
+            entries.values().map(text).collect()
+        }
         Value::Object(entries) => entries.iter().map(|(name, value)| format!("{name}={}", text(value))).collect(),
         _ if key == "containerLogMaxSize" => {
             let bytes = resources::value(&k8s_openapi::apimachinery::pkg::api::resource::Quantity(text(value)));
@@ -196,8 +202,20 @@ pub(crate) fn effective(flags: &Flags) -> Value {
         "staticPodPath": flags.pod_manifest_path.as_ref().map(|path| path.to_string_lossy()),
         "systemReserved": resources::parse_list(&flags.system_reserved).ok(),
     });
-    for (key, ..) in FIELDS.iter().filter(|(key, ..)| !settings[key].is_null()) {
-        config[key] = settings[key].clone();
+    let own = &flags.given.resources;
+    let resource_settings = json!({
+        "cpuManagerPolicy": own.cpu_manager_policy,
+        "failSwapOn": own.fail_swap_on == Some(true),
+        "memorySwap": {"swapBehavior": own.memory_swap_behavior},
+        "protectKernelDefaults": own.protect_kernel_defaults == Some(true),
+        "reservedSystemCPUs": own.reserved_cpus.as_ref().map(ToString::to_string),
+        "seccompDefault": own.seccomp_default == Some(true),
+        "singleProcessOOMKill": own.single_process_oom_kill,
+    });
+    for (key, value) in [settings, resource_settings].iter().filter_map(Value::as_object).flatten() {
+        if !value.is_null() {
+            config[key] = value.clone();
+        }
     }
     config
 }
@@ -235,7 +253,9 @@ mod tests {
             evictionSoftGracePeriod: {pid.available: 9s}\nimageGCHighThresholdPercent: 9\nimageGCLowThresholdPercent: 8\nkubeReserved: {cpu: 9m}\n\
             maxParallelImagePulls: 9\nmaxPods: 9\nnodeLeaseDurationSeconds: 9\noomScoreAdj: -9\npodLogsDir: /l\npodPidsLimit: 9\nport: 9\n\
             providerID: p\nregisterWithTaints: [{key: k, effect: NoSchedule}]\nresolvConf: /c\nshutdownGracePeriod: 9s\n\
-            shutdownGracePeriodCriticalPods: 8s\nstaticPodPath: /s\nsystemReserved: {memory: 9Mi}";
+            shutdownGracePeriodCriticalPods: 8s\nstaticPodPath: /s\nsystemReserved: {memory: 9Mi}\ncpuManagerPolicy: static\nfailSwapOn: true\n\
+            memorySwap: {swapBehavior: LimitedSwap}\nprotectKernelDefaults: true\nreservedSystemCPUs: 0-1\nseccompDefault: true\n\
+            singleProcessOOMKill: true";
         let (config, given) =
             (read(parse("port", "").unwrap(), fields).unwrap(), xebec_yaml::read(fields.as_bytes()).unwrap().value);
         for (key, ..) in FIELDS.iter().filter(|(key, ..)| *key != "evictionHard") {

@@ -8,7 +8,7 @@ use xebec_node_core::{
     eviction::{Policy, Signals, Threshold, Thresholds},
 };
 
-use crate::{Error, ShutdownGrace};
+use crate::{Error, ShutdownGrace, resource_flags::ResourceFlags};
 
 /// Flags of the node agent.
 #[derive(Debug, Clone, clap::Args)]
@@ -44,11 +44,11 @@ pub struct Flags {
     /// IP at which masters and other nodes reach this node; with a comma, a second one of the other family.
     #[arg(long, value_name = "IP", value_parser = xebec_client::dual_stack::primary::<IpAddr>)]
     pub node_ip: Option<IpAddr>,
-    /// Directory for certificates, volumes and the agent's other state.
+    /// Directory for certificates, local volumes and the agent's other state.
     #[arg(long, visible_alias = "root-dir", value_name = "DIR", default_value = "/var/lib/xebec/node")]
     pub data_dir: PathBuf,
-    /// Directory in memory for Secret volumes and tokens; `/run/xebec/<node-name>`, or `/dev/shm/...` where
-    /// `/run` is on disk, by default.
+    /// Directory in memory with the Secret volumes of pods that an earlier release started; `/run/xebec/<node-name>`, or
+    /// `/dev/shm/...` where `/run` is on disk, by default.
     #[arg(long, value_name = "DIR")]
     pub memory_dir: Option<PathBuf>,
     /// Thresholds at which pods are evicted at once. Signals: memory.available, nodefs.available, nodefs.inodesFree,
@@ -223,7 +223,7 @@ pub struct Flags {
     /// A domain that cluster DNS forwards to servers of its own, such as `corp.example=10.0.0.2+10.0.0.3`. Repeatable.
     #[arg(long, value_name = "DOMAIN=SERVERS")]
     pub dns_stub_domain: Vec<crate::dns::StubDomain>,
-    /// Directory in which CSI drivers register, and mount their volumes.
+    /// Directory of the pods' volumes, of seccomp profiles, and of the sockets of CSI drivers and the PodResources API.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
     pub kubelet_dir: PathBuf,
 }
@@ -267,6 +267,8 @@ pub struct GivenFlags {
     pub(crate) ids: Vec<String>,
     /// All signals of `--eviction-hard`; [`Thresholds`] has room for two.
     pub(crate) eviction_hard: Signals<Threshold>,
+    /// Flags that [`Flags`], whose fields are all public, cannot gain.
+    pub(crate) resources: ResourceFlags,
 }
 
 impl clap::FromArgMatches for GivenFlags {
@@ -275,24 +277,28 @@ impl clap::FromArgMatches for GivenFlags {
         let ids: Vec<_> = ids.filter(|id| matches.value_source(id) != Some(ValueSource::DefaultValue)).collect();
         let text = matches.get_raw("eviction_hard").and_then(|mut values| values.next()?.to_str());
         // The flag's own parser has accepted the text.
-        Ok(Self { ids, eviction_hard: text.and_then(|text| text.parse().ok()).unwrap_or_default() })
+        Ok(Self {
+            ids,
+            eviction_hard: text.and_then(|text| text.parse().ok()).unwrap_or_default(),
+            resources: ResourceFlags::from_arg_matches(matches)?,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let given = Self::from_arg_matches(matches)?;
         self.ids.extend(given.ids);
         self.eviction_hard.0.extend(given.eviction_hard.0);
-        Ok(())
+        self.resources.update_from_arg_matches(matches)
     }
 }
 
 impl clap::Args for GivenFlags {
     fn augment_args(command: Command) -> Command {
-        command
+        ResourceFlags::augment_args(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        command
+        ResourceFlags::augment_args_for_update(command)
     }
 }
 

@@ -17,10 +17,14 @@ use parking_lot::Mutex;
 use xebec_node_core::{
     actual::{Actual, Container, Sandbox, State},
     labels,
+    runtime_features::RuntimeFeatures,
 };
 use xebec_proto::runtime::v1 as cri;
 
 use crate::runtime::{ExecOutput, Fingerprint, ImageInfo, PodRef, Runtime, RuntimeError, StreamRequest, Usage};
+
+/// The user of every image: not root, so that `runAsNonRoot` holds.
+const IMAGE_USER: i64 = 65_534;
 
 struct Simulated<T> {
     pod: PodRef,
@@ -93,6 +97,10 @@ impl Runtime for HollowRuntime {
 
     async fn version(&self) -> Result<String, RuntimeError> {
         Ok(format!("hollow://{}", env!("CARGO_PKG_VERSION")))
+    }
+
+    async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
+        Ok(RuntimeFeatures::all())
     }
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {
@@ -219,7 +227,12 @@ impl Runtime for HollowRuntime {
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>, RuntimeError> {
-        Ok(Some(ImageInfo { id: name.to_owned(), names: vec![name.to_owned()], ..Default::default() }))
+        Ok(Some(ImageInfo {
+            id: name.to_owned(),
+            names: vec![name.to_owned()],
+            uid: Some(IMAGE_USER),
+            ..Default::default()
+        }))
     }
 
     async fn pull(&self, _name: &str, _auth: Option<cri::AuthConfig>) -> Result<(), RuntimeError> {

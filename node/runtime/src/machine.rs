@@ -2,10 +2,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use k8s_openapi::{api::core::v1::NodeSystemInfo, apimachinery::pkg::api::resource::Quantity};
+use k8s_openapi::{
+    api::core::v1::{NodeSwapStatus, NodeSystemInfo},
+    apimachinery::pkg::api::resource::Quantity,
+};
 use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity};
 
-use crate::Flags;
+use crate::{Flags, kernel};
 
 /// Version of the kubelet API we are compatible with.
 pub(crate) const KUBELET_VERSION: &str = "v1.35.0";
@@ -37,6 +40,11 @@ fn meminfo(field: &str) -> u64 {
 /// The machine's memory, in bytes.
 pub fn memory_bytes() -> i64 {
     i64::try_from(meminfo("MemTotal:")).unwrap_or(i64::MAX)
+}
+
+/// The machine's swap, in bytes.
+pub fn swap_bytes() -> i64 {
+    i64::try_from(meminfo("SwapTotal:")).unwrap_or(i64::MAX)
 }
 
 /// Memory in use that the kernel cannot reclaim, in bytes.
@@ -71,17 +79,26 @@ impl Machine {
     /// # Errors
     /// A flag is no list of `name=quantity`.
     pub fn measure(flags: &Flags) -> Result<Self, String> {
-        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let is_real = flags.hollow.is_none();
+        let pods_dir = if is_real { &flags.kubelet_dir } else { &flags.data_dir };
+        let disk_bytes = pods_dir.ancestors().find(|dir| dir.exists()).map_or(0, |dir| disk(dir).0);
+        let huge_pages = if is_real { kernel::huge_pages() } else { BTreeMap::new() };
         let mut capacity: Resources = [
-            ("cpu".to_owned(), Quantity(cpus.to_string())),
+            ("cpu".to_owned(), Quantity(kernel::cpu_count().to_string())),
             ("memory".to_owned(), Quantity(format!("{}Ki", memory_bytes() / 1024))),
-            ("ephemeral-storage".to_owned(), Quantity(format!("{}Ki", disk(&flags.data_dir).0 / 1024))),
+            ("ephemeral-storage".to_owned(), Quantity(format!("{}Ki", disk_bytes / 1024))),
             ("pods".to_owned(), Quantity(flags.max_pods.to_string())),
         ]
         .into();
+        capacity.extend(huge_pages.iter().map(|(size, bytes)| (size.resource(), resources::binary_quantity(*bytes))));
         capacity.extend(resources::parse_list(&flags.capacity)?);
         let mut allocatable = capacity.clone();
-        let reserved = [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
+        let mut reserved =
+            [resources::parse_list(&flags.system_reserved)?, resources::parse_list(&flags.kube_reserved)?];
+        if let Some(cpus) = &flags.given.resources.reserved_cpus {
+            reserved[0].insert("cpu".into(), Quantity(cpus.len().to_string()));
+            reserved[1].remove("cpu");
+        }
         let mut pids = None;
         for (name, kept) in reserved.into_iter().flatten() {
             if name == "pid" {
@@ -105,19 +122,20 @@ impl Machine {
         };
         // Pods are evicted at the hard thresholds, so the scheduler must not count on what lies beyond them.
         let margins = [
-            ("memory", flags.eviction_hard.memory_available),
-            ("ephemeral-storage", flags.eviction_hard.nodefs_available),
+            ("memory", flags.eviction_hard.memory_available, huge_pages.values().sum::<i64>().unsigned_abs()),
+            ("ephemeral-storage", flags.eviction_hard.nodefs_available, 0),
         ];
-        for (name, threshold) in margins.into_iter().filter(|_| flags.hollow.is_none()) {
+        for (name, threshold, set_aside) in margins.into_iter().filter(|_| is_real) {
             let amount = |list: &Resources| u64::try_from(resources::whole_value(&list[name])).unwrap_or(0);
-            let left = amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity)));
+            let left =
+                amount(&allocatable).saturating_sub(threshold.amount(amount(&capacity))).saturating_sub(set_aside);
             allocatable.insert(name.to_owned(), Quantity(left.to_string()));
         }
         Ok(Self { capacity, allocatable, all_pods })
     }
 }
 
-/// The Node's `nodeInfo`. `node` distinguishes nodes that share a machine.
+/// The Node's `nodeInfo`. `node` stands in for the UUID of a machine that has none.
 pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let os_release = read("/etc/os-release");
@@ -125,6 +143,7 @@ pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
         .lines()
         .find_map(|line| line.strip_prefix("PRETTY_NAME="))
         .map_or_else(|| "Linux".to_owned(), |name| name.trim_matches('"').to_owned());
+    let uuids = ["/sys/class/dmi/id/product_uuid", "/etc/machine-id"].map(read);
     NodeSystemInfo {
         architecture: architecture().to_owned(),
         boot_id: read("/proc/sys/kernel/random/boot_id"),
@@ -135,8 +154,8 @@ pub fn system_info(node: &str, runtime_version: String) -> NodeSystemInfo {
         machine_id: read("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image,
-        system_uuid: node.to_owned(),
-        ..Default::default()
+        system_uuid: uuids.into_iter().find(|uuid| !uuid.is_empty()).unwrap_or_else(|| node.to_owned()),
+        swap: (swap_bytes() > 0).then(|| NodeSwapStatus { capacity: Some(swap_bytes()) }),
     }
 }
 

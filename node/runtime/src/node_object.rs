@@ -7,8 +7,8 @@ use k8s_openapi::{
     api::{
         coordination::v1::{Lease, LeaseSpec},
         core::v1::{
-            ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeSpec,
-            NodeStatus, Taint,
+            ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeFeatures,
+            NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeSpec, NodeStatus, Taint,
         },
     },
     apimachinery::pkg::{
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{Cache, ObjectKey, failure, jitter};
-use xebec_node_core::eviction::Pressure;
+use xebec_node_core::{eviction::Pressure, runtime_features::RuntimeFeatures};
 
 use crate::{
     kubelet::NodeState,
@@ -201,8 +201,11 @@ impl NodeUpdater {
                         written = status;
                         reported = Some(tokio::time::Instant::now());
                     }
-                    // The Node was deleted while this agent runs, so it registers again.
-                    Err(error) if failure::is_not_found(&error) => self.register().await,
+                    // Registering again would undo the deletion, and lose the Node's cordon.
+                    Err(error) if failure::is_not_found(&error) => {
+                        tracing::error!("the Node was deleted; restart the agent to register it again");
+                        tokio::time::sleep(CHECK_PERIOD).await;
+                    }
                     Err(error) => tracing::warn!(%error, "failed to update node status; retrying"),
                 }
             }
@@ -302,6 +305,10 @@ impl NodeUpdater {
                 kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(config.port) }),
             }),
             images: Some(images),
+            runtime_handlers: Some(runtime_handlers(&runtime.features)),
+            features: Some(NodeFeatures {
+                supplemental_groups_policy: Some(runtime.features.supplemental_groups_policy),
+            }),
             node_info: Some(machine::system_info(&config.name, runtime.version)),
             ..Default::default()
         }
@@ -358,6 +365,17 @@ impl NodeUpdater {
     }
 }
 
+fn runtime_handlers(features: &RuntimeFeatures) -> Vec<NodeRuntimeHandler> {
+    let handlers = features.handlers.iter().map(|(name, own)| NodeRuntimeHandler {
+        name: Some(name.clone()),
+        features: Some(NodeRuntimeHandlerFeatures {
+            recursive_read_only_mounts: Some(own.recursive_read_only),
+            user_namespaces: Some(own.user_namespaces),
+        }),
+    });
+    handlers.collect()
+}
+
 /// A pressure condition's reason, and the end of its message.
 fn pressure_text(pressure: Pressure, holds: bool) -> (&'static str, &'static str) {
     match (pressure, holds) {
@@ -402,8 +420,6 @@ fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
         volumes_attached: None,
         volumes_in_use: None,
         config: None,
-        features: None,
-        runtime_handlers: None,
         declared_features: None,
         ..status.clone()
     };

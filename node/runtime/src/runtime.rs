@@ -1,10 +1,15 @@
 //! The container runtime's interface. [`crate::cri::CriRuntime`] is a CRI v1 client, and [`crate::hollow::HollowRuntime`] a
 //! fake.
 
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
 
 use async_trait::async_trait;
-use xebec_node_core::{actual::Actual, cgroup::Driver};
+use k8s_openapi::api::core::v1::ContainerUser;
+use xebec_node_core::{actual::Actual, cgroup::Driver, runtime_features::RuntimeFeatures};
 use xebec_proto::runtime::v1 as cri;
 
 /// Why a runtime call failed.
@@ -130,6 +135,50 @@ pub enum StreamRequest {
     PortForward(cri::PortForwardRequest),
 }
 
+/// A sandbox's configuration, with what [`cri::PodSandboxConfig`] has no field for.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct SandboxSpec {
+    /// The CRI configuration.
+    pub config: cri::PodSandboxConfig,
+    /// The handler of its RuntimeClass; empty for the default runtime.
+    pub handler: String,
+    /// The host's ID of root in its user namespace, if it has one.
+    pub first_host_id: Option<u32>,
+}
+
+/// A container's configuration, with what [`cri::ContainerConfig`] has no field for.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct ContainerSpec {
+    /// The CRI configuration.
+    pub config: cri::ContainerConfig,
+    /// The sources of the mounts without a host path, by their path in the container.
+    pub image_mounts: BTreeMap<String, ImageMount>,
+}
+
+/// An image as the source of a mount.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImageMount {
+    /// The image's ID in the runtime.
+    pub id: String,
+    /// Its name in the pod.
+    pub reference: String,
+    /// The directory of it that is mounted; empty for all.
+    pub sub_path: String,
+}
+
+/// What never changes about a container, and is seldom needed.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ContainerDetails {
+    /// The identity of its first process.
+    pub user: Option<ContainerUser>,
+    /// The annotations that it was created with.
+    pub annotations: BTreeMap<String, String>,
+}
+
 /// A container runtime.
 #[async_trait]
 pub trait Runtime: Send + Sync + 'static {
@@ -200,6 +249,40 @@ pub trait Runtime: Send + Sync + 'static {
     /// The detailed usage of running containers: at least those of the pod with this UID, or all.
     async fn container_stats(&self, _pod_uid: Option<&str>) -> Result<Vec<ContainerStats>, RuntimeError> {
         Ok(self.usage().await?.into_iter().map(|usage| ContainerStats { usage, ..ContainerStats::default() }).collect())
+    }
+    /// The optional features. A runtime that has any implements [`Self::run_sandbox_from`] and [`Self::create_container_from`].
+    async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
+        Ok(RuntimeFeatures::default())
+    }
+    /// Creates and starts a sandbox that may use optional features.
+    async fn run_sandbox_from(&self, sandbox: SandboxSpec) -> Result<String, RuntimeError> {
+        self.run_sandbox_with_handler(sandbox.config, &sandbox.handler).await
+    }
+    /// Creates a container that may use optional features.
+    async fn create_container_from(
+        &self,
+        sandbox_id: &str,
+        container: ContainerSpec,
+        sandbox: SandboxSpec,
+    ) -> Result<String, RuntimeError> {
+        self.create_container(sandbox_id, container.config, sandbox.config).await
+    }
+    /// Pulls an image for a sandbox, from which CRI-O takes the pull's namespace and cgroup.
+    async fn pull_for(
+        &self,
+        name: &str,
+        auth: Option<cri::AuthConfig>,
+        _sandbox: &SandboxSpec,
+    ) -> Result<(), RuntimeError> {
+        self.pull(name, auth).await
+    }
+    /// See [`ContainerDetails`].
+    async fn container_details(&self, _id: &str) -> Result<ContainerDetails, RuntimeError> {
+        Ok(ContainerDetails::default())
+    }
+    /// The names or IDs of the images that containers were created from, or have mounted.
+    async fn images_in_use(&self) -> Result<BTreeSet<String>, RuntimeError> {
+        Ok(BTreeSet::new())
     }
     /// Whether probes and hooks can reach into containers; a hollow runtime's pods are ready by themselves.
     fn is_real(&self) -> bool {

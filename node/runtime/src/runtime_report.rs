@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use xebec_node_core::runtime_features::RuntimeFeatures;
 
 use crate::runtime::{ImageInfo, Runtime, RuntimeError};
 
@@ -20,6 +21,7 @@ pub(crate) struct RuntimeReport {
     pub not_ready: Option<String>,
     /// Images on the node.
     pub images: Vec<ImageInfo>,
+    pub features: RuntimeFeatures,
 }
 
 /// Queries the runtime, and caches its last response.
@@ -44,7 +46,8 @@ impl Reporter {
         // A node is no less ready for want of these.
         let version = self.runtime.version().await.unwrap_or_default();
         let images = self.runtime.images().await.unwrap_or_default();
-        Ok(RuntimeReport { version, not_ready, images })
+        let features = self.runtime.features().await.unwrap_or_default();
+        Ok(RuntimeReport { version, not_ready, images, features })
     }
 }
 

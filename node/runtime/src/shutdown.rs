@@ -13,8 +13,10 @@ use crate::{kubelet::Kubelet, process};
 
 /// Pause before logind is asked again after a failure.
 const RETRY: Duration = Duration::from_secs(60);
-/// The drop-in that raises logind's limit on delay locks, 5 s by default.
-const LOGIND_DROP_IN: &str = "/etc/systemd/logind.conf.d/99-xebec.conf";
+/// Time for logind to reload its configuration.
+const RELOAD_PAUSE: Duration = Duration::from_secs(2);
+/// The drop-in that raises logind's limit on delay locks, 5 s by default. The last name wins, and unattended-upgrades has one too.
+const LOGIND_DROP_IN: &str = "/etc/systemd/logind.conf.d/zz-xebec.conf";
 /// The signal that logind sends before a shutdown, and when that is cancelled.
 const SIGNAL: &str = "type='signal',sender='org.freedesktop.login1',member='PrepareForShutdown'";
 
@@ -39,7 +41,15 @@ pub(crate) async fn run(kubelet: Arc<Kubelet>, grace: ShutdownGrace) {
 }
 
 async fn follow_logind(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) -> io::Result<std::convert::Infallible> {
-    raise_delay_limit(grace.total).await?;
+    let limit = raise_delay_limit(grace.total).await?;
+    if limit < grace.total {
+        tracing::error!(
+            ?limit,
+            "failed to raise logind's InhibitDelayMaxSec; pods get less than --shutdown-grace-period"
+        );
+    }
+    let grace = ShutdownGrace { total: grace.total.min(limit), critical: grace.critical.min(limit) };
+
     let mut monitor = spawn(Command::new("busctl").args(["monitor", "--json=short", "--match", SIGNAL]))?;
     let mut messages = BufReader::new(monitor.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?).lines();
     let mut lock = Some(take_lock()?);
@@ -86,13 +96,18 @@ fn spawn(command: &mut Command) -> io::Result<Child> {
     spawned.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))
 }
 
-async fn raise_delay_limit(wanted: Duration) -> io::Result<()> {
+async fn delay_limit() -> io::Result<Duration> {
     let mut query = Command::new("busctl");
     query.args(["get-property", "--json=short", "org.freedesktop.login1", "/org/freedesktop/login1"]);
     query.args(["org.freedesktop.login1.Manager", "InhibitDelayMaxUSec"]);
     let limit: Value = serde_json::from_slice(&process::output(&mut query, &[], process::TIMEOUT).await?)?;
-    if Duration::from_micros(limit["data"].as_u64().unwrap_or(0)) >= wanted {
-        return Ok(());
+    Ok(Duration::from_micros(limit["data"].as_u64().unwrap_or(0)))
+}
+
+/// Returns the limit that is then in effect.
+async fn raise_delay_limit(wanted: Duration) -> io::Result<Duration> {
+    if delay_limit().await? >= wanted {
+        return Ok(wanted);
     }
     let path = PathBuf::from(LOGIND_DROP_IN);
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -103,7 +118,10 @@ async fn raise_delay_limit(wanted: Duration) -> io::Result<()> {
         0o644,
     )?;
     let mut reload = Command::new("systemctl");
-    process::output(reload.args(["kill", "--signal=SIGHUP", "systemd-logind"]), &[], process::TIMEOUT).await.map(drop)
+    process::output(reload.args(["kill", "--signal=SIGHUP", "systemd-logind"]), &[], process::TIMEOUT).await?;
+
+    tokio::time::sleep(RELOAD_PAUSE).await;
+    delay_limit().await
 }
 
 #[cfg(test)]

@@ -1,24 +1,32 @@
 //! CRI v1 over a unix socket.
 
+mod additions;
 mod convert;
 
-use std::{collections::BTreeMap, future::Future, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    path::PathBuf,
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use hyper_util::rt::TokioIo;
+use prost::Message as _;
 use tokio::net::UnixStream;
 use tonic::{
     Code,
     transport::{Channel, Endpoint},
 };
-use xebec_node_core::{actual::Actual, labels};
+use xebec_node_core::{actual::Actual, labels, runtime_features::RuntimeFeatures};
 use xebec_proto::runtime::v1::{
     self as cri, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient,
 };
 
 use crate::metrics;
 use crate::runtime::{
-    ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError, RuntimeInfo, StreamRequest, Usage,
+    ContainerDetails, ContainerSpec, ContainerStats, ExecOutput, Fingerprint, ImageInfo, Runtime, RuntimeError,
+    RuntimeInfo, SandboxSpec, StreamRequest, Usage,
 };
 
 /// Bound on ordinary calls.
@@ -29,11 +37,14 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_hours(6);
 /// What a stop may take beyond the container's grace.
 const STOP_EXTRA: Duration = Duration::from_secs(15);
+/// What an exec may take beyond its own timeout. After that its probe has failed, so a slow runtime must not reach it.
+const EXEC_EXTRA: Duration = Duration::from_secs(120);
 /// Largest response, as in upstream's kubelet.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// A runtime behind a CRI socket.
 pub struct CriRuntime {
+    channel: Channel,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
 }
@@ -52,7 +63,8 @@ impl CriRuntime {
         let channel = unix_channel(path.into());
         Ok(Self {
             runtime: RuntimeServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
-            images: ImageServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),
+            images: ImageServiceClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
+            channel,
         })
     }
 
@@ -135,6 +147,13 @@ impl Runtime for CriRuntime {
         Ok(convert::info(version.runtime_name, &status, bounded(CALL_TIMEOUT, config).await?))
     }
 
+    async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
+        let version =
+            operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
+        let status = operation("status", CALL_TIMEOUT, additions::call(&self.channel, "Status", Vec::new())).await?;
+        Ok(additions::features(&version, status))
+    }
+
     async fn version(&self) -> Result<String, RuntimeError> {
         let answer =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
@@ -196,10 +215,13 @@ impl Runtime for CriRuntime {
         config: cri::PodSandboxConfig,
         handler: &str,
     ) -> Result<String, RuntimeError> {
-        let request = cri::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
-        Ok(operation("run_podsandbox", CREATE_TIMEOUT, self.runtime.clone().run_pod_sandbox(request))
-            .await?
-            .pod_sandbox_id)
+        self.run_sandbox_from(SandboxSpec { config, handler: handler.to_owned(), first_host_id: None }).await
+    }
+
+    async fn run_sandbox_from(&self, sandbox: SandboxSpec) -> Result<String, RuntimeError> {
+        let call = additions::call(&self.channel, "RunPodSandbox", additions::run_sandbox_request(sandbox));
+        let response: cri::RunPodSandboxResponse = operation("run_podsandbox", CREATE_TIMEOUT, call).await?;
+        Ok(response.pod_sandbox_id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
@@ -220,14 +242,26 @@ impl Runtime for CriRuntime {
         config: cri::ContainerConfig,
         sandbox: cri::PodSandboxConfig,
     ) -> Result<String, RuntimeError> {
-        let request = cri::CreateContainerRequest {
-            pod_sandbox_id: sandbox_id.to_owned(),
-            config: Some(config),
-            sandbox_config: Some(sandbox),
-        };
-        Ok(operation("create_container", CREATE_TIMEOUT, self.runtime.clone().create_container(request))
-            .await?
-            .container_id)
+        let container = ContainerSpec { config, ..Default::default() };
+        self.create_container_from(sandbox_id, container, SandboxSpec { config: sandbox, ..Default::default() }).await
+    }
+
+    async fn create_container_from(
+        &self,
+        sandbox_id: &str,
+        container: ContainerSpec,
+        sandbox: SandboxSpec,
+    ) -> Result<String, RuntimeError> {
+        let request = additions::create_container_request(sandbox_id, container, sandbox);
+        let call = additions::call(&self.channel, "CreateContainer", request);
+        let response: cri::CreateContainerResponse = operation("create_container", CREATE_TIMEOUT, call).await?;
+        Ok(response.container_id)
+    }
+
+    async fn container_details(&self, id: &str) -> Result<ContainerDetails, RuntimeError> {
+        let request = cri::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
+        let call = additions::call(&self.channel, "ContainerStatus", request.encode_to_vec());
+        operation("container_status", CALL_TIMEOUT, call).await.map(additions::details)
     }
 
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
@@ -276,7 +310,7 @@ impl Runtime for CriRuntime {
             }
         };
         let answer =
-            operation("exec_sync", timeout + STOP_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
+            operation("exec_sync", timeout + EXEC_EXTRA, call).await?.ok_or(RuntimeError::TimedOut(timeout))?;
         let output = [answer.stdout, answer.stderr].concat();
         Ok(ExecOutput { output, exit_code: answer.exit_code })
     }
@@ -305,6 +339,31 @@ impl Runtime for CriRuntime {
         let image = Some(cri::ImageSpec { image: name.to_owned(), ..Default::default() });
         let request = cri::PullImageRequest { image, auth, sandbox_config: None };
         operation("pull_image", PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
+    }
+
+    async fn pull_for(
+        &self,
+        name: &str,
+        auth: Option<cri::AuthConfig>,
+        sandbox: &SandboxSpec,
+    ) -> Result<(), RuntimeError> {
+        let image = cri::ImageSpec {
+            image: name.to_owned(),
+            annotations: sandbox.config.annotations.clone(),
+            ..Default::default()
+        };
+        let request = cri::PullImageRequest { image: Some(image), auth, sandbox_config: Some(sandbox.config.clone()) };
+        operation("pull_image", PULL_TIMEOUT, self.images.clone().pull_image(request)).await.map(drop)
+    }
+
+    async fn images_in_use(&self) -> Result<BTreeSet<String>, RuntimeError> {
+        let mut images = BTreeSet::new();
+        for container in self.containers(None).await? {
+            let mounted = container.annotations.get(labels::MOUNTED_IMAGES).into_iter().flat_map(|ids| ids.split(','));
+            images.extend(mounted.map(str::to_owned));
+            images.insert(container.image_ref);
+        }
+        Ok(images)
     }
 
     async fn images(&self) -> Result<Vec<ImageInfo>, RuntimeError> {

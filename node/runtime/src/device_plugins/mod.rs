@@ -63,6 +63,10 @@ impl DevicePlugins {
         })
     }
 
+    pub(crate) fn inventory(&self) -> Inventory {
+        self.inventory.lock().clone()
+    }
+
     /// Frees the devices of the pods whose UID `is_gone`.
     pub(crate) fn release(&self, is_gone: impl Fn(&str) -> bool) {
         let mut inventory = self.inventory.lock();

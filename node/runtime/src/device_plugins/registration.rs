@@ -3,8 +3,7 @@
 use std::{fs, io, os::unix::fs::FileTypeExt, sync::Arc, time::Duration};
 
 use tokio::net::UnixListener;
-use tokio_stream::wrappers::UnixListenerStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::devices::{self, Inventory};
 use xebec_proto::v1beta1::{
     Empty, RegisterRequest,
@@ -13,7 +12,7 @@ use xebec_proto::v1beta1::{
 };
 
 use super::{DevicePlugins, Plugin};
-use crate::{cri::unix_channel, kubelet::Kubelet};
+use crate::{cri::unix_channel, grpc_socket, kubelet::Kubelet};
 
 /// The socket's name, which plugins have built in.
 const SOCKET: &str = "kubelet.sock";
@@ -35,18 +34,17 @@ pub(crate) async fn serve(kubelet: Arc<Kubelet>, devices: Arc<DevicePlugins>) ->
     let registry = Registry { kubelet, devices };
     registry.publish(|_| {});
     let dir = &registry.devices.dir;
-    fs::create_dir_all(dir)?;
-    if tokio::net::UnixStream::connect(dir.join(SOCKET)).await.is_ok() {
-        return Err(io::Error::other(format!("another kubelet serves {}; set --device-plugin-dir", dir.display())));
-    }
+    grpc_socket::vacate(&dir.join(SOCKET)).await?;
+
     // A plugin learns of the kubelet's restart from the deletion of its socket, and registers again.
     for entry in fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket())) {
         fs::remove_file(entry.path())?;
     }
-    let incoming = UnixListenerStream::new(UnixListener::bind(dir.join(SOCKET))?);
+
+    let listener = UnixListener::bind(dir.join(SOCKET))?;
     let stop = registry.kubelet.stop.clone();
-    let server = tonic::transport::Server::builder().add_service(RegistrationServer::new(registry));
-    server.serve_with_incoming_shutdown(incoming, stop.cancelled()).await.map_err(io::Error::other)
+    stop.run_until_cancelled(grpc_socket::serve(listener, Routes::new(RegistrationServer::new(registry)))).await;
+    Ok(())
 }
 
 #[tonic::async_trait]

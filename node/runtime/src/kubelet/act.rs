@@ -1,178 +1,174 @@
-//! Carries out a plan's actions. Containers are started in `start`.
+//! Carries out a plan's actions. Containers are started in `start`, and stopped in `stop`.
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use tokio::time::Instant;
-use xebec_node_core::{
-    actual::Actual,
-    plan::{Action, Intent, KillReason},
-    pod, resize,
-};
+use xebec_node_core::{labels, plan::Action, pod, runtime_features::HandlerFeatures, security};
 
 use super::{
-    config, hooks,
-    worker::{StepError, Worker},
+    config,
+    stop::Kill,
+    worker::{Next, Step, StepError, Worker},
 };
-use crate::runtime::RuntimeError;
+use crate::runtime::{RuntimeError, SandboxSpec};
 
 /// Pause before the resources of a container are changed again that did not take them.
 const RESIZE_RETRY: Duration = Duration::from_secs(10);
-/// Grace left to a container whose preStop hook used all of it (upstream's `minimumGracePeriodInSeconds`).
-const GRACE_AFTER_HOOK_MIN: Duration = Duration::from_secs(2);
+
+/// What became of an action.
+pub(super) enum Outcome {
+    Done,
+    RetryAt(Timestamp),
+    /// It waits for something that will wake the worker.
+    Blocked,
+}
+
+impl Outcome {
+    pub(super) fn retry_in(pause: Duration, now: Timestamp) -> Self {
+        Self::RetryAt(now.checked_add(pause).unwrap_or(Timestamp::MAX))
+    }
+}
 
 impl Worker {
-    /// Kills side by side. If the pod's grace is shortened meanwhile, the kills start over with what it is then.
-    pub(super) async fn kill_all(
-        &mut self,
-        pod: &Pod,
-        intent: Intent,
-        actual: &Actual,
-        kills: Vec<Action>,
-    ) -> Result<(), StepError> {
-        let (mut updates, mut termination) = (self.updates.clone(), self.termination.clone());
-        let grace = pod.metadata.deletion_grace_period_seconds;
-        let this = &*self;
-        let all = join_all(kills.into_iter().map(|kill| this.kill(pod, actual, kill)));
-        let shortened = async {
-            loop {
-                if updates.changed().await.is_err() {
-                    return std::future::pending::<()>().await;
-                }
-                let update = updates.borrow_and_update().clone();
-                let now = update.pod.metadata.deletion_grace_period_seconds;
-                let was = grace.unwrap_or(i64::MAX);
-                if now.is_some_and(|now| now < was) {
-                    return;
-                }
-            }
+    pub(super) async fn act(&self, step: &Step, actions: Vec<Action>) -> Result<Next, StepError> {
+        let mut was_woken = false;
+        let next = tokio::select! {
+            biased;
+            next = self.do_all(step, actions) => next?,
+            () = self.report_while_busy(step, &mut was_woken) => Next::Again,
         };
-        tokio::select! {
-            results = all => results.into_iter().collect(),
-            () = shortened => Ok(()),
-            Ok(()) = termination.changed() => Ok(()),
-            () = this.report_while_stopping(intent) => Ok(()),
-        }
+        Ok(if was_woken { Next::Again } else { next })
     }
 
-    async fn kill(&self, pod: &Pod, actual: &Actual, action: Action) -> Result<(), StepError> {
-        let Action::KillContainer { id, name, grace_seconds, reason } = action else { return Ok(()) };
-        let spec = pod::container(pod, &name);
-        let message = match &reason {
-            KillReason::Probe(kind) => {
-                format!("Container {name} failed {} probe, will be restarted", kind.name().to_lowercase())
-            }
-            KillReason::SpecChanged => format!("Container {name} definition changed, will be restarted"),
-            KillReason::Resized => format!("Container {name} resize requires restart"),
-            KillReason::PodEnds | KillReason::SandboxGone => format!("Stopping container {name}"),
-        };
-        self.kubelet.event(pod, Some(&name), false, "Killing", message);
-        let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-        let begun = Instant::now();
-        let hook = spec.and_then(|spec| spec.lifecycle.as_ref()).and_then(|lifecycle| lifecycle.pre_stop.as_ref());
-        let mut left = grace;
-        if let Some(hook) = hook.filter(|_| !grace.is_zero() && reason != KillReason::SandboxGone) {
-            let ip = actual.sandbox().and_then(|sandbox| sandbox.ips.first().cloned());
-            let run = hooks::run(&self.kubelet, hook, spec, &id, ip.as_deref(), grace);
-            if let Err(error) = run.await {
-                self.kubelet.event(pod, Some(&name), true, "FailedPreStopHook", format!("PreStopHook failed: {error}"));
-            }
-            left = grace.saturating_sub(begun.elapsed()).max(GRACE_AFTER_HOOK_MIN);
+    async fn do_all(&self, step: &Step, actions: Vec<Action>) -> Result<Next, StepError> {
+        // The rest of the plan may be outdated after a grace period.
+        let kills: Vec<Kill> = actions.iter().filter_map(Kill::of).collect();
+        if !kills.is_empty() {
+            self.kill_all(step, kills).await.map_err(StepError::Kill)?;
+            return Ok(Next::Again);
         }
-        self.kubelet.parts.runtime.stop_container(&id, left).await?;
-        let mut knowledge = self.knowledge.lock();
-        knowledge.verdicts.retain(|(container, _), _| *container != id);
-        knowledge.resized.remove(&id);
-        Ok(())
+
+        let mut has_acted = false;
+        let mut retries = Vec::new();
+        for action in actions {
+            match self.do_one(step, action).await? {
+                Outcome::Done => has_acted = true,
+                Outcome::RetryAt(time) => retries.push(time),
+                Outcome::Blocked => {}
+            }
+        }
+        Ok(if has_acted { Next::Again } else { Next::Wait(retries.into_iter().min()) })
     }
 
-    /// Does one thing; `Some(time)` if it could not be done and is to be tried again then.
-    pub(super) async fn do_one(
-        &mut self,
-        pod: &Pod,
-        actual: &Actual,
-        action: Action,
-        now: Timestamp,
-    ) -> Result<Option<Timestamp>, StepError> {
-        let runtime = self.kubelet.parts.runtime.clone();
+    pub(super) async fn do_one(&self, step: &Step, action: Action) -> Result<Outcome, StepError> {
+        let runtime = &self.kubelet.parts.runtime;
         match action {
-            Action::CreateSandbox { attempt } => {
-                self.mount(pod, actual).await?;
-                self.kubelet.import_images().await;
-                if runtime.is_real() {
-                    let logs = self.kubelet.pod_logs_dir(pod);
-                    if let Err(error) = std::fs::create_dir_all(&logs) {
-                        let failed = format!("{}: {error}", logs.display());
-                        return Err(RuntimeError::Failed(failed).into());
-                    }
-                }
-                let handler = self.runtime_handler(pod).await?;
-                let config = config::sandbox(&self.kubelet, pod, attempt);
-                runtime.run_sandbox_with_handler(config, &handler).await?;
+            Action::CreateSandbox { attempt } => return self.create_sandbox(&step.pod, attempt).await,
+            Action::StopSandbox { id } => {
+                runtime.stop_sandbox(&id).await.map_err(StepError::Kill)?;
+                self.details.lock().history.stopped_sandboxes.insert(id);
+                self.stops.lock().reset();
             }
-            Action::StopSandbox { id } => runtime.stop_sandbox(&id).await?,
             Action::RemoveSandbox { id } => runtime.remove_sandbox(&id).await?,
             Action::RemoveContainer { id } => {
-                runtime.remove_container(&id).await?;
-                self.remove_container_files(pod, actual, &id);
+                if let Some(container) = step.actual.containers.iter().find(|container| container.id == id) {
+                    self.kubelet.remove_container(&step.pod, container).await?;
+                }
             }
             Action::StartContainer { name, restart_count, after_failure } => {
-                // A static pod must start while no master responds.
-                let is_exempt = xebec_node_core::labels::is_static_uid(&self.uid) || pod::host_network(pod);
-                if let Some(policies) = self.kubelet.options.network_policy.as_ref().filter(|_| !is_exempt)
-                    && !policies.covers(&self.uid, actual.sandbox().map_or(&[], |sandbox| &sandbox.ips)).await
-                {
-                    self.kubelet.event(
-                        pod,
-                        None,
-                        true,
-                        "NetworkNotReady",
-                        "the pod's NetworkPolicy rules are not applied yet".into(),
-                    );
-                    return Ok(Some(now));
+                if !self.is_isolated(step).await {
+                    let message = "the pod's NetworkPolicy rules are not applied yet";
+                    self.kubelet.event(&step.pod, None, true, "NetworkNotReady", message.into());
+                    return Ok(Outcome::RetryAt(step.now));
                 }
-                return self.start(pod, actual, &name, restart_count, after_failure, now).await;
+                return Ok(self.start(step, &name, restart_count, after_failure).await);
             }
             Action::ResizeContainer { id, name } => {
-                let Some(spec) = pod::container(pod, &name) else { return Ok(None) };
-                let limits = config::limits(&self.kubelet.parts.settings, pod, spec);
-                if let Err(error) = runtime.update_container(&id, limits).await {
-                    self.kubelet.event(pod, Some(&name), true, "ResizeError", error.to_string());
-                    return Ok(now.checked_add(RESIZE_RETRY).ok());
+                if let Some(spec) = pod::container(&step.pod, &name)
+                    && !self.resize_container(step, spec, id).await?
+                {
+                    return Ok(Outcome::retry_in(RESIZE_RETRY, step.now));
                 }
-                self.knowledge.lock().resized.insert(id, resize::text(spec));
             }
-            Action::KillContainer { .. } | Action::Finish | Action::WakeAt(_) => {}
+            Action::WakeAt(time) => return Ok(Outcome::RetryAt(time)),
+            Action::KillContainer { .. } | Action::Finish => {}
         }
-        Ok(None)
+        Ok(Outcome::Done)
+    }
+
+    /// Waits for a while until the pod's NetworkPolicies are enforced.
+    async fn is_isolated(&self, Step { pod, actual, .. }: &Step) -> bool {
+        // A static pod must start while no master responds.
+        let is_exempt = labels::is_static_uid(&self.uid) || pod::host_network(pod);
+        match &self.kubelet.options.network_policy {
+            Some(policies) if !is_exempt => {
+                policies.covers(&self.uid, actual.sandbox().map_or(&[], |sandbox| &sandbox.ips)).await
+            }
+            _ => true,
+        }
+    }
+
+    async fn create_sandbox(&self, pod: &Pod, attempt: u32) -> Result<Outcome, StepError> {
+        if !self.resources.predecessors.is_empty()
+            || !self.volumes.are_ready(pod::containers(pod).flat_map(pod::volume_names))
+        {
+            return Ok(Outcome::Blocked);
+        }
+        let kubelet = &self.kubelet;
+        let runtime = &kubelet.parts.runtime;
+        if attempt > 0 {
+            kubelet.event(
+                pod,
+                None,
+                false,
+                "SandboxChanged",
+                "Pod sandbox changed, it will be killed and re-created.".into(),
+            );
+        }
+        if runtime.is_real() {
+            kubelet.import_images().await;
+            std::fs::create_dir_all(kubelet.pod_logs_dir(pod))?;
+            for (reason, message) in config::resolver(kubelet, pod).1 {
+                kubelet.event(pod, None, true, reason, message);
+            }
+        }
+
+        let Err(error) = self.run_sandbox(pod, attempt).await else { return Ok(Outcome::Done) };
+        match runtime.not_ready().await {
+            Ok(Some(reason)) if !pod::host_network(pod) => Err(StepError::Network(reason)),
+            _ => Err(StepError::Sandbox(error)),
+        }
+    }
+
+    async fn run_sandbox(&self, pod: &Pod, attempt: u32) -> Result<String, RuntimeError> {
+        let handler = self.runtime_handler(pod).await?.to_owned();
+        security::admit_sandbox(pod, self.features.handler(&handler))
+            .map_err(|rejection| RuntimeError::Failed(rejection.message))?;
+        let sandbox = config::sandbox(&self.kubelet, pod, attempt, &self.volumes.ready());
+        let sandbox = sandbox.map_err(|error| RuntimeError::Failed(error.to_string()))?;
+        self.kubelet.parts.runtime.run_sandbox_from(SandboxSpec { handler, ..sandbox }).await
     }
 
     /// The CRI runtime handler of the pod's RuntimeClass; empty for the default runtime.
-    async fn runtime_handler(&self, pod: &Pod) -> Result<String, RuntimeError> {
+    async fn runtime_handler(&self, pod: &Pod) -> Result<&str, RuntimeError> {
         let parts = &self.kubelet.parts;
         match pod::spec(pod).runtime_class_name.as_deref() {
             Some(class) if !class.is_empty() && parts.runtime.is_real() => {
-                let handler = parts.objects.runtime_handler(class).await;
-                handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))
+                let handler = self.handler.get_or_try_init(|| parts.objects.runtime_handler(class)).await;
+                Ok(handler.map_err(|error| RuntimeError::Failed(format!("spec.runtimeClassName: {error}")))?)
             }
-            _ => Ok(String::new()),
+            _ => Ok(""),
         }
     }
 
-    fn remove_container_files(&self, pod: &Pod, actual: &Actual, id: &str) {
-        let Some(found) = actual.containers.iter().find(|container| container.id == id) else { return };
-        let kubelet = &self.kubelet;
-        let paths = super::logs::LogPaths::of(kubelet, pod, &found.name, found.restart_count);
-        kubelet.unlink_logs(&paths.current());
-        let termination = kubelet.termination_file(pod::uid(pod), &found.name, found.restart_count);
-        for path in paths.all().into_iter().chain([termination]) {
-            if let Err(error) = std::fs::remove_file(&path)
-                && error.kind() != std::io::ErrorKind::NotFound
-            {
-                tracing::warn!(path = %path.display(), %error, "failed to remove a file of a dead container");
-            }
-        }
+    /// The handler's features, as far as the pod's mounts need them. Other containers restart without their RuntimeClass.
+    pub(super) async fn handler_features(&self, pod: &Pod) -> Result<HandlerFeatures, RuntimeError> {
+        let ephemeral = pod::ephemeral_containers(pod);
+        let is_needed = pod::containers(pod)
+            .chain(&ephemeral)
+            .flat_map(|each| each.volume_mounts.iter().flatten())
+            .any(|mount| mount.recursive_read_only.is_some());
+        Ok(if is_needed { self.features.handler(self.runtime_handler(pod).await?) } else { HandlerFeatures::default() })
     }
 }

@@ -1,95 +1,144 @@
 //! Node admission: rejects a pod that cannot run here, once, before anything is created for it.
 
+use std::{collections::HashSet, io, sync::Arc};
+
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
-use xebec_client::ObjectKey;
 use xebec_node_core::{
     actual::Actual,
-    admit, eviction, pod, resize,
+    admit, eviction, pod,
+    runtime_features::RuntimeFeatures,
     security::Rejection,
     termination::{self, Termination},
 };
 
-use super::Kubelet;
+use super::{Kubelet, worker::Worker};
 
-impl Kubelet {
-    /// Decides about a pod that is new here. What the runtime knows already, or what has ended, was decided about before.
-    pub(super) async fn admit(&self, pod: &Pod, actual: &Actual) -> Option<Rejection> {
-        let name = &self.parts.settings.node_name;
-        let cached = self.options.nodes.as_ref().and_then(|nodes| nodes.get(&ObjectKey::cluster(name)));
-        let rejection = self.admit_on(pod, actual, cached.as_deref())?;
-        // A rejection is final, and the scheduler may have seen a newer Node than the cache has.
-        let Some(client) = self.parts.client.clone().filter(|_| cached.is_some()) else { return Some(rejection) };
-        self.admit_on(pod, actual, kube::Api::<Node>::all(client).get(name).await.ok().as_ref())
+const PREFIX: &str = "Pod was rejected: ";
+
+/// A [`Rejection`] whose reason may name any resource.
+struct Denial {
+    reason: String,
+    message: String,
+}
+
+impl From<Rejection> for Denial {
+    fn from(Rejection { reason, message }: Rejection) -> Self {
+        Self { reason: reason.to_owned(), message }
     }
+}
 
-    fn admit_on(&self, pod: &Pod, actual: &Actual, node: Option<&Node>) -> Option<Rejection> {
-        let is_new = actual.sandboxes.is_empty()
-            && actual.containers.is_empty()
-            && pod.metadata.deletion_timestamp.is_none()
-            && !matches!(pod::phase(pod), "Succeeded" | "Failed");
-        // One at a time: two pods that want the same port must not both reject, nor both take it.
-        let mut admitted = self.admitted.lock();
-        if is_new {
-            if let Err(Rejection { reason, message }) = self.options.security.admit(pod) {
-                return Some(Rejection { reason, message: format!("Pod was rejected: {message}") });
+/// The other pods that have resources of the node, with their allocations.
+#[derive(Default)]
+pub(super) struct Neighbors {
+    pub(super) present: Vec<Arc<Pod>>,
+    /// Those whose object is gone. The scheduler no longer counts them.
+    leaving: Vec<Arc<Pod>>,
+}
+
+/// A pod with a start time was admitted before the agent restarted.
+fn has_started(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
+}
+
+impl Worker {
+    /// Fails the pod, or records its allocation. What the runtime knows already, or what is ending, was decided about before.
+    pub(super) async fn admit(&mut self, pod: &mut Pod, actual: &Actual) -> io::Result<()> {
+        let is_new = *actual == Actual::default() && pod.metadata.deletion_timestamp.is_none() && !pod::has_ended(pod);
+        match if is_new { self.kubelet.admit(pod, &self.features).await } else { Ok(Vec::new()) } {
+            Ok(predecessors) => {
+                self.kubelet.admitted.lock().insert(self.uid.clone());
+                self.resources.predecessors = predecessors;
+                self.restore_allocation(pod, actual)
             }
-            // A pod with a start time was admitted before the agent restarted.
-            let has_started = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
-            let state = self.node_state.borrow().clone();
-            if state.is_shutting_down {
-                return Some(termination::shutdown_rejection());
-            }
-            if let Some(rejection) = eviction::rejection(pod, &state.pressure).filter(|_| !has_started(pod)) {
-                return Some(rejection);
-            }
-            let others: Vec<_> =
-                self.workers.lock().values().map(|each| (each.pod_for_admission(), each.is_gone())).collect();
-            let running = others.iter().map(|(other, _)| &**other).filter(|other: &&Pod| {
-                admitted.contains(pod::uid(other)) && !matches!(pod::phase(other), "Succeeded" | "Failed")
-            });
-            if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, running) {
-                return Some(Rejection { reason, message: message.to_owned() });
-            }
-            if let Some(node) = node.filter(|_| !has_started(pod)) {
-                // The scheduler no longer counts a pod whose object is gone.
-                let present = others.iter().filter(|(_, is_gone)| !is_gone).map(|(other, _)| &**other);
-                let counts =
-                    |other: &&Pod| (admitted.contains(pod::uid(other)) || has_started(other)) && !pod::has_ended(other);
-                let others: Vec<&Pod> = present.filter(counts).collect();
-                if let Some(rejection) = admit::misfit(pod, node, &others) {
-                    let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
-                    let victims = termination::preemption_victims(&others, fits).filter(|_| pod::is_critical(pod));
-                    let Some(victims) = victims else { return Some(rejection) };
-                    // The order is given at once; the critical pod does not wait for their grace periods.
-                    victims
-                        .into_iter()
-                        .for_each(|victim| drop(self.terminate(pod::uid(victim), Termination::preemption())));
-                }
+            Err(Denial { reason, message }) => {
+                self.kubelet.event(pod, None, true, &reason, message.trim_start_matches(PREFIX).to_owned());
+                let old = pod.status.take().unwrap_or_default();
+                let failed =
+                    PodStatus { phase: Some("Failed".into()), reason: Some(reason), message: Some(message), ..old };
+                self.publish(pod.status.insert(failed).clone());
+                Ok(())
             }
         }
-        admitted.insert(pod::uid(pod).to_owned());
-        None
     }
 }
 
 impl Kubelet {
-    /// Refuses to give a running pod resources that the node does not have.
-    pub(super) fn refuse_resize(&self, pod: &Pod) -> Option<resize::Refusal> {
-        let others = self.pods();
-        let running = others.iter().map(AsRef::as_ref).filter(|other: &&Pod| {
-            pod::uid(other) != pod::uid(pod) && !matches!(pod::phase(other), "Succeeded" | "Failed")
-        });
-        let settings = &self.parts.settings;
-        resize::refusal(pod, running, [settings.cpu_milli, settings.memory_bytes])
-    }
-}
+    /// Returns the UIDs of the pods that must stop before this one starts.
+    async fn admit(&self, pod: &Pod, features: &RuntimeFeatures) -> Result<Vec<String>, Denial> {
+        let prefixed =
+            |rejection: Rejection| Rejection { message: format!("{PREFIX}{}", rejection.message), ..rejection };
+        self.options.security.admit_on(pod, features).map_err(prefixed)?;
 
-/// The status of a rejected pod.
-pub(super) fn refused(pod: &Pod, refusal: &Rejection) -> PodStatus {
-    PodStatus {
-        phase: Some("Failed".to_owned()),
-        reason: Some(refusal.reason.to_owned()),
-        message: Some(refusal.message.to_owned()),
-        ..pod.status.clone().unwrap_or_default()
+        let cached = self.node();
+        match (self.admit_on(pod, cached.as_deref()), self.parts.client.clone()) {
+            // A rejection is final, and the scheduler may have seen a newer Node than the cache has.
+            (Err(_), Some(client)) if cached.is_some() => self
+                .admit_on(pod, kube::Api::<Node>::all(client).get(&self.parts.settings.node_name).await.ok().as_ref()),
+            (verdict, _) => verdict,
+        }
+    }
+
+    fn admit_on(&self, pod: &Pod, node: Option<&Node>) -> Result<Vec<String>, Denial> {
+        let state = self.node_state.borrow().clone();
+        if state.is_shutting_down {
+            return Err(termination::shutdown_rejection().into());
+        }
+        if !has_started(pod)
+            && let Some(rejection) = eviction::rejection(pod, &state.pressure)
+        {
+            return Err(rejection.into());
+        }
+
+        // One at a time: two pods that want the same port must not both reject, nor both take it.
+        let mut admitted = self.admitted.lock();
+        let neighbors = self.neighbors(pod, &admitted);
+        let present: Vec<&Pod> = neighbors.present.iter().map(AsRef::as_ref).collect();
+        if let Some(admit::Refusal { reason, message }) = admit::refusal(pod, present.iter().copied()) {
+            return Err(Rejection { reason, message: message.to_owned() }.into());
+        }
+        let mut predecessors: Vec<&Pod> = neighbors.leaving.iter().map(AsRef::as_ref).collect();
+        predecessors.retain(|other| admit::refusal(pod, [*other]).is_some());
+        if !has_started(pod)
+            && let Some(node) = node
+        {
+            predecessors.extend(self.make_fit(pod, node, &present)?);
+        }
+
+        admitted.insert(pod::uid(pod).to_owned());
+        Ok(predecessors.into_iter().map(|other| pod::uid(other).to_owned()).collect())
+    }
+
+    /// Preempts what a critical pod needs, and returns the victims.
+    fn make_fit<'a>(&self, pod: &Pod, node: &Node, others: &[&'a Pod]) -> Result<Vec<&'a Pod>, Denial> {
+        let Some(rejection) = admit::misfit(pod, node, others) else { return Ok(Vec::new()) };
+        let fits = |kept: &[&Pod]| admit::misfit(pod, node, kept).is_none();
+        if pod::is_critical(pod)
+            && let Some(victims) = termination::preemption_victims_for(pod, others, fits)
+        {
+            for victim in &victims {
+                drop(self.terminate(pod::uid(victim), Termination::preemption()));
+            }
+            return Ok(victims);
+        }
+        Err(match admit::short_resource(pod, node, others) {
+            Some((resource, _)) => Denial { reason: format!("OutOf{resource}"), message: rejection.message },
+            None => rejection.into(),
+        })
+    }
+
+    pub(super) fn neighbors(&self, pod: &Pod, admitted: &HashSet<String>) -> Neighbors {
+        let mut neighbors = Neighbors::default();
+        for (uid, handle) in self.workers.lock().iter().filter(|(uid, _)| *uid != pod::uid(pod)) {
+            let other = handle.pod_for_admission();
+            if (admitted.contains(uid) || has_started(&other)) && !pod::has_ended(&other) {
+                let list = if handle.is_gone() { &mut neighbors.leaving } else { &mut neighbors.present };
+                list.push(self.allocated(other));
+            }
+        }
+        neighbors
+    }
+
+    pub(super) fn has_stopped(&self, uid: &str) -> bool {
+        self.workers.lock().get(uid).is_none_or(|handle| pod::has_ended(&handle.pod_for_admission()))
     }
 }

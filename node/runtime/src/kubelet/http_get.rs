@@ -39,31 +39,54 @@ pub(super) fn port(port: &IntOrString, spec: &Container) -> Result<u16, String> 
     number.and_then(|number| u16::try_from(number).ok()).ok_or_else(|| format!("no port {port:?}"))
 }
 
-/// Sends the request, and follows redirects on the same host. A status from 200 to 399 is a success; a redirect that is
-/// not followed gives a warning.
+/// What a request is for.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Purpose {
+    /// A status from 200 to 399 is a success; a redirect that is not followed gives a warning.
+    Probe,
+    /// Any response is a success. HTTPS falls back to HTTP, with a warning, if the server speaks that.
+    Hook,
+}
+
+/// Sends the request, follows redirects on the same host, and returns a warning if there is one.
 pub(super) async fn http_get(
     get: &HTTPGetAction,
+    purpose: Purpose,
     spec: &Container,
     pod_ip: &str,
     limit: Duration,
 ) -> Result<Option<String>, String> {
     let mut target = Target {
+        purpose,
         is_tls: get.scheme.as_deref() == Some("HTTPS"),
         host: get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(pod_ip).to_owned(),
         port: port(&get.port, spec)?,
         path: format!("/{}", get.path.as_deref().map_or("", |path| path.strip_prefix('/').unwrap_or(path))),
     };
     let attempt = async {
+        let mut get = get.clone();
+        let mut fallback = None;
         for _ in 0..REDIRECTS_MAX {
-            let (response, body) = target
-                .get(get)
-                .await
-                .map_err(|error| format!("Get \"{}{}\": {error}", target.authority(), target.path))?;
+            let (response, body) = match target.get(&get).await {
+                Ok(exchanged) => exchanged,
+                Err(error) if purpose == Purpose::Hook && is_not_tls(&error) => {
+                    target.is_tls = false;
+                    get.http_headers
+                        .get_or_insert_default()
+                        .retain(|own| !own.name.eq_ignore_ascii_case("authorization"));
+                    fallback = Some(format!(
+                        "request to HTTPS lifecycle hook {} got HTTP response, retry with HTTP succeeded",
+                        target.authority()
+                    ));
+                    continue;
+                }
+                Err(error) => return Err(format!("Get \"{}{}\": {error}", target.authority(), target.path)),
+            };
             let (status, location) = (response.status, response.headers.get(header::LOCATION));
             let location = location.and_then(|location| location.to_str().ok()).filter(|_| status.is_redirection());
             match location.and_then(|location| target.redirected(location)) {
                 Some(next) => target = next,
-                None if status.is_success() => return Ok(None),
+                None if status.is_success() || purpose == Purpose::Hook => return Ok(fallback),
                 None if status.is_redirection() => {
                     return Ok(Some(format!(
                         "Probe terminated redirects, Response body: {}",
@@ -78,8 +101,22 @@ pub(super) async fn http_get(
     tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
 }
 
+fn is_not_tls(error: &BoxError) -> bool {
+    let tls = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref()?.downcast_ref());
+    matches!(tls, Some(rustls::Error::InvalidMessage(_)))
+}
+
+/// A path and query with the bytes escaped that a URL cannot have.
+fn escaped(path: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"<>\\^`".contains(&byte);
+    path.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
 #[derive(Clone, Debug)]
 struct Target {
+    purpose: Purpose,
     is_tls: bool,
     host: String,
     port: u16,
@@ -113,6 +150,7 @@ impl Target {
         let uri: Uri = absolute.parse().ok()?;
         let is_tls = uri.scheme_str() == Some("https");
         (uri.host()?.trim_matches(['[', ']']) == self.host).then(|| Self {
+            purpose: self.purpose,
             is_tls,
             host: self.host.clone(),
             port: uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }),
@@ -125,7 +163,7 @@ impl Target {
         if !self.is_tls {
             return self.exchange(get, stream).await;
         }
-        let connector = tokio_rustls::TlsConnector::from(xebec_pki::unverified_client_config());
+        let connector = tokio_rustls::TlsConnector::from(super::probe_tls::client_config());
         self.exchange(get, connector.connect(ServerName::try_from(self.host.clone())?, stream).await?).await
     }
 
@@ -136,12 +174,18 @@ impl Target {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let _driver = AbortOnDropHandle::new(tokio::spawn(connection));
         let own = get.http_headers.as_deref().unwrap_or_default();
-        let defaults = [("host", &*self.authority()), ("user-agent", "kube-probe/1.35"), ("accept", "*/*")]
-            .map(|(name, value)| (name, value.to_owned()));
+        let agent = if self.purpose == Purpose::Hook { "kube-lifecycle/1.35" } else { "kube-probe/1.35" };
+        let defaults =
+            [("host", &*self.authority()), ("user-agent", agent), ("accept", "*/*"), ("connection", "close")]
+                .map(|(name, value)| (name, value.to_owned()));
         let defaults =
             defaults.into_iter().filter(|(name, _)| !own.iter().any(|own| own.name.eq_ignore_ascii_case(name)));
         let headers = defaults.chain(own.iter().map(|own| (own.name.as_str(), own.value.clone())));
-        let request = headers.fold(Request::get(&self.path), |request, (name, value)| request.header(name, value));
+        // An empty value turns one of these two off.
+        let headers = headers
+            .filter(|(name, value)| !value.is_empty() || !["accept", "user-agent"].contains(&&*name.to_lowercase()));
+        let request =
+            headers.fold(Request::get(escaped(&self.path)), |request, (name, value)| request.header(name, value));
         let (parts, body) = sender.send_request(request.body(Empty::<Bytes>::new())?).await?.into_parts();
         // Only the status decides, so a body that is too long or cut short is no failure.
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map(|body| body.to_bytes());
@@ -154,6 +198,27 @@ mod tests {
     use axum::{Router, http::StatusCode, response::Redirect, routing::get};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_hook_takes_any_status_and_falls_back_to_http_without_credentials() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let action = serde_json::json!({"scheme": "HTTPS", "port": listener.local_addr().unwrap().port(), "path": "/a b",
+            "httpHeaders": [{"name": "Authorization", "value": "secret"}, {"name": "Accept", "value": ""}]});
+        let (seen, mut requests) = tokio::sync::mpsc::channel(1);
+        let respond = move |request: http::request::Parts| {
+            seen.try_send(request).unwrap();
+            std::future::ready(StatusCode::SERVICE_UNAVAILABLE)
+        };
+        tokio::spawn(axum::serve(listener, Router::new().fallback(respond)).into_future());
+
+        let action = serde_json::from_value(action).unwrap();
+        let warning =
+            http_get(&action, Purpose::Hook, &Container::default(), "127.0.0.1", Duration::from_secs(60)).await;
+        assert!(warning.unwrap().unwrap().contains("got HTTP response"));
+        let request = requests.recv().await.unwrap();
+        assert_eq!(request.uri.path(), "/a%20b");
+        assert_eq!(request.headers.keys().collect::<Vec<_>>(), ["host", "user-agent", "connection"]);
+    }
 
     #[tokio::test]
     async fn redirects_are_followed_on_the_same_host_only() {
@@ -174,7 +239,10 @@ mod tests {
         ] {
             let action =
                 HTTPGetAction { path: Some(path.into()), port: IntOrString::Int(port.into()), ..Default::default() };
-            assert_eq!(http_get(&action, &Container::default(), "127.0.0.1", Duration::from_secs(60)).await, expected);
+            assert_eq!(
+                http_get(&action, Purpose::Probe, &Container::default(), "127.0.0.1", Duration::from_secs(60)).await,
+                expected
+            );
         }
     }
 }

@@ -27,12 +27,26 @@ pub async fn collect_images(kubelet: Arc<Kubelet>, policy: Policy, sandbox_image
     loop {
         if let Err(error) = collect(&kubelet, policy, &sandbox_image, &mut seen).await {
             tracing::warn!(%error, "failed to garbage-collect images");
+            kubelet.node_warning("ImageGCFailed", error.to_string());
         }
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
             () = tokio::time::sleep(PERIOD) => {}
         }
     }
+}
+
+/// Removes the containers and logs of the pods that have ended, to relieve disk pressure.
+pub(super) async fn remove_ended_containers(kubelet: &Kubelet) -> Result<(), RuntimeError> {
+    for ended in kubelet.pods().into_iter().filter(|found| pod::has_ended(found)) {
+        let actual = kubelet.parts.runtime.observe(pod::uid(&ended)).await?;
+        if actual.is_stopped() {
+            for container in &actual.containers {
+                kubelet.remove_container(&ended, container).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Removes every image that no pod uses, to relieve disk pressure.
@@ -45,16 +59,26 @@ async fn collect(kubelet: &Kubelet, policy: Policy, kept: &str, seen: &mut Seen)
     let unused = unused(kubelet, kept, seen).await?;
     let Some(path) = kubelet.parts.runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
-    remove(kubelet, image_gc::collect(policy, size, free, unused, kubelet.parts.clock.now())).await
+    let ids = image_gc::collect(policy, size, free, unused, kubelet.parts.clock.now());
+    let used_percent = size.saturating_sub(free) * 100 / size.max(1);
+    if ids.is_empty() && used_percent > policy.high_percent.into() {
+        kubelet.node_warning(
+            "FreeDiskSpaceFailed",
+            format!("The image file system is {used_percent}% full, and no image can be removed"),
+        );
+    }
+    remove(kubelet, ids).await
 }
 
+/// Removes all that it can, and returns the first error.
 async fn remove(kubelet: &Kubelet, ids: Vec<String>) -> Result<(), RuntimeError> {
+    let mut result = Ok(());
     for id in ids {
         tracing::info!(image = id, "removing an unused image: disk usage is above the threshold");
-        kubelet.parts.runtime.remove_image(&id).await?;
-        kubelet.puller.update(|records| records.forget(&id))?;
+        let removed = kubelet.parts.runtime.remove_image(&id).await;
+        result = result.and(removed.and_then(|()| kubelet.puller.update(|records| records.forget(&id))));
     }
-    Ok(())
+    result
 }
 
 async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Unused>, RuntimeError> {
@@ -64,7 +88,11 @@ async fn unused(kubelet: &Kubelet, kept: &str, seen: &mut Seen) -> Result<Vec<Un
     if let Some(importer) = &kubelet.parts.importer {
         names.extend(importer.names().await?);
     }
-    for found in kubelet.pods() {
+    // The runtime knows of pods before the kubelet does, and of images whose tag has moved.
+    names.extend(runtime.images_in_use().await?);
+    for found in kubelet.pods().into_iter().filter(|found| !pod::has_ended(found)) {
+        let volumes = pod::spec(&found).volumes.iter().flatten();
+        names.extend(volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone()));
         let containers = pod::spec(&found).containers.iter().chain(pod::init_containers(&found)).cloned();
         names.extend(containers.chain(pod::ephemeral_containers(&found)).filter_map(|container| container.image));
     }

@@ -2,87 +2,128 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod};
-use parking_lot::Mutex;
-use xebec_node_core::plan::WorkerState;
+use tokio::time::Instant;
+use xebec_node_core::image_reference;
 
-use super::Kubelet;
-use crate::runtime::{ImageInfo, RuntimeError};
+use super::{
+    Kubelet,
+    pull::PodCredential,
+    start::NotStarted,
+    worker::{Step, Worker},
+};
+use crate::runtime::{ImageInfo, RuntimeError, SandboxSpec};
 
+/// How long a status shows a failed pull before it shows the back-off.
+const ERROR_SHOWN: Duration = Duration::from_secs(2);
 /// How long an imported image may take to be seen by the runtime's CRI side.
 const VISIBLE_MAX: Duration = Duration::from_secs(5);
 const VISIBLE_STEP: Duration = Duration::from_millis(50);
 
-/// Why an image is not there.
-#[derive(Debug)]
-pub(super) enum ImageFailure {
-    BackOff { message: String, until: Timestamp },
-    Failed { reason: &'static str, message: String, until: Timestamp },
+/// A failure with upstream's two Events: `event` with the detail, then the reason.
+fn failure(reason: &'static str, event: &'static str, message: String) -> NotStarted {
+    NotStarted {
+        reason,
+        events: vec![(event, message.clone()), ("Failed", format!("Error: {reason}"))],
+        message,
+        retry_at: None,
+    }
 }
 
-/// `pull:` keeps image keys apart from container names in the back-off's table.
-fn back_off_key(image: &str) -> String {
-    format!("pull:{image}")
-}
+impl Worker {
+    /// The image of a container, or of one of its volumes, pulled as its policy says.
+    pub(super) async fn ensure_image(
+        &self,
+        step: &Step,
+        sandbox: &SandboxSpec,
+        container: &str,
+        name: &str,
+        policy: Option<&str>,
+    ) -> Result<ImageInfo, NotStarted> {
+        let kubelet = &self.kubelet;
+        let image = match image_reference::with_default_tag(name) {
+            _ if !kubelet.parts.runtime.is_real() => name.to_owned(),
+            tagged => tagged.map_err(|error| failure("InvalidImageName", "InspectFailed", error.to_string()))?,
+        };
+        let policy = policy.unwrap_or(if image.ends_with(":latest") { "Always" } else { "IfNotPresent" });
+        let present = kubelet.present_or_import(&image).await;
+        let present = present.map_err(|error| {
+            failure("ImageInspectError", "InspectFailed", format!("Failed to inspect image {name:?}: {error}"))
+        })?;
 
-/// The policy a container gets without one: `Always` for `:latest` (upstream's defaulting).
-fn policy(spec: &Container, image: &str) -> String {
-    let name = image.rsplit('/').next().unwrap_or(image);
-    let is_latest = !image.contains('@') && (name.ends_with(":latest") || !name.contains(':'));
-    spec.image_pull_policy.clone().unwrap_or_else(|| if is_latest { "Always" } else { "IfNotPresent" }.to_owned())
+        let credentials = kubelet.pod_credentials(&step.pod, &image).await;
+        let is_ours = kubelet.is_ours(&image);
+        if let Some(found) = present
+            && (policy != "Always" || is_ours)
+            && (kubelet.puller.allows(&found, &credentials) || is_ours && found.names.contains(&image))
+        {
+            let message = format!("Container image {name:?} already present on machine and can be accessed by the pod");
+            kubelet.event(&step.pod, Some(container), false, "Pulled", message);
+            return Ok(found);
+        }
+        if policy == "Never" {
+            let message = format!("Container image {name:?} is not present with pull policy of Never");
+            return Err(failure("ErrImageNeverPull", "ErrImageNeverPull", message));
+        }
+        self.pull(step, sandbox, container, name, &image, credentials).await
+    }
+
+    /// Pulls `image`, which the pod calls `name`, unless its last failure is too recent.
+    async fn pull(
+        &self,
+        step: &Step,
+        sandbox: &SandboxSpec,
+        container: &str,
+        name: &str,
+        image: &str,
+        credentials: Vec<PodCredential>,
+    ) -> Result<ImageInfo, NotStarted> {
+        // The prefix keeps images apart from container names.
+        let key = format!("pull:{image}");
+        let backoff = self.knowledge.lock().backoff.clone();
+        if let Some(failed) = backoff.last(&key)
+            && let Some((until, _)) = backoff.wait(&key, failed, step.now)
+        {
+            let cause = self.starts.lock().pull_errors.get(image).cloned().unwrap_or_default();
+            if step.now.duration_since(failed).unsigned_abs() < ERROR_SHOWN {
+                return Err(NotStarted { reason: "ErrImagePull", message: cause, events: Vec::new(), retry_at: None });
+            }
+            let waiting = failure("ImagePullBackOff", "BackOff", format!("Back-off pulling image {name:?}"));
+            return Err(NotStarted {
+                message: format!("{}: ErrImagePull: {cause}", waiting.message),
+                retry_at: Some(until),
+                ..waiting
+            });
+        }
+
+        let event = |reason, message| self.kubelet.event(&step.pod, Some(container), false, reason, message);
+        event("Pulling", format!("Pulling image {name:?}"));
+        let began = Instant::now();
+        match self.kubelet.pull(image, credentials, sandbox).await {
+            Ok(found) => {
+                self.knowledge.lock().backoff.reset(&key);
+                event(
+                    "Pulled",
+                    format!(
+                        "Successfully pulled image {name:?} in {:.3?}. Image size: {} bytes.",
+                        began.elapsed(),
+                        found.size_bytes
+                    ),
+                );
+                Ok(found)
+            }
+            Err(error) => {
+                self.knowledge.lock().backoff.next(&key, self.now());
+                self.starts.lock().pull_errors.insert(image.to_owned(), error.to_string());
+                Err(NotStarted {
+                    message: error.to_string(),
+                    ..failure("ErrImagePull", "Failed", format!("Failed to pull image {name:?}: {error}"))
+                })
+            }
+        }
+    }
 }
 
 impl Kubelet {
-    pub(super) async fn ensure_image(
-        &self,
-        pod: &Pod,
-        spec: &Container,
-        knowledge: &Mutex<WorkerState>,
-        now: Timestamp,
-    ) -> Result<ImageInfo, ImageFailure> {
-        let image = spec.image.as_deref().unwrap_or_default();
-        let policy = policy(spec, image);
-        let container = Some(spec.name.as_str());
-        let present = self.present_or_import(image).await;
-        let credentials = self.pod_credentials(pod, image).await;
-        if let Ok(Some(found)) = &present
-            && (policy != "Always" || self.is_ours(image))
-            && (self.puller.allows(found, &credentials)
-                || self.is_ours(image) && found.names.iter().any(|name| name == image))
-        {
-            let message = format!("Container image \"{image}\" already present on machine");
-            self.event(pod, container, false, "Pulled", message);
-            return Ok(found.clone());
-        }
-        let key = back_off_key(image);
-        let last = knowledge.lock().backoff.last(&key);
-        let waits = last.and_then(|last| knowledge.lock().backoff.wait(&key, last, now));
-        if let Some((until, _)) = waits {
-            return Err(ImageFailure::BackOff { message: format!("Back-off pulling image \"{image}\""), until });
-        }
-        let failure = |reason: &'static str, message: String| {
-            let mut knowledge = knowledge.lock();
-            knowledge.backoff.next(&key, now);
-            // The next attempt says that it backs off, and until when.
-            let until = now.checked_add(Duration::from_secs(1)).unwrap_or(now);
-            ImageFailure::Failed { reason, message, until }
-        };
-        if policy == "Never" {
-            let message = format!("Container image \"{image}\" is not present with pull policy of Never");
-            return Err(failure("ErrImageNeverPull", message));
-        }
-        self.event(pod, container, false, "Pulling", format!("Pulling image \"{image}\""));
-        match self.pull(image, credentials).await {
-            Ok(found) => {
-                knowledge.lock().backoff.reset(&key);
-                self.event(pod, container, false, "Pulled", format!("Successfully pulled image \"{image}\""));
-                Ok(found)
-            }
-            Err(error) => Err(failure("ErrImagePull", format!("Failed to pull image \"{image}\": {error}"))),
-        }
-    }
-
     /// Imports archives that are new: the sandbox's own image may be among them.
     pub(super) async fn import_images(&self) {
         if let Some(importer) = &self.parts.importer
@@ -106,7 +147,8 @@ impl Kubelet {
         let count = importer
             .import_new()
             .await
-            .inspect_err(|error| tracing::warn!(%error, "failed to import image archives"))?;
+            .inspect_err(|error| tracing::warn!(%error, "failed to import image archives"))
+            .unwrap_or(0);
         if count == 0 && !self.is_ours(image) {
             return Ok(None);
         }

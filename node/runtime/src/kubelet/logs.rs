@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::Pod;
-use xebec_node_core::{actual::State, pod, validate::path_component};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use xebec_node_core::{pod, validate::path_component};
 
 use super::{Kubelet, Settings};
 
@@ -99,37 +99,37 @@ pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize
             () = tokio::time::sleep(ROTATE_PERIOD) => {}
         }
         for pod in kubelet.pods() {
-            if let Err(error) = rotate_pod(&kubelet, &pod, bytes_max, files_max).await {
-                tracing::warn!(pod = pod::name(&pod), error, "failed to rotate container logs");
+            for container in pod::container_statuses(&pod) {
+                if let Err(error) = rotate(&kubelet, &pod, container, bytes_max, files_max).await {
+                    tracing::warn!(pod = pod::name(&pod), %error, "failed to rotate container logs");
+                }
             }
         }
     }
 }
 
-async fn rotate_pod(kubelet: &Kubelet, pod: &Pod, bytes_max: u64, files_max: usize) -> Result<(), String> {
-    let dir = kubelet.pod_logs_dir(pod);
-    let too_large = |entry: &fs::DirEntry| {
-        let files = fs::read_dir(entry.path()).into_iter().flatten().filter_map(Result::ok);
-        files.filter_map(|file| file.metadata().ok()).any(|metadata| metadata.len() > bytes_max)
+async fn rotate(
+    kubelet: &Kubelet,
+    pod: &Pod,
+    container: &ContainerStatus,
+    bytes_max: u64,
+    files_max: usize,
+) -> io::Result<()> {
+    let id = match container.container_id.as_ref().and_then(|id| id.split_once("://")) {
+        Some((_, id)) if container.state.as_ref().is_some_and(|state| state.running.is_some()) => id,
+        _ => return Ok(()),
     };
-    if !fs::read_dir(&dir).into_iter().flatten().filter_map(Result::ok).any(|entry| too_large(&entry)) {
-        return Ok(());
+    let paths = LogPaths::of(kubelet, pod, &container.name, container.restart_count.unsigned_abs());
+    match fs::metadata(paths.current()) {
+        Ok(current) if current.len() <= bytes_max => return Ok(()),
+        Ok(_) => fs::rename(paths.current(), paths.rotated_name())?,
+        // It was deleted, or the last reopening failed: the runtime still writes to the old file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir_all(&paths.dir)?,
+        Err(error) => return Err(error),
     }
-    let actual = kubelet.parts.runtime.observe(pod::uid(pod)).await.map_err(|error| error.to_string())?;
-    for container in actual.containers.iter().filter(|container| container.state == State::Running) {
-        let paths = LogPaths::of(kubelet, pod, &container.name, container.restart_count);
-        let size = fs::metadata(paths.current()).map_or(0, |metadata| metadata.len());
-        if size <= bytes_max {
-            continue;
-        }
-        fs::rename(paths.current(), paths.rotated_name()).map_err(|error| error.to_string())?;
-        kubelet.parts.runtime.reopen_log(&container.id).await.map_err(|error| error.to_string())?;
-        let all = paths.all();
-        for old in all.iter().take(all.len().saturating_sub(files_max)) {
-            fs::remove_file(old).map_err(|error| error.to_string())?;
-        }
-    }
-    Ok(())
+    kubelet.parts.runtime.reopen_log(id).await.map_err(io::Error::other)?;
+
+    paths.all().iter().rev().skip(files_max).try_for_each(fs::remove_file)
 }
 
 /// The last `bytes_max` bytes of a file.

@@ -2,9 +2,13 @@
 
 mod act;
 mod admit;
+mod allocation_store;
 mod archives;
 mod config;
+mod environment;
+mod handle;
 mod hooks;
+mod host;
 mod http_get;
 mod image_gc;
 mod images;
@@ -12,13 +16,20 @@ mod logs;
 mod mirror;
 mod observe;
 mod options;
+mod orphans;
+mod pod_files;
+mod pod_status;
+mod pod_volumes;
 mod pressure;
+mod probe_tls;
 mod probes;
 mod pull;
 mod relist;
 mod report;
+mod resize;
 mod start;
 mod static_pods;
+mod stop;
 mod storage;
 mod terminate;
 mod worker;
@@ -40,21 +51,19 @@ use xebec_node_core::{
     env::DownwardValues, labels, pod, resolv::Resolv, security::HostSecurity, static_pod, validate::path_component,
 };
 
+pub use allocation_store::AllocationStore;
 pub use archives::{CtrImporter, ImageImporter};
+use handle::Handle;
+pub use host::HostOptions;
 pub use image_gc::collect_images;
 pub use logs::{LogPaths, rotate_logs};
 pub use options::Options;
 pub use pressure::evict_under_pressure;
 pub use terminate::NodeState;
-use worker::Handle;
 
 use self::options::Detected;
 use crate::{
-    objects::ObjectSource,
-    restart,
-    runtime::Runtime,
-    server::Counters,
-    volumes::{Mounts, Volumes},
+    objects::ObjectSource, restart, runtime::Runtime, server::Counters, stats::VolumeMeters, volumes::Volumes,
 };
 
 /// The time, so that tests can pass their own.
@@ -97,7 +106,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// A pod's directory, which holds everything but its logs.
+    /// A pod's directory in the data directory. It marks the pod as this kubelet's, and holds its files unless
+    /// [`HostOptions::kubelet_dir`] is set.
     pub fn pod_dir(&self, uid: &str) -> PathBuf {
         self.data_dir.join("pods").join(&*path_component(uid))
     }
@@ -110,11 +120,6 @@ impl Settings {
     /// The directory of one pod's logs (upstream's `BuildPodLogsDirectory`).
     pub fn pod_logs_dir(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
         self.logs_dir().join(&*path_component(&format!("{namespace}_{name}_{uid}")))
-    }
-
-    /// Where one pod's `subPath`s are bind-mounted. It is outside [`Self::pod_dir`], which is deleted recursively.
-    pub(crate) fn sub_paths_dir(&self, uid: &str) -> PathBuf {
-        self.data_dir.join("volume-subpaths").join(&*path_component(uid))
     }
 
     /// The downward API's values.
@@ -136,6 +141,15 @@ pub struct PodUpdate {
     pub pod: Arc<Pod>,
     /// Whether the API server no longer has it.
     pub gone: bool,
+}
+
+impl PodUpdate {
+    /// An object goes before its containers have stopped only by a deletion without grace, and its replacement may run already.
+    fn force_deleted(last: &Pod) -> Self {
+        let mut pod = last.clone();
+        pod.metadata.deletion_grace_period_seconds = Some(0);
+        Self { pod: Arc::new(pod), gone: true }
+    }
 }
 
 /// Everything a kubelet works with.
@@ -164,6 +178,7 @@ pub struct Parts {
 pub struct Kubelet {
     pub(crate) parts: Parts,
     pub(crate) options: Options,
+    pub(crate) host: HostOptions,
     detected: tokio::sync::OnceCell<Detected>,
     puller: pull::Puller,
     workers: Mutex<HashMap<String, Handle>>,
@@ -171,8 +186,9 @@ pub struct Kubelet {
     admitted: Mutex<HashSet<String>>,
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
-    /// The volumes of each pod, by UID.
-    pub(crate) mounts: Mutex<HashMap<String, Mounts>>,
+    pub(crate) volume_meters: VolumeMeters,
+    /// Signals that a pod has freed resources, or taken exclusive CPUs.
+    resources_changed: tokio::sync::watch::Sender<()>,
     /// The pods of the manifest files; `None` until those have been read.
     static_pods: Mutex<Option<Vec<Arc<Pod>>>>,
     node_state: tokio::sync::watch::Sender<NodeState>,
@@ -193,13 +209,20 @@ impl Kubelet {
 
     /// As [`Self::new`], with the optional duties that `options` turns on.
     pub fn with_options(parts: Parts, options: Options, stop: CancellationToken) -> Arc<Self> {
+        Self::with_host(parts, options, HostOptions::default(), stop)
+    }
+
+    /// As [`Self::with_options`], on a machine that `host` describes.
+    pub fn with_host(parts: Parts, options: Options, host: HostOptions, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             puller: pull::Puller::new(&parts.settings.data_dir, options.parallel_pulls_max),
             detected: tokio::sync::OnceCell::new(),
             static_pods: Mutex::new(options.static_pod_path.is_none().then(Vec::new)),
             parts,
             options,
-            mounts: Mutex::default(),
+            host,
+            volume_meters: VolumeMeters::default(),
+            resources_changed: Default::default(),
             node_state: Default::default(),
             counters: Counters::default(),
             workers: Mutex::default(),
@@ -235,11 +258,11 @@ impl Kubelet {
         let kubelet = self.clone();
         cache.on_change(move |change| match (&change.old, &change.new) {
             (Some(old), Some(new)) if pod::uid(old) != pod::uid(new) => {
-                kubelet.update(PodUpdate { pod: old.clone(), gone: true });
+                kubelet.update(PodUpdate::force_deleted(old));
                 kubelet.update(PodUpdate { pod: new.clone(), gone: false });
             }
             (_, Some(new)) => kubelet.update(PodUpdate { pod: new.clone(), gone: false }),
-            (Some(old), None) => kubelet.update(PodUpdate { pod: old.clone(), gone: true }),
+            (Some(old), None) => kubelet.update(PodUpdate::force_deleted(old)),
             (None, None) => {}
         });
     }
@@ -256,6 +279,10 @@ impl Kubelet {
         if let Some(devices) = self.options.device_plugins.clone() {
             let served = crate::device_plugins::serve(self.clone(), devices);
             tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve device plugins")));
+        }
+        if let Some(dir) = self.host.kubelet_dir.clone() {
+            let served = crate::pod_resources::serve(self.clone(), dir);
+            tokio::spawn(served.inspect_err(|error| tracing::error!(%error, "failed to serve the PodResources API")));
         }
         let kubelet = self.clone();
         let known = move |uid: &str| match labels::is_static_uid(uid) {
@@ -284,7 +311,10 @@ impl Kubelet {
 
     /// The pod of this name.
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
-        self.pods().into_iter().find(|found| pod::namespace(found) == namespace && pod::name(found) == name)
+        // A force-deleted pod may still be stopping beside its replacement.
+        let named =
+            self.pods().into_iter().filter(|found| pod::namespace(found) == namespace && pod::name(found) == name);
+        named.max_by_key(|found| found.metadata.creation_timestamp.clone())
     }
 
     /// Whether `address` belongs to a pod that runs here.
@@ -310,9 +340,30 @@ impl Kubelet {
 
     pub(crate) fn event(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &str, message: String) {
         let Some(recorder) = &self.parts.recorder else { return };
+        if pod.metadata.name.is_none() {
+            return;
+        }
         let kind = if warning { xebec_client::EventType::Warning } else { xebec_client::EventType::Normal };
         let mut regarding = kube::Resource::object_ref(pod, &());
-        regarding.field_path = container.map(|name| format!("spec.containers{{{name}}}"));
+        regarding.field_path = container.map(|name| {
+            let list = match pod::container(pod, name) {
+                None => "ephemeralContainers",
+                Some(_) if pod::init_containers(pod).iter().any(|init| init.name == name) => "initContainers",
+                Some(_) => "containers",
+            };
+            format!("spec.{list}{{{name}}}")
+        });
         recorder.event_on(regarding, kind, reason, message);
+    }
+
+    fn node_warning(&self, reason: &str, message: String) {
+        if let Some((recorder, node)) = self.parts.recorder.as_ref().zip(self.node()) {
+            recorder.event_on(
+                kube::Resource::object_ref(&*node, &()),
+                xebec_client::EventType::Warning,
+                reason,
+                message,
+            );
+        }
     }
 }

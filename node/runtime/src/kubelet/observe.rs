@@ -1,12 +1,9 @@
 //! A pod's actual state: the runtime's response, with the containers' termination messages.
 
-use std::path::PathBuf;
-
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{
     actual::{Actual, Container, State},
     pod, tunnel,
-    validate::path_component,
 };
 
 use super::{Kubelet, logs::LogPaths};
@@ -25,21 +22,12 @@ impl Kubelet {
         if self.parts.runtime.is_real() {
             for container in actual.containers.iter_mut().filter(|container| container.state == State::Exited) {
                 if let Some(message) = self.termination_message(pod, container) {
-                    container.message = message;
+                    let separator = if container.message.is_empty() { "" } else { ": " };
+                    container.message.extend([separator, &message]);
                 }
             }
         }
         Ok(actual)
-    }
-
-    /// Where a container's termination message is on the host.
-    pub(super) fn termination_file(&self, uid: &str, container: &str, restart_count: u32) -> PathBuf {
-        self.parts
-            .settings
-            .pod_dir(uid)
-            .join("containers")
-            .join(&*path_component(container))
-            .join(format!("{restart_count}.termination"))
     }
 
     fn termination_message(&self, pod: &Pod, container: &Container) -> Option<String> {
@@ -58,20 +46,5 @@ impl Kubelet {
         let cut = text.ceil_char_boundary(text.len().saturating_sub(MESSAGE_LOG_BYTES_MAX));
         // Without output, the runtime's own message (why the container could not start) stays.
         Some(text[cut..].to_owned()).filter(|text| !text.is_empty())
-    }
-
-    /// Takes away what the kubelet wrote for a pod that is deleted.
-    pub(super) fn remove_pod_files(&self, pod: &Pod) {
-        let settings = &self.parts.settings;
-        let logs = self.pod_logs_dir(pod);
-        self.unlink_logs(&logs);
-        for dir in [settings.pod_dir(pod::uid(pod)), logs] {
-            match std::fs::remove_dir_all(&dir) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    tracing::warn!(dir = %dir.display(), %error, "failed to remove a directory of a deleted pod");
-                }
-                _ => {}
-            }
-        }
     }
 }

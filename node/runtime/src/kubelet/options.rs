@@ -4,7 +4,8 @@ use std::{path::PathBuf, sync::Arc};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use xebec_node_core::{
-    cgroup::Driver, pod, resolv::Resolv, security::HostSecurity, status::Host, validate::path_component,
+    cgroup::Driver, env::DownwardValues, pod, resolv::Resolv, resources::Amounts, security::HostSecurity, status::Host,
+    validate::path_component,
 };
 
 use super::Kubelet;
@@ -68,6 +69,10 @@ impl Kubelet {
         self.detected.get_or_try_init(detect).await
     }
 
+    pub(super) fn status_host(&self) -> &Host {
+        &self.detected.get().expect("a worker detects the runtime before it observes its pod").host
+    }
+
     pub(crate) fn cgroups(&self) -> Option<&Cgroups> {
         self.detected.get()?.cgroups.as_ref()
     }
@@ -86,8 +91,32 @@ impl Kubelet {
         }
     }
 
-    pub(super) fn host_resolv(&self) -> Resolv {
-        self.options.resolv_conf.as_deref().map_or_else(|| self.parts.settings.host_resolv.clone(), machine::pod_resolv)
+    pub(super) fn host_ips(&self) -> Vec<String> {
+        [self.parts.settings.node_ip].into_iter().chain(self.host.secondary_ip).map(|ip| ip.to_string()).collect()
+    }
+
+    pub(super) fn node(&self) -> Option<Arc<Node>> {
+        self.options.nodes.as_ref()?.get(&xebec_client::ObjectKey::cluster(&self.parts.settings.node_name))
+    }
+
+    /// At least `cpu` and `memory`.
+    pub(super) fn allocatable(&self) -> Amounts {
+        let settings = &self.parts.settings;
+        let defaults = [("cpu".to_owned(), settings.cpu_milli), ("memory".to_owned(), settings.memory_bytes)];
+        defaults.into_iter().chain(self.host.allocatable.clone()).collect()
+    }
+
+    pub(super) fn downward_values(&self, pod_ips: Vec<String>) -> DownwardValues {
+        DownwardValues { node_memory_bytes: self.allocatable()["memory"], ..self.parts.settings.facts(pod_ips) }
+    }
+
+    pub(super) fn host_resolv(&self, pod: &Pod) -> Resolv {
+        match &self.options.resolv_conf {
+            None => self.parts.settings.host_resolv.clone(),
+            // It can reach a server on the host's loopback.
+            Some(path) if pod::host_network(pod) => machine::read_resolv(path).unwrap_or_default(),
+            Some(path) => machine::pod_resolv(path),
+        }
     }
 
     /// The directory of a pod's logs. A pod that an earlier version started keeps its directory under the data directory,

@@ -5,14 +5,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use xebec_node_core::{
     eviction::{self, Availability, Monitor, Policy, Pressure, Shortage, Signal},
-    pod,
+    pod, resources,
 };
 
 use super::{Kubelet, image_gc};
 use crate::{
     machine,
     runtime::RuntimeError,
-    stats::host::{self, FileSystem},
+    stats::{
+        DiskPart, PodStats,
+        host::{self, FileSystem},
+    },
 };
 
 /// Time between two measurements.
@@ -27,11 +30,17 @@ pub async fn evict_under_pressure(kubelet: Arc<Kubelet>, policy: Policy) {
         loop {
             let verdict = monitor.observe(&policy, &measure(&kubelet).await, began.elapsed());
             kubelet.set_node_state(|state| state.pressure = verdict.conditions);
+            if let Some(shortage) = verdict.shortage {
+                kubelet.node_warning(
+                    "EvictionThresholdMet",
+                    format!("Attempting to reclaim {}", shortage.signal.resource()),
+                );
+            }
             let relieved = match verdict.shortage {
-                // Unused images go before any pod does.
+                // Dead containers and unused images go before any pod does.
                 Some(shortage) if shortage.signal.pressure() == Pressure::Disk && !has_removed_images => {
                     has_removed_images = true;
-                    image_gc::remove_all_unused(&kubelet).await.map(|()| true)
+                    reclaim_disk(&kubelet, shortage.signal).await.map(|()| true)
                 }
                 shortage => {
                     has_removed_images = false;
@@ -58,28 +67,68 @@ async fn measure(kubelet: &Kubelet) -> BTreeMap<Signal, Availability> {
     let runtime = &kubelet.parts.runtime;
     let image_dir = tokio::time::timeout(PERIOD, runtime.image_dir()).await.ok().and_then(Result::ok).flatten();
     for (dir, bytes, inodes) in [
-        (Some(&kubelet.parts.settings.data_dir), Signal::NodeFsBytes, Signal::NodeFsInodes),
-        (image_dir.as_ref(), Signal::ImageFsBytes, Signal::ImageFsInodes),
+        (Some(kubelet.root_dir()), Signal::NodeFsBytes, Signal::NodeFsInodes),
+        (image_dir.as_deref(), Signal::ImageFsBytes, Signal::ImageFsInodes),
     ] {
-        let FileSystem { available, capacity, .. } = dir.map(|dir| FileSystem::of(dir)).unwrap_or_default();
+        let FileSystem { available, capacity, .. } = dir.map(FileSystem::of).unwrap_or_default();
         measured.insert(bytes, Availability { available: available.bytes, capacity: capacity.bytes });
         measured.insert(inodes, Availability { available: available.inodes, capacity: capacity.inodes });
     }
     let limit = kubelet.options.cgroups.as_ref().and_then(|cgroups| u64::try_from(cgroups.all_pods.memory_bytes?).ok());
     if let Some(limit) = limit.filter(|limit| *limit < memory)
-        && let Ok(Ok(usage)) = tokio::time::timeout(PERIOD, runtime.usage()).await
+        && let Some(used) = kubelet.cgroups().and_then(|cgroups| host::working_set_bytes(&cgroups.root_dir("memory")))
     {
-        measured.insert(Signal::AllocatableMemory, left(limit, usage.iter().map(|each| each.memory_bytes).sum()));
+        measured.insert(Signal::AllocatableMemory, left(limit, used));
     }
     measured
+}
+
+/// What of a pod is on the file system that a signal measures.
+async fn disk_part(kubelet: &Kubelet, signal: Signal) -> DiskPart {
+    match signal {
+        _ if signal.pressure() != Pressure::Disk || !kubelet.has_separate_image_fs().await => DiskPart::All,
+        Signal::ImageFsBytes | Signal::ImageFsInodes => DiskPart::WritableLayers,
+        _ => DiskPart::LogsAndVolumes,
+    }
+}
+
+async fn reclaim_disk(kubelet: &Kubelet, signal: Signal) -> Result<(), RuntimeError> {
+    if disk_part(kubelet, signal).await == DiskPart::LogsAndVolumes {
+        return Ok(());
+    }
+    image_gc::remove_ended_containers(kubelet).await.and(image_gc::remove_all_unused(kubelet).await)
+}
+
+/// A sentence on each container that uses more of a resource than it requests.
+fn excess_usage(stats: &PodStats, resource: &str) -> String {
+    let sentences = stats.containers.iter().filter_map(|each| {
+        let name = &each.stats.usage.container;
+        let used = match resource {
+            "memory" => each.stats.usage.memory_bytes,
+            "ephemeral-storage" => each.stats.layer_bytes + each.logs.bytes,
+            _ => return None,
+        };
+        let used = i64::try_from(used).ok()?;
+        let own = pod::container(&stats.pod, name)?.resources.as_ref();
+        let request = own.and_then(|own| own.requests.as_ref()?.get(resource)).map_or(0, resources::whole_value);
+        (used > request).then(|| {
+            let [used, request] = [used, request].map(|bytes| resources::binary_quantity(bytes).0);
+            format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. ")
+        })
+    });
+    sentences.collect()
 }
 
 /// Evicts one pod and waits until it has stopped; `false` if there is no shortage or no pod to evict.
 async fn evict(kubelet: &Arc<Kubelet>, policy: &Policy, shortage: Option<Shortage>) -> Result<bool, RuntimeError> {
     let Some(shortage) = shortage else { return Ok(false) };
     let stats = kubelet.pod_stats(kubelet.active_pods()).await?;
-    let pods: Vec<_> = stats.iter().map(|each| (&*each.pod, each.usage())).collect();
-    let Some((victim, termination)) = eviction::victim(policy, shortage, &pods) else { return Ok(false) };
+    let part = disk_part(kubelet, shortage.signal).await;
+    let pods: Vec<_> = stats.iter().map(|each| (&*each.pod, each.usage_of(part))).collect();
+    let Some((victim, mut termination)) = eviction::victim(policy, shortage, &pods) else { return Ok(false) };
+    let own = stats.iter().find(|each| pod::uid(&each.pod) == pod::uid(victim));
+    termination.message.extend(own.map(|own| excess_usage(own, shortage.signal.resource())));
+
     let (name, namespace, signal) = (pod::name(victim), pod::namespace(victim), shortage.signal.name());
     tracing::warn!(pod = name, namespace, signal, shortage.available, "evicting a pod for node pressure");
     kubelet.counters.count("kubelet_evictions", &[("eviction_signal", signal)]);

@@ -126,6 +126,7 @@ impl ProbeTask {
             let clock = &self.kubelet.parts.clock;
             let pause = Duration::try_from(self.machine.due().duration_since(clock.now())).unwrap_or_default();
             tokio::time::sleep(pause).await;
+            let began = clock.now();
             let limit = Duration::try_from(self.machine.timeout()).unwrap_or(Duration::from_secs(1));
             let attempt = panics::catch(COMPONENT, self.attempt(limit)).await;
             let attempt = attempt.unwrap_or_else(|panic| Err(RuntimeError::Failed(panic.to_string())));
@@ -145,10 +146,13 @@ impl ProbeTask {
                 let message = format!("{} probe failed: {reason}", self.kind.name());
                 self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
             }
-            let now = self.kubelet.parts.clock.now();
-            if let Some(verdict) = self.machine.observe(result.is_ok(), now) {
+            if let Some(verdict) = self.machine.observe(result.is_ok(), began) {
                 self.knowledge.lock().verdicts.insert((self.id.clone(), self.kind), verdict);
                 self.wake.notify_one();
+                // The container is being killed, and a later success must not take that back.
+                if !verdict && self.kind != Kind::Readiness {
+                    return;
+                }
             }
         }
     }
@@ -175,16 +179,16 @@ impl ProbeTask {
         match self.kubelet.parts.runtime.exec(&self.id, command, limit).await {
             Ok(answer) if answer.exit_code == 0 => Ok(Ok(())),
             Ok(answer) => Ok(Err(String::from_utf8_lossy(&answer.output).trim().to_owned())),
-            Err(RuntimeError::TimedOut(after)) if after == limit => {
-                Ok(Err(format!("command timed out after {limit:?}")))
-            }
+            Err(RuntimeError::TimedOut(_)) => Ok(Err(format!("command timed out after {limit:?}"))),
             Err(error) => Err(error),
         }
     }
 
     async fn ask(&self, limit: Duration) -> Result<(), String> {
         if let Some(get) = &self.probe.http_get {
-            if let Some(warning) = http_get::http_get(get, &self.spec, &self.pod_ip, limit).await? {
+            if let Some(warning) =
+                http_get::http_get(get, http_get::Purpose::Probe, &self.spec, &self.pod_ip, limit).await?
+            {
                 let message = format!("{} probe warning: {warning}", self.kind.name());
                 self.kubelet.event(&self.pod, Some(&self.spec.name), true, "ProbeWarning", message);
             }

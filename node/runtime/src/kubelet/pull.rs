@@ -19,13 +19,26 @@ use xebec_node_core::{
 use xebec_proto::runtime::v1 as cri;
 
 use super::Kubelet;
-use crate::runtime::{ImageInfo, RuntimeError};
+use crate::runtime::{ImageInfo, RuntimeError, SandboxSpec};
 
 pub(super) struct Puller {
     slots: Semaphore,
     /// Holds the records; only root can read it, since they contain hashes of passwords.
     dir: PathBuf,
     records: Mutex<PullRecords>,
+}
+
+/// A credential from one of a pod's pull secrets.
+pub(super) struct PodCredential {
+    credential: Credential,
+    secret_uid: Option<String>,
+}
+
+impl PodCredential {
+    /// What the records know it by. The Secret's UID stays when its password is rotated.
+    fn identities(&self) -> Vec<String> {
+        self.secret_uid.iter().map(|uid| format!("secret:{uid}")).chain([hash(&self.credential)]).collect()
+    }
 }
 
 fn hash(credential: &Credential) -> String {
@@ -51,8 +64,12 @@ impl Puller {
     }
 
     /// Whether a pod with these credentials may use a cached image without a pull.
-    pub(super) fn allows(&self, image: &ImageInfo, credentials: &[Credential]) -> bool {
-        self.records.lock().allow(&image.id, &image.names, &credentials.iter().map(hash).collect::<Vec<_>>())
+    pub(super) fn allows(&self, image: &ImageInfo, credentials: &[PodCredential]) -> bool {
+        self.records.lock().allow(
+            &image.id,
+            &image.names,
+            &credentials.iter().flat_map(PodCredential::identities).collect::<Vec<_>>(),
+        )
     }
 
     /// Changes the records, in memory and on disk.
@@ -69,7 +86,7 @@ impl Puller {
 
 impl Kubelet {
     /// The credentials for an image from all of the pod's pull secrets. A secret that cannot be used causes a warning.
-    pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<Credential> {
+    pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<PodCredential> {
         let names = pod::spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
         let mut found = Vec::new();
         for name in names.filter(|name| !name.is_empty() && self.parts.runtime.is_real()) {
@@ -78,7 +95,12 @@ impl Kubelet {
                 Err(error) => Err(error.to_string()),
             };
             match keyring {
-                Ok(keyring) => found.extend(credentials::lookup(&keyring, image)),
+                Ok(keyring) => {
+                    let secret_uid = self.parts.objects.pull_secret_uid(pod, name).await;
+                    for credential in credentials::lookup(&keyring, image) {
+                        found.push(PodCredential { credential, secret_uid: secret_uid.clone() });
+                    }
+                }
                 Err(reason) => {
                     let message = format!("Unable to use image pull secret {name}: {reason}");
                     self.event(pod, None, true, "FailedToRetrieveImagePullSecret", message);
@@ -89,19 +111,24 @@ impl Kubelet {
     }
 
     /// Pulls with each of the pod's credentials in turn, then with the node's; anonymously if there are none.
-    pub(super) async fn pull(&self, image: &str, of_pod: Vec<Credential>) -> Result<ImageInfo, RuntimeError> {
+    pub(super) async fn pull(
+        &self,
+        image: &str,
+        of_pod: Vec<PodCredential>,
+        sandbox: &SandboxSpec,
+    ) -> Result<ImageInfo, RuntimeError> {
         let _slot = self.puller.slots.acquire().await;
         let is_private = !of_pod.is_empty();
-        let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (Some(hash(&each)), Some(each))).collect();
-        attempts.extend(self.options.credentials.lookup(image).await.into_iter().map(|each| (None, Some(each))));
+        let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (each.identities(), Some(each.credential))).collect();
+        attempts.extend(self.options.credentials.lookup(image).await.into_iter().map(|each| (Vec::new(), Some(each))));
         if attempts.is_empty() {
-            attempts.push((None, None));
+            attempts.push((Vec::new(), None));
         }
         if is_private {
             self.puller.update(|records| records.begin(image))?;
         }
         let mut errors = Vec::new();
-        for (hash, credential) in attempts {
+        for (identities, credential) in attempts {
             // `server_address` stays empty: containerd drops the credentials unless it is a URL of the very host it dials.
             let auth = credential.map(|Credential { username, password, identity_token }| cri::AuthConfig {
                 username,
@@ -109,14 +136,19 @@ impl Kubelet {
                 identity_token,
                 ..Default::default()
             });
-            if let Err(error) = self.parts.runtime.pull(image, auth).await {
+            if let Err(error) = self.parts.runtime.pull_for(image, auth, sandbox).await {
                 errors.push(error.to_string());
                 continue;
             }
             let found = self.parts.runtime.image(image).await?;
             let found = found.ok_or_else(|| RuntimeError::NotFound("the image, after it was pulled".into()))?;
             self.puller.update(|records| {
-                records.record(&found.id, hash);
+                if identities.is_empty() {
+                    records.record(&found.id, None);
+                }
+                for identity in identities {
+                    records.record(&found.id, Some(identity));
+                }
                 if is_private {
                     records.end(image);
                 }
@@ -134,6 +166,21 @@ impl Kubelet {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_keeps_its_images_when_its_password_is_rotated() {
+        let dir = tempfile::tempdir().unwrap();
+        let puller = Puller::new(dir.path(), None);
+        let secret = |uid: &str, password: &str| {
+            let credential =
+                Credential { username: "u".into(), password: password.into(), identity_token: String::new() };
+            PodCredential { credential, secret_uid: Some(uid.into()) }
+        };
+        for identity in secret("a", "old").identities() {
+            puller.records.lock().record("", Some(identity));
+        }
+        assert_eq!(["a", "b"].map(|uid| puller.allows(&ImageInfo::default(), &[secret(uid, "new")])), [true, false]);
+    }
 
     #[test]
     fn after_unreadable_records_only_images_pulled_since_are_allowed() {

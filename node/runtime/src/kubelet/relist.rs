@@ -3,14 +3,13 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use tokio::time::Instant;
 
-use super::{Kubelet, PodUpdate};
-use crate::{
-    metrics,
-    runtime::{Fingerprint, PodRef},
-};
+use super::Kubelet;
+use crate::{metrics, runtime::Fingerprint};
 
+/// Time between two searches for the files of orphaned pods.
+const SWEEP_PERIOD: Duration = Duration::from_secs(10);
 /// Between relists while pods exist, and while none does.
 const PERIOD: Duration = Duration::from_millis(1_000);
 const PERIOD_IDLE: Duration = Duration::from_secs(10);
@@ -18,12 +17,14 @@ const PERIOD_IDLE: Duration = Duration::from_secs(10);
 pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bool> + Send) {
     let mut before: HashMap<String, Fingerprint> = HashMap::new();
     let (mut first, mut interval) = (true, None);
+    let mut sweep_due = Instant::now();
     loop {
         let idle = kubelet.workers.lock().is_empty() && before.is_empty() && !first;
         tokio::select! {
             () = kubelet.stop.cancelled() => return,
             () = tokio::time::sleep(if first { Duration::ZERO } else if idle { PERIOD_IDLE } else { PERIOD }) => {}
         }
+        first = false;
         interval.replace(metrics::RELIST_INTERVAL.start(&[]));
         let _timer = metrics::RELIST_DURATION.start(&[]);
         let found = match kubelet.parts.runtime.relist().await {
@@ -33,7 +34,6 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
                 continue;
             }
         };
-        first = false;
         let found: HashMap<String, Fingerprint> = found.into_iter().map(|pod| (pod.pod.uid.clone(), pod)).collect();
         for (uid, fingerprint) in &found {
             let changed = before.get(uid) != Some(fingerprint);
@@ -53,25 +53,14 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
                 known(uid) == Some(false) && !found.contains_key(uid) && !kubelet.workers.lock().contains_key(uid)
             });
         }
+        if Instant::now() >= sweep_due {
+            sweep_due = Instant::now() + SWEEP_PERIOD;
+            for uid in
+                kubelet.pods_on_disk().into_iter().filter(|uid| !kubelet.has_worker(uid) && known(uid) == Some(false))
+            {
+                kubelet.adopt_uid(uid);
+            }
+        }
         before = found;
-    }
-}
-
-impl Kubelet {
-    /// Ends a pod that only the runtime knows: its object went while the agent was away.
-    fn adopt(self: &Arc<Self>, found: &PodRef) {
-        tracing::info!(pod = found.name, namespace = found.namespace, "terminating an orphaned pod");
-        let metadata = ObjectMeta {
-            name: Some(found.name.clone()),
-            namespace: Some(found.namespace.clone()),
-            uid: Some(found.uid.clone()),
-            ..Default::default()
-        };
-        let pod = Arc::new(Pod { metadata, ..Default::default() });
-        let mut workers = self.workers.lock();
-        workers.entry(found.uid.clone()).or_insert_with(|| {
-            let update = PodUpdate { pod, gone: true };
-            super::worker::spawn(self.clone(), found.uid.clone(), update, self.stop.child_token())
-        });
     }
 }

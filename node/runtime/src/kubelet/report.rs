@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_client::failure;
 use xebec_client::panics;
-use xebec_node_core::{pod, status::RESIZE_PENDING, termination::DISRUPTION_REASON};
+use xebec_node_core::{
+    pod,
+    status_patch::{self, is_own},
+};
 
 /// First and longest pause between attempts to write.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
@@ -18,16 +21,9 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Delay before another writer's change is overwritten. The Node's status must come first: while that is Unknown, its pods would
 /// be marked not ready again.
 const OVERRULED_PAUSE: Duration = Duration::from_millis(500);
-/// Conditions that are the kubelet's to write.
-const OWN_CONDITIONS: [&str; 6] =
-    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", RESIZE_PENDING];
 
 /// How long a shutdown waits for the last statuses to be written.
 pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
-
-pub(super) fn is_own(condition: &PodCondition) -> bool {
-    OWN_CONDITIONS.contains(&condition.type_.as_str()) || condition.reason.as_deref() == Some(DISRUPTION_REASON)
-}
 
 #[derive(Clone, Default)]
 struct Wanted {
@@ -54,7 +50,7 @@ impl Reporter {
                 name: pod::name(pod).to_owned(),
                 uid: pod::uid(pod).to_owned(),
                 written: pod.status.clone().unwrap_or_default(),
-                version: version(pod),
+                stored: Some(Stored::of(pod)),
             };
             tokio::spawn(async move {
                 tokio::select! {
@@ -98,8 +94,20 @@ struct Writer {
     name: String,
     uid: String,
     written: PodStatus,
-    /// The pod's resourceVersion with what was written.
+    /// What patches are made against; `None` after a write whose outcome is unknown.
+    stored: Option<Stored>,
+}
+
+/// The newest status that the API server is known to have.
+struct Stored {
+    status: PodStatus,
     version: u64,
+}
+
+impl Stored {
+    fn of(pod: &Pod) -> Self {
+        Self { status: pod.status.clone().unwrap_or_default(), version: version(pod) }
+    }
 }
 
 fn version(pod: &Pod) -> u64 {
@@ -107,9 +115,8 @@ fn version(pod: &Pod) -> u64 {
 }
 
 /// Whether a pod's conditions differ from those that its node wrote.
-fn contradicts(told: &Pod, written: &PodStatus) -> bool {
-    let told = told.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let mut own = told.filter(|condition| is_own(condition));
+fn contradicts(stored: &PodStatus, written: &PodStatus) -> bool {
+    let mut own = stored.conditions.iter().flatten().filter(|condition| is_own(condition));
     let ours = |type_: &str| written.conditions.iter().flatten().find(|condition| condition.type_ == type_);
     own.any(|theirs| ours(&theirs.type_).is_some_and(|ours| ours.status != theirs.status))
 }
@@ -139,19 +146,41 @@ impl Writer {
         }
     }
 
-    async fn write(&mut self, wanted: &Wanted) -> Outcome {
+    /// Returns whether the pod still exists.
+    async fn patch(&mut self, status: &PodStatus, told: &Pod) -> Result<bool, kube::Error> {
+        let is_retry = self.stored.is_none();
+        let mut stored = match self.stored.take() {
+            Some(stored) if stored.version >= version(told) => stored,
+            Some(_) => Stored::of(told),
+            None => match self.api.get(&self.name).await? {
+                current if pod::uid(&current) == self.uid => Stored::of(&current),
+                _ => return Ok(false),
+            },
+        };
+
         // Controllers call the pods of a silent node not ready, and only the node takes that back.
-        let is_overruled = version(&wanted.told) > self.version && contradicts(&wanted.told, &self.written);
+        let is_overruled = contradicts(&stored.status, &self.written);
         if is_overruled {
             tokio::time::sleep(OVERRULED_PAUSE).await;
         }
-        if let Some(status) = wanted.status.as_ref().filter(|status| is_overruled || **status != self.written) {
-            let mut own = status.clone();
-            // Conditions of others stay theirs: a strategic merge patch leaves out what it does not name.
-            own.conditions.iter_mut().for_each(|list| list.retain(is_own));
-            let patch = json!({"metadata": {"uid": self.uid}, "status": own});
-            match self.api.patch_status(&self.name, &PatchParams::default(), &Patch::Strategic(patch)).await {
-                Ok(pod) => (self.written, self.version) = (status.clone(), version(&pod)),
+        if (is_retry || is_overruled || *status != self.written)
+            && let Some(changes) = status_patch::between(&stored.status, status)
+        {
+            let patch = Patch::Strategic(json!({"metadata": {"uid": self.uid}, "status": changes}));
+            stored = Stored::of(&self.api.patch_status(&self.name, &PatchParams::default(), &patch).await?);
+        }
+        self.written = status.clone();
+        self.stored = Some(stored);
+        Ok(true)
+    }
+
+    async fn write(&mut self, wanted: &Wanted) -> Outcome {
+        if let Some(status) = &wanted.status {
+            match self.patch(status, &wanted.told).await {
+                Ok(true) => {}
+                Ok(false) => return Outcome::Gone,
+                // The retry reads the pod, and so learns whether another one has its name.
+                Err(error) if failure::is_conflict(&error) => return Outcome::Failed(error),
                 Err(error) => return classify(error),
             }
         }
@@ -177,13 +206,13 @@ mod tests {
 
     #[test]
     fn a_pod_that_others_called_not_ready_is_noticed() {
-        let pod = |type_: &str, status: &str| -> Pod {
-            serde_json::from_value(json!({"status": {"conditions": [{"type": type_, "status": status}]}})).unwrap()
+        let pod = |type_: &str, status: &str| -> PodStatus {
+            serde_json::from_value(json!({"conditions": [{"type": type_, "status": status}]})).unwrap()
         };
-        let written = pod("Ready", "True").status.unwrap();
+        let written = pod("Ready", "True");
         assert!(contradicts(&pod("Ready", "False"), &written));
         assert!(!contradicts(&pod("Ready", "True"), &written));
         assert!(!contradicts(&pod("example.com/gate", "False"), &written), "a condition of others");
-        assert!(!contradicts(&Pod::default(), &written));
+        assert!(!contradicts(&PodStatus::default(), &written));
     }
 }

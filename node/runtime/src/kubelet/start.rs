@@ -1,229 +1,236 @@
 //! Starting one container: image, configuration, creation, start, postStart.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Pod, Service};
-use xebec_node_core::{actual::Actual, byte_budget::ByteBudget, env, labels, pod, validate};
+use k8s_openapi::api::core::v1::Container;
+use tokio::time::Instant;
+use xebec_node_core::{actual::Sandbox, plan, pod, validate};
 
 use super::{
+    act::Outcome,
     config::{self, ContainerInputs},
-    hooks,
-    images::ImageFailure,
-    worker::{StepError, Worker},
+    hooks::Hook,
+    worker::{RESYNC_PERIOD, Step, Worker},
 };
-use crate::runtime::RuntimeError;
+use crate::runtime::{ContainerSpec, ImageMount, SandboxSpec};
 
 /// Pause before a container that could not be configured is tried again.
 const CONFIG_RETRY: Duration = Duration::from_secs(2);
-/// Bound on a postStart hook.
-const POST_START_MAX: Duration = Duration::from_secs(300);
+/// Bound on a postStart hook. In practice the pod's end is its bound.
+const POST_START_MAX: Duration = Duration::from_hours(7 * 24);
 
-/// The reason of a start that was given up, during its image pull, because the pod is ending.
-const INTERRUPTED: &str = "PodDeleted";
+const RUN_ERROR: &str = "RunContainerError";
+const HOOK_ERROR: &str = "PostStartHookError";
 
-/// Why a container was not started: what `kubectl get` shows as its reason.
+/// What a worker remembers of failed starts.
+#[derive(Default)]
+pub(super) struct Starts {
+    /// When a container's failure was last recorded as an Event, by its name.
+    recorded: HashMap<String, Instant>,
+    /// The last error of each image's pull.
+    pub(super) pull_errors: HashMap<String, String>,
+}
+
+/// Why a container was not started: its waiting state, and its Events.
 #[derive(Debug)]
 pub(super) struct NotStarted {
-    reason: &'static str,
-    message: String,
-    event: &'static str,
-    retry_at: Option<Timestamp>,
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+    /// Reasons and messages.
+    pub(super) events: Vec<(&'static str, String)>,
+    pub(super) retry_at: Option<Timestamp>,
 }
 
 impl NotStarted {
-    fn config(message: String) -> Self {
-        Self { reason: "CreateContainerConfigError", message, event: "Failed", retry_at: None }
+    fn new(reason: &'static str, error: impl ToString) -> Self {
+        let message = error.to_string();
+        Self { reason, events: vec![("Failed", format!("Error: {message}"))], message, retry_at: None }
     }
 
-    /// Its Events, in upstream's words (`pkg/kubelet/images/image_manager.go`, `startContainer`): for an image the pull's error
-    /// and then the reason, otherwise one Event.
-    fn events(&self) -> Vec<(bool, &'static str, String)> {
-        match self.reason {
-            "ErrImagePull" | "ErrImageNeverPull" | "ImageInspectError" | "ImagePullBackOff" => vec![
-                (self.event != "BackOff", self.event, self.message.clone()),
-                (true, "Failed", format!("Error: {}", self.reason)),
-            ],
-            _ => vec![(true, self.event, format!("Error: {}", self.message))],
-        }
+    fn config(error: impl ToString) -> Self {
+        Self::new("CreateContainerConfigError", error)
     }
 }
 
 impl Worker {
-    pub(super) async fn start(
-        &mut self,
-        pod: &Pod,
-        actual: &Actual,
-        name: &str,
-        restart_count: u32,
-        after_failure: bool,
-        now: Timestamp,
-    ) -> Result<Option<Timestamp>, StepError> {
-        let ephemeral = || pod::ephemeral_containers(pod).into_iter().find(|container| container.name == name);
-        let Some(spec) = pod::container(pod, name).cloned().or_else(ephemeral) else { return Ok(None) };
-        if self.mounts.is_none() {
-            self.mount(pod, actual).await?;
+    pub(super) async fn start(&self, step: &Step, name: &str, restart_count: u32, after_failure: bool) -> Outcome {
+        let ephemeral = || pod::ephemeral_containers(&step.pod).into_iter().find(|container| container.name == name);
+        let Some(spec) = pod::container(&step.pod, name).cloned().or_else(ephemeral) else { return Outcome::Done };
+        if !self.volumes.are_ready(pod::volume_names(&spec)) {
+            return Outcome::Blocked;
         }
-        if actual.newest(name).is_some_and(|old| !old.hash.is_empty() && old.hash != labels::container_hash(&spec)) {
-            self.knowledge.lock().backoff.reset(name);
+
+        let started = self.try_start(step, &spec, restart_count).await;
+        let reason = started.as_ref().err().map(|failure| failure.reason);
+        let previous = step.actual.newest(name);
+        let mut knowledge = self.knowledge.lock();
+        if previous.is_some_and(|previous| knowledge.is_outdated(&spec, previous)) {
+            knowledge.backoff.reset(name);
         }
-        match self.try_start(pod, actual, &spec, restart_count, now).await {
-            Ok(()) => {
-                let mut knowledge = self.knowledge.lock();
-                knowledge.waiting.remove(name);
-                if after_failure {
-                    knowledge.backoff.next(name, now);
-                }
-                Ok(None)
-            }
-            Err(failure) if failure.reason == INTERRUPTED => Ok(None),
-            Err(failure) => {
-                if failure.reason == "RunContainerError" {
-                    self.knowledge.lock().backoff.next(name, now);
-                }
-                let known = (failure.reason.to_owned(), failure.message.clone());
-                let news = self.knowledge.lock().waiting.insert(name.to_owned(), known.clone()) != Some(known);
-                if news {
-                    for (warning, reason, message) in failure.events() {
-                        self.kubelet.event(pod, Some(name), warning, reason, message);
-                    }
-                    // The status shows the reason before the pause begins.
-                    self.wake.notify_one();
-                }
-                let retry_at = failure.retry_at.or(now.checked_add(CONFIG_RETRY).ok());
-                Ok(Some(retry_at.unwrap_or(Timestamp::MAX)))
+        if reason == Some(RUN_ERROR) || (after_failure && matches!(reason, None | Some(HOOK_ERROR))) {
+            knowledge.backoff.next_after(
+                name,
+                previous.and_then(|previous| previous.finished_at).unwrap_or(step.now),
+                step.now,
+            );
+        }
+
+        let Err(failure) = started else {
+            knowledge.waiting.remove(name);
+            return Outcome::Done;
+        };
+        let state = (failure.reason.to_owned(), failure.message.clone());
+        let previous = knowledge.waiting.insert(name.to_owned(), state.clone());
+        drop(knowledge);
+        self.record_failure(step, name, &failure, previous.as_ref() != Some(&state));
+
+        // The status shows a new reason before the pause begins.
+        if previous.is_none_or(|(reason, _)| reason != failure.reason) {
+            return Outcome::Done;
+        }
+        failure.retry_at.map_or(Outcome::retry_in(CONFIG_RETRY, step.now), Outcome::RetryAt)
+    }
+
+    /// A lasting failure is recorded again from time to time, since Events expire.
+    fn record_failure(&self, step: &Step, name: &str, failure: &NotStarted, is_new: bool) {
+        let mut starts = self.starts.lock();
+        if is_new || starts.recorded.get(name).is_none_or(|time| time.elapsed() >= RESYNC_PERIOD) {
+            starts.recorded.insert(name.to_owned(), Instant::now());
+            for (reason, message) in &failure.events {
+                self.kubelet.event(&step.pod, Some(name), *reason != "BackOff", reason, message.clone());
             }
         }
     }
 
-    async fn try_start(
-        &self,
-        pod: &Pod,
-        actual: &Actual,
-        spec: &Container,
-        restart_count: u32,
-        now: Timestamp,
-    ) -> Result<(), NotStarted> {
-        let kubelet = &self.kubelet;
-        let parts = &kubelet.parts;
-        // Admission saw neither ephemeral containers nor the pods that an earlier version started.
-        validate::pod_fields(pod).map_err(NotStarted::config)?;
-        kubelet
-            .options
-            .security
-            .admit_container(pod, spec)
-            .map_err(|rejection| NotStarted::config(rejection.message))?;
+    /// The result of `work`, unless the pod is to end before that.
+    async fn unless_ending<T>(&self, step: &Step, work: impl Future<Output = T>) -> Option<T> {
         let mut updates = self.updates.clone();
         let deleted = updates.wait_for(|update| update.gone || update.pod.metadata.deletion_timestamp.is_some());
         let mut termination = self.termination.clone();
-        let image = tokio::select! {
-            image = kubelet.ensure_image(pod, spec, &self.knowledge, now) => Some(image),
+        let left = plan::deadline(&step.pod)
+            .map(|deadline| deadline.duration_since(self.now()).try_into().unwrap_or_default());
+        tokio::select! {
+            biased;
             true = async { deleted.await.is_ok() } => None,
             true = async { termination.wait_for(Option::is_some).await.is_ok() } => None,
-        };
-        let image = image.ok_or(NotStarted { reason: INTERRUPTED, ..NotStarted::config(String::new()) })?;
-        let image = image.map_err(|failure| match failure {
-            ImageFailure::BackOff { message, until } => {
-                NotStarted { reason: "ImagePullBackOff", message, event: "BackOff", retry_at: Some(until) }
-            }
-            ImageFailure::Failed { reason, message, until } => {
-                NotStarted { reason, message, event: "Failed", retry_at: Some(until) }
-            }
-        })?;
-        let sandbox = actual.sandbox().ok_or_else(|| NotStarted::config("the pod sandbox no longer exists".into()))?;
-        let objects = parts.objects.objects(pod).await.map_err(|error| NotStarted::config(error.to_string()))?;
-        let services: Vec<_> = parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
-        let services: Vec<&Service> = services.iter().map(std::convert::AsRef::as_ref).collect();
-        let ips = if pod::host_network(pod) { vec![kubelet.host_ip()] } else { sandbox.ips.clone() };
-        let facts = parts.settings.facts(ips);
-        let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
-        let environment = env::environment_within(pod, spec, &objects, &services, &facts, &mut budget)
-            .map_err(|error| NotStarted::config(error.to_string()))?;
-        let mounts =
-            self.mounts.as_ref().ok_or_else(|| NotStarted::config("the pod's volumes are not mounted".into()))?;
-        let inputs = ContainerInputs {
-            settings: &parts.settings,
-            pod,
-            spec,
-            restart_count,
-            environment,
-            mounts,
-            image: &image,
-            pod_ips: &facts.pod_ips,
-            termination_file: kubelet.termination_file(pod::uid(pod), &spec.name, restart_count),
-            real: parts.runtime.is_real(),
-            security: &kubelet.options.security,
-            target_container: pod::target_container(pod, &spec.name)
-                .and_then(|name| Some(actual.newest(name)?.id.clone())),
-        };
-        let mut config = config::container(&inputs).map_err(NotStarted::config)?;
-        if let Some(devices) = &kubelet.options.device_plugins {
-            devices.allocate(pod, spec, &mut config).await.map_err(NotStarted::config)?;
+            () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => None,
+            result = work => Some(result),
         }
-        let failed = |reason: &'static str| {
-            move |error: RuntimeError| NotStarted {
-                reason,
-                message: error.to_string(),
-                event: "Failed",
-                retry_at: None,
-            }
-        };
-        let sandbox_config = config::sandbox(kubelet, pod, sandbox.attempt);
-        let id = parts
-            .runtime
-            .create_container(&sandbox.id, config, sandbox_config)
-            .await
-            .map_err(failed("CreateContainerError"))?;
+    }
+
+    async fn try_start(&self, step: &Step, spec: &Container, restart_count: u32) -> Result<(), NotStarted> {
+        let kubelet = &self.kubelet;
+        let runtime = &kubelet.parts.runtime;
+        let pod = &*step.pod;
+        let sandbox = step.actual.sandbox().ok_or_else(|| NotStarted::config("the pod sandbox no longer exists"))?;
+        let sandbox_spec =
+            config::sandbox(kubelet, pod, sandbox.attempt, &self.volumes.ready()).map_err(NotStarted::config)?;
+        let gather = Box::pin(self.gather(step, spec, restart_count, sandbox, &sandbox_spec));
+        let Some(inputs) = self.unless_ending(step, gather).await else { return Ok(()) };
+        let container = self.configure(inputs?).await?;
+
+        let created = runtime.create_container_from(&sandbox.id, container, sandbox_spec).await;
+        let id = created.map_err(|error| NotStarted::new("CreateContainerError", error))?;
         kubelet.link_log(pod, &spec.name, restart_count, &id);
-        let container = Some(spec.name.as_str());
-        kubelet.event(pod, container, false, "Created", format!("Created container: {}", spec.name));
+        kubelet.event(pod, Some(&spec.name), false, "Created", "Container created".into());
         if let Some(warning) = kubelet.options.security.warning(pod, spec) {
-            kubelet.event(pod, container, true, "SecurityContextNotEnforced", warning.to_owned());
+            kubelet.event(pod, Some(&spec.name), true, "SecurityContextNotEnforced", warning.to_owned());
         }
+
         // A container that fails to start is an exited one to the runtime, and is planned as such.
-        parts.runtime.start_container(&id).await.map_err(failed("RunContainerError"))?;
-        kubelet.event(pod, container, false, "Started", format!("Started container {}", spec.name));
-        self.post_start(pod, spec, &id, sandbox.ips.first().map(String::as_str)).await;
-        Ok(())
+        runtime.start_container(&id).await.map_err(|error| NotStarted::new(RUN_ERROR, error))?;
+        kubelet.event(pod, Some(&spec.name), false, "Started", "Container started".into());
+        if !runtime.is_real() && pod::runs_to_completion(pod, spec) {
+            return runtime
+                .stop_container(&id, Duration::ZERO)
+                .await
+                .map_err(|error| NotStarted::new(RUN_ERROR, error));
+        }
+        self.unless_ending(step, self.post_start(step, &spec.name, &id)).await.unwrap_or(Ok(()))
     }
 
-    async fn post_start(&self, pod: &Pod, spec: &Container, id: &str, ip: Option<&str>) {
-        let hook = spec.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.as_ref());
-        let Some(hook) = hook else { return };
-        if let Err(error) = hooks::run(&self.kubelet, hook, Some(spec), id, ip, POST_START_MAX).await {
-            let message = format!("PostStartHook failed: {error}");
-            self.kubelet.event(pod, Some(&spec.name), true, "FailedPostStartHook", message);
-            let grace = Duration::from_secs(u64::try_from(pod::grace_seconds(pod)).unwrap_or(0));
-            if let Err(error) = self.kubelet.parts.runtime.stop_container(id, grace).await {
-                tracing::warn!(container = spec.name, %error, "failed to stop a container after its postStart hook failed");
+    /// Pulls the container's images, and reads its environment.
+    async fn gather(
+        &self,
+        step: &Step,
+        spec: &Container,
+        restart_count: u32,
+        sandbox: &Sandbox,
+        sandbox_spec: &SandboxSpec,
+    ) -> Result<ContainerInputs, NotStarted> {
+        let kubelet = &self.kubelet;
+        let pod = &step.pod;
+        // Admission saw neither ephemeral containers nor the pods that an earlier version started.
+        validate::pod_fields(pod).map_err(NotStarted::config)?;
+        let handler = self.handler_features(pod).await.map_err(NotStarted::config)?;
+        let admitted = kubelet.options.security.admit_container_on(pod, spec, handler);
+        admitted.map_err(|rejection| NotStarted::config(rejection.message))?;
+
+        let ensure = |name, policy| self.ensure_image(step, sandbox_spec, &spec.name, name, policy);
+        let image = ensure(spec.image.as_deref().unwrap_or_default(), spec.image_pull_policy.as_deref()).await?;
+        let mut volume_images = BTreeMap::new();
+        for volume in pod::spec(pod).volumes.iter().flatten() {
+            if let Some(source) = &volume.image
+                && pod::volume_names(spec).any(|name| name == volume.name)
+            {
+                let reference = source.reference.as_deref().unwrap_or_default();
+                let id = ensure(reference, source.pull_policy.as_deref()).await?.id;
+                volume_images.insert(
+                    volume.name.clone(),
+                    ImageMount { id, reference: reference.into(), sub_path: String::new() },
+                );
             }
         }
+
+        let volumes = self.volumes.ready();
+        let pod_ips = if pod::host_network(pod) { kubelet.host_ips() } else { sandbox.ips.clone() };
+        let target = pod::target_container(pod, &spec.name).map(|name| {
+            step.actual
+                .newest(name)
+                .map(|found| found.id.clone())
+                .ok_or_else(|| NotStarted::config(format!("unable to find target container {name}")))
+        });
+        Ok(ContainerInputs {
+            environment: kubelet.environment(pod, spec, &pod_ips, &volumes).await.map_err(NotStarted::config)?,
+            target_container: target.transpose()?,
+            kubelet: kubelet.clone(),
+            pod: pod.clone(),
+            spec: spec.clone(),
+            features: self.features.clone(),
+            restart_count,
+            image,
+            volumes,
+            volume_images,
+            pod_ips,
+            handler,
+        })
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    async fn configure(&self, inputs: ContainerInputs) -> Result<ContainerSpec, NotStarted> {
+        if !self.kubelet.parts.runtime.is_real() {
+            return config::container(&inputs).map_err(NotStarted::config);
+        }
 
-    #[test]
-    fn events_of_an_image_name_the_reason_apart() {
-        let told = |reason, event, message: &str| {
-            NotStarted { reason, message: message.to_owned(), event, retry_at: None }.events()
-        };
-        assert_eq!(
-            told("ImagePullBackOff", "BackOff", "Back-off pulling image \"x\""),
-            [
-                (false, "BackOff", "Back-off pulling image \"x\"".to_owned()),
-                (true, "Failed", "Error: ImagePullBackOff".to_owned()),
-            ]
-        );
-        assert_eq!(
-            told("ErrImagePull", "Failed", "Failed to pull image \"x\": away")[1],
-            (true, "Failed", "Error: ErrImagePull".to_owned())
-        );
-        assert_eq!(
-            NotStarted::config("secret \"s\" not found".to_owned()).events(),
-            [(true, "Failed", "Error: secret \"s\" not found".to_owned())]
-        );
+        // A `subPath` may be on a server that does not respond.
+        let built = tokio::task::spawn_blocking(move || (config::container(&inputs), inputs)).await;
+        let (container, inputs) = built.map_err(NotStarted::config)?;
+        let mut container = container.map_err(NotStarted::config)?;
+        if let Some(devices) = &self.kubelet.options.device_plugins {
+            devices.allocate(&inputs.pod, &inputs.spec, &mut container.config).await.map_err(NotStarted::config)?;
+        }
+        Ok(container)
+    }
+
+    async fn post_start(&self, step: &Step, name: &str, id: &str) -> Result<(), NotStarted> {
+        let Some(hook) = Hook::post_start(&self.kubelet, step, name, id) else { return Ok(()) };
+        let Err(error) = hook.run(POST_START_MAX).await else { return Ok(()) };
+        if let Err(error) = self.stop_after_failed_hook(step, name, id).await {
+            tracing::warn!(container = name, %error, "failed to stop a container after its postStart hook failed");
+        }
+        Err(NotStarted { events: Vec::new(), ..NotStarted::new(HOOK_ERROR, error) })
     }
 }

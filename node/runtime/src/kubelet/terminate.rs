@@ -9,7 +9,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{eviction::Pressure, pod, termination::Termination};
 
-use super::{Kubelet, worker::Handle};
+use super::{Handle, Kubelet};
 use crate::ShutdownGrace;
 
 /// What the kubelet contributes to its Node's status, and admits pods by.
@@ -43,7 +43,7 @@ impl Kubelet {
         workers
             .values()
             .filter(|handle| !handle.is_terminated())
-            .map(Handle::pod)
+            .map(|handle| self.allocated(handle.pod()))
             .filter(|pod| !pod::has_ended(pod))
             .collect()
     }

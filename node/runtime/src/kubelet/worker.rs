@@ -1,141 +1,95 @@
 //! A pod's worker: observe, plan, report, act, wait; until the pod is finished.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, OnceCell, watch},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 use xebec_client::panics::{self, Panic};
 use xebec_node_core::{
     actual::Actual,
-    cgroup::Limits,
-    labels,
-    plan::{self, Action, Cause, Desired, Intent, WorkerState},
-    pod, resize,
-    status::{self, Inputs},
+    labels, lost_containers,
+    plan::{self, Action, Cause, Desired, Intent, KillReason, WorkerState},
+    pod,
+    runtime_features::RuntimeFeatures,
+    status::Details,
     storage_limits,
-    termination::{self, Termination},
+    termination::Termination,
 };
 
 use super::{
-    Kubelet, PodUpdate,
-    probes::Probes,
-    report::{Reporter, is_own},
+    Handle, Kubelet, PodUpdate, pod_volumes::PodVolumes, probes::Probes, report::Reporter, resize::Resources,
+    start::Starts, stop::Stops,
 };
-use crate::{
-    cgroups::PodCgroup,
-    metrics,
-    restart::COMPONENT,
-    runtime::RuntimeError,
-    volumes::{Mounts, VolumeError, sub_path},
-};
+use crate::{metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
 
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Resync period: volumes of API objects are refreshed, and an unchanged pod is synced again.
-const REFRESH_PERIOD: Duration = Duration::from_secs(60);
-
+/// Time after which an unchanged pod is synced again.
+pub(super) const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 /// Pause before a pod's cgroup limits are written again after a failure.
 const CGROUP_RETRY: Duration = Duration::from_secs(5);
-
 /// Time between two measurements of a pod that has a limit of local storage.
 const STORAGE_PERIOD: Duration = Duration::from_secs(10);
-/// Grace of a sidecar whose turn comes after the pod's grace period (upstream's `minimumGracePeriodInSeconds`).
-const GRACE_LEFT_SECONDS_MIN: i64 = 2;
 
-/// A worker, seen from outside.
-pub(super) struct Handle {
-    updates: watch::Sender<PodUpdate>,
-    wake: Arc<Notify>,
-    status: Arc<ArcSwapOption<PodStatus>>,
-    termination: watch::Sender<Option<Termination>>,
-    finished: watch::Receiver<bool>,
-    status_written: watch::Receiver<bool>,
-    _stop: tokio_util::sync::DropGuard,
-}
-
-impl Handle {
-    pub(super) fn send(&self, update: PodUpdate) {
-        self.updates.send_replace(update);
-    }
-
-    pub(super) fn is_gone(&self) -> bool {
-        self.updates.borrow().gone
-    }
-
-    /// Orders the pod to end, and returns whether it has.
-    pub(super) fn terminate(&self, termination: Termination) -> watch::Receiver<bool> {
-        self.termination.send_replace(Some(termination));
-        self.wake();
-        self.finished.clone()
-    }
-
-    pub(super) fn is_terminated(&self) -> bool {
-        self.termination.borrow().is_some()
-    }
-
-    pub(super) fn status_written(&self) -> impl Future<Output = ()> + use<> {
-        let mut written = self.status_written.clone();
-        async move { drop(written.wait_for(|is_written| *is_written).await) }
-    }
-
-    pub(super) fn wake(&self) {
-        self.wake.notify_one();
-    }
-
-    /// As [`Self::pod`], but of the status only the phase and whether it has started are sure to be current. That nearly
-    /// always spares the copy.
-    pub(super) fn pod_for_admission(&self) -> Arc<Pod> {
-        let (pod, own) = (self.updates.borrow().pod.clone(), self.status.load_full());
-        let summary = |status: &PodStatus| (status.phase.clone(), status.start_time.is_some());
-        if own.is_none_or(|own| Some(summary(&own)) == pod.status.as_ref().map(summary)) { pod } else { self.pod() }
-    }
-
-    /// The pod, with the status this kubelet last computed.
-    pub(super) fn pod(&self) -> Arc<Pod> {
-        let pod = self.updates.borrow().pod.clone();
-        match self.status.load_full() {
-            Some(status) => Arc::new(Pod { status: Some((*status).clone()), ..(*pod).clone() }),
-            None => pod,
-        }
-    }
-}
-
-/// Why a step of a worker failed.
+/// Why a step of a worker failed, by the Event that reports it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StepError {
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
+    #[error("Failed to create pod sandbox: {0}")]
+    Sandbox(RuntimeError),
+    #[error("network is not ready: {0}")]
+    Network(String),
+    #[error("error killing pod: {0}")]
+    Kill(RuntimeError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error("failed to write the pod's files: {0}")]
+    Files(#[from] io::Error),
     #[error(transparent)]
     Panic(#[from] Panic),
 }
 
+/// What one pass of the loop works from.
+pub(super) struct Step {
+    /// With its allocated resources, and its newest status.
+    pub(super) pod: Arc<Pod>,
+    pub(super) actual: Actual,
+    pub(super) intent: Intent,
+    pub(super) now: Timestamp,
+}
+
+/// The locks are for the actions of one step, which run beside each other and beside its status updates.
 pub(super) struct Worker {
     pub(super) kubelet: Arc<Kubelet>,
     pub(super) uid: String,
+    pub(super) first_seen: Timestamp,
     pub(super) updates: watch::Receiver<PodUpdate>,
     pub(super) termination: watch::Receiver<Option<Termination>>,
     pub(super) wake: Arc<Notify>,
     pub(super) knowledge: Arc<Mutex<WorkerState>>,
-    pub(super) mounts: Option<Mounts>,
-    reporter: Reporter,
-    probes: Probes,
+    pub(super) details: Mutex<Details>,
+    pub(super) features: RuntimeFeatures,
+    /// The runtime handler, once it has been looked up.
+    pub(super) handler: OnceCell<String>,
+    pub(super) volumes: PodVolumes,
+    pub(super) probes: Mutex<Probes>,
+    pub(super) starts: Mutex<Starts>,
+    pub(super) stops: Mutex<Stops>,
+    pub(super) resources: Resources,
+    pub(super) reporter: Reporter,
     /// The status that was last computed.
-    published: Arc<ArcSwapOption<PodStatus>>,
-    refreshed_at: Instant,
+    pub(super) published: Arc<ArcSwapOption<PodStatus>>,
     /// When the pod's local storage is measured next.
     storage_due: Instant,
-    /// When the grace period of a terminating pod ends; all its containers share it.
-    grace_ends: Option<Instant>,
     failures: u32,
     /// Whether it was decided that the pod may run here, or not.
     admission_done: bool,
@@ -143,92 +97,86 @@ pub(super) struct Worker {
     finished: watch::Sender<bool>,
     /// The last step stopped a container in order to replace it.
     replacing: bool,
-    /// Back-offs that have an Event already, by container and restart count.
-    told: BTreeSet<(String, i32)>,
 }
 
-enum Next {
+pub(super) enum Next {
     Again,
     Wait(Option<Timestamp>),
     Done,
 }
 
 pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop: CancellationToken) -> Handle {
-    let wake = Arc::new(Notify::new());
-    let knowledge = Arc::new(Mutex::new(WorkerState::default()));
     // A static pod's status goes to its mirror pod.
-    let client = kubelet.parts.client.clone().filter(|_| !labels::is_static_uid(&uid));
+    let client = if labels::is_static_uid(&uid) { None } else { kubelet.parts.client.clone() };
     let reporter = Reporter::spawn(client, &update.pod, stop.clone());
-    let (termination, finished) = (watch::Sender::new(None), watch::Sender::new(false));
-    let (is_finished, status_written) = (finished.subscribe(), reporter.is_idle.subscribe());
-    let (sender, updates) = watch::channel(update);
-    let published = Arc::new(ArcSwapOption::empty());
+    let finished = watch::Sender::new(false);
+    let handle = Handle {
+        updates: watch::Sender::new(update),
+        wake: Arc::default(),
+        status: Arc::default(),
+        termination: watch::Sender::new(None),
+        finished: finished.subscribe(),
+        status_written: reporter.is_idle.subscribe(),
+        _stop: stop.clone().drop_guard(),
+    };
+
+    let knowledge = Arc::<Mutex<WorkerState>>::default();
     let worker = Worker {
-        probes: Probes::new(kubelet.clone(), knowledge.clone(), wake.clone()),
-        kubelet,
         uid,
-        updates,
-        wake: wake.clone(),
-        knowledge,
-        mounts: None,
+        first_seen: kubelet.parts.clock.now(),
+        updates: handle.updates.subscribe(),
+        termination: handle.termination.subscribe(),
+        wake: handle.wake.clone(),
+        details: Mutex::default(),
+        features: RuntimeFeatures::default(),
+        handler: OnceCell::new(),
+        volumes: PodVolumes::new(kubelet.clone(), handle.wake.clone()),
+        probes: Mutex::new(Probes::new(kubelet.clone(), knowledge.clone(), handle.wake.clone())),
+        starts: Mutex::default(),
+        stops: Mutex::default(),
+        resources: Resources::new(&kubelet),
         reporter,
-        published: published.clone(),
-        refreshed_at: Instant::now(),
+        published: handle.status.clone(),
         storage_due: Instant::now(),
-        grace_ends: None,
         failures: 0,
         admission_done: false,
         finished,
-        termination: termination.subscribe(),
         replacing: false,
-        told: BTreeSet::new(),
+        knowledge,
+        kubelet,
     };
-    let token = stop.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            () = token.cancelled() => {}
-            () = worker.run() => {}
-        }
-    });
-    Handle {
-        updates: sender,
-        wake,
-        status: published,
-        termination,
-        finished: is_finished,
-        status_written,
-        _stop: stop.drop_guard(),
-    }
+    tokio::spawn(stop.run_until_cancelled_owned(Box::pin(worker.run())));
+    handle
 }
 
 impl Worker {
     async fn run(mut self) {
-        self.probes.resume(&self.updates.borrow().pod);
+        self.probes.lock().resume(&self.updates.borrow().pod);
         let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
             let stepped =
                 panics::catch(COMPONENT, Box::pin(self.step())).await.unwrap_or_else(|panic| Err(panic.into()));
             drop(timer);
+
             let is_running =
                 self.published.load().as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
             if let Some(since) = pending_since.take_if(|_| is_running) {
                 metrics::POD_START.observe(&[], since.elapsed().as_secs_f64());
             }
-            let next = match stepped {
-                Ok(next) => {
-                    self.failures = 0;
-                    next
+
+            self.failures = if stepped.is_ok() { 0 } else { self.failures.saturating_add(1) };
+            match stepped {
+                Ok(Next::Again) => {}
+                Ok(Next::Wait(None)) => self.wait(RESYNC_PERIOD).await,
+                Ok(Next::Wait(Some(until))) => {
+                    self.wait(until.duration_since(self.now()).try_into().unwrap_or_default()).await
                 }
+                Ok(Next::Done) => break,
                 Err(error) => {
                     self.report_failure(&error);
-                    Next::Wait(Some(self.retry_at()))
+                    self.wait(RETRY_FIRST.saturating_mul(2_u32.saturating_pow(self.failures - 1)).min(RETRY_MAX)).await;
                 }
-            };
-            match next {
-                Next::Again => {}
-                Next::Wait(until) => self.wait(until).await,
-                Next::Done => break,
             }
         }
         self.kubelet.forget(&self.uid);
@@ -236,312 +184,180 @@ impl Worker {
 
     fn report_failure(&self, error: &StepError) {
         let pod = self.updates.borrow().pod.clone();
-        let (name, namespace) = (pod::name(&pod), pod::namespace(&pod));
-        tracing::warn!(pod = name, namespace, %error, "failed to sync pod; retrying");
+        tracing::warn!(pod = pod::name(&pod), namespace = pod::namespace(&pod), %error, "failed to sync pod; retrying");
         let reason = match error {
-            StepError::Runtime(_) => "FailedCreatePodSandBox",
+            // The Node reports a runtime that is down; its pods run on.
+            StepError::Runtime(_) => return,
+            StepError::Sandbox(_) => "FailedCreatePodSandBox",
+            StepError::Network(_) => "NetworkNotReady",
+            StepError::Kill(_) => "FailedKillPod",
             StepError::Volume(_) => "FailedMount",
+            StepError::Files(_) => "Failed",
             StepError::Panic(_) => Panic::REASON,
         };
         self.kubelet.event(&pod, None, true, reason, error.to_string());
-    }
-
-    fn retry_at(&mut self) -> Timestamp {
-        let pause = RETRY_FIRST.saturating_mul(1 << self.failures.min(10)).min(RETRY_MAX);
-        self.failures += 1;
-        self.now().checked_add(pause).unwrap_or(Timestamp::MAX)
     }
 
     pub(super) fn now(&self) -> Timestamp {
         self.kubelet.parts.clock.now()
     }
 
-    async fn wait(&mut self, until: Option<Timestamp>) {
-        let now = self.now();
-        let named = until.and_then(|until| Duration::try_from(until.duration_since(now)).ok()).unwrap_or_default();
-        let pause = if until.is_some() { named.min(REFRESH_PERIOD) } else { REFRESH_PERIOD };
+    async fn wait(&mut self, pause: Duration) {
+        let depends_on_others = self.depends_on_other_pods();
         tokio::select! {
-            changed = self.updates.changed() => {
-                if changed.is_err() {
-                    // The kubelet has dropped this worker, so no update can follow.
-                    std::future::pending::<()>().await;
-                }
-            }
+            Ok(()) = self.updates.changed() => {}
+            Ok(()) = self.resources.changes.changed(), if depends_on_others => {}
             () = self.wake.notified() => {}
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(pause.min(RESYNC_PERIOD)) => {}
         }
-    }
-
-    /// The pod with the newest status of our own and the conditions of others.
-    fn pod_with_status(&self, update: &PodUpdate) -> Pod {
-        let mut pod = (*update.pod).clone();
-        if update.gone && pod.metadata.deletion_timestamp.is_none() {
-            // Deleted without a grace period in its object: that of its spec applies.
-            pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(self.now()));
-        }
-        if let Some(own) = self.published.load_full() {
-            let mut foreign = pod.status.take().unwrap_or_default().conditions.unwrap_or_default();
-            let mut merged = (*own).clone();
-            let conditions = merged.conditions.get_or_insert_default();
-            conditions.retain(is_own);
-            foreign.retain(|condition| !is_own(condition) && conditions.iter().all(|own| own.type_ != condition.type_));
-            conditions.extend(foreign);
-            pod.status = Some(merged);
-        }
-        pod
     }
 
     async fn step(&mut self) -> Result<Next, StepError> {
-        let update = self.updates.borrow_and_update().clone();
-        let ordered = self.termination.borrow_and_update().clone();
-        ordered.iter().for_each(|termination| self.begin_termination(&update, termination));
-        let pod = self.pod_with_status(&update);
-        self.kubelet.detected().await?;
-        let actual = self.kubelet.observe(&pod).await?;
-        let refusal = if self.admission_done { None } else { self.kubelet.admit(&pod, &actual).await };
-        // Only now: a panic in admission must not admit the pod.
-        self.admission_done = true;
-        if let Some(refusal) = refusal {
-            self.kubelet.event(&pod, None, true, refusal.reason, refusal.message.to_owned());
-            let status = super::admit::refused(&pod, &refusal);
-            self.reporter.send(status.clone(), &update.pod);
-            self.published.store(Some(Arc::new(status)));
-            return Ok(Next::Again);
-        }
-        let now = self.now();
-        let intent = self.with_remaining_grace(match (plan::intent(&pod, &actual, now), ordered) {
-            (Intent::Terminate { cause, grace_seconds }, Some(ordered)) => {
-                let limit = if cause == Cause::Deleted { grace_seconds } else { i64::MAX };
-                Intent::Terminate { cause, grace_seconds: ordered.grace_seconds(&pod).min(limit) }
-            }
-            (intent, _) => intent,
-        });
-        let mut knowledge = self.knowledge.lock().clone();
-        if resize::is_due(&pod, &actual, &knowledge) {
-            knowledge.resize_refused = self.kubelet.refuse_resize(&pod);
-        }
-        let actions = plan::plan(&Desired { pod: &pod, intent, now }, &actual, &knowledge);
+        let step = self.observe().await?;
+        let desired = Desired { pod: &step.pod, intent: step.intent, now: step.now };
+        let history = self.details.lock().history.clone();
+        let mut actions = plan::plan_after(&history, &desired, &step.actual, &self.knowledge.lock());
+
         // Upstream stops and starts a replaced container in one sync, so the pod is never reported as not ready in between.
         let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
-        let mid_replacement = std::mem::replace(&mut self.replacing, actions.iter().any(replaces)) && starts;
-        if !(*self.finished.borrow() || mid_replacement || is_settled(&pod, &actual)) {
-            let computed = self.publish_status(&pod, intent, &actual, &knowledge).await?;
-            self.record_back_offs(&pod, &computed);
+        let is_mid_replacement = std::mem::replace(&mut self.replacing, actions.iter().any(replaces)) && starts;
+        if !is_mid_replacement {
+            self.publish_status(&step.pod, step.intent, &step.actual);
         }
-        self.probes.sync(&pod, &actual, intent);
+        self.probes.lock().sync(&step.pod, &step.actual, step.intent);
         if actions.contains(&Action::Finish) {
-            return self.finish(&update, &pod, intent, &actions).await;
+            return self.finish(&step, &actions).await;
         }
-        let mut actions = actions;
-        if intent == Intent::Run
-            && let Err(error) = self.limit_pod(&pod, &actual, &knowledge).await
+
+        // Tokens and ConfigMaps stay current for as long as a container runs.
+        if self.kubelet.parts.runtime.is_real() && (step.intent == Intent::Run || step.actual.alive().next().is_some())
         {
-            // A running pod is not held up: its memory limit may be below its usage for now.
-            if actual.sandbox().is_none() {
-                return Err(RuntimeError::Failed(error.to_string()).into());
+            if step.intent == Intent::Run {
+                self.kubelet.create_pod_dirs(&self.uid)?;
             }
-            self.kubelet.event(&pod, None, true, "FailedUpdatePodCgroup", error.to_string());
-            actions.extend(now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
+            self.volumes.sync(&step.pod);
         }
-        if intent == Intent::Run && storage_limits::exist(&pod) && !pod::is_critical(&pod) {
-            if let Some(eviction) = self.exceeded_storage(&pod).await {
-                self.begin_termination(&update, &eviction);
+        if step.intent == Intent::Run {
+            if let Some(eviction) = self.exceeded_storage(&step, &mut actions).await {
+                self.begin_termination(&eviction);
                 return Ok(Next::Again);
             }
-            actions.extend(now.checked_add(STORAGE_PERIOD).ok().map(Action::WakeAt));
-        }
-        self.act(&pod, intent, &actual, actions, now).await
-    }
-
-    /// The intent with what is left of its grace period, in whole seconds rounded up.
-    fn with_remaining_grace(&mut self, intent: Intent) -> Intent {
-        let Intent::Terminate { cause, grace_seconds } = intent else { return intent };
-        let now = Instant::now();
-        let asked = now + Duration::from_secs(u32::try_from(grace_seconds.max(0)).unwrap_or(u32::MAX).into());
-        let ends = *self.grace_ends.insert(self.grace_ends.map_or(asked, |earlier| earlier.min(asked)));
-        let left = i64::try_from((ends - now).as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
-        Intent::Terminate { cause, grace_seconds: left.max(GRACE_LEFT_SECONDS_MIN.min(grace_seconds)) }
-    }
-
-    /// Computes the pod's status, and hands it to the reporter and to the rest of the kubelet.
-    async fn publish_status(
-        &self,
-        pod: &Pod,
-        intent: Intent,
-        actual: &Actual,
-        knowledge: &WorkerState,
-    ) -> Result<PodStatus, RuntimeError> {
-        let (host, now) = (&self.kubelet.detected().await?.host, self.now());
-        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        let computed = status::pod_status(&Inputs { pod, intent, actual, knowledge, host, now });
-        let update = self.updates.borrow().clone();
-        if !update.gone {
-            self.reporter.send(computed.clone(), &update.pod);
-        }
-        self.published.store(Some(Arc::new(computed.clone())));
-        Ok(computed)
-    }
-
-    /// Keeps the status current while containers stop, which may take the whole grace period. Never returns.
-    pub(super) async fn report_while_stopping(&self, intent: Intent) {
-        loop {
-            self.wake.notified().await;
-            let pod = self.pod_with_status(&self.updates.borrow());
-            let Ok(actual) = self.kubelet.observe(&pod).await else { continue };
-            let knowledge = self.knowledge.lock().clone();
-            if intent != Intent::Run && !actual.is_stopped() {
-                // A failure shows again in the step that follows the kills.
-                self.publish_status(&pod, intent, &actual, &knowledge).await.ok();
+            match self.enforce_allocation(&step).await {
+                Ok(()) => {}
+                Err(error) if step.actual.sandboxes.is_empty() => return Err(StepError::Sandbox(error)),
+                // A running pod is not held up: its memory limit may be below its usage for now.
+                Err(error) => {
+                    self.kubelet.event(&step.pod, None, true, "FailedUpdatePodCgroup", error.to_string());
+                    actions.extend(step.now.checked_add(CGROUP_RETRY).ok().map(Action::WakeAt));
+                }
             }
         }
+        self.act(&step, actions).await
     }
 
-    /// Records the order in the pod's status, which makes every later plan end the pod.
-    fn begin_termination(&self, update: &PodUpdate, termination: &Termination) {
-        let pod = self.pod_with_status(update);
-        if !pod::has_ended(&pod) && !termination::is_recorded(&pod) {
-            self.kubelet.event(&pod, None, true, termination.reason, termination.message.clone());
-            let mut status = pod.status.unwrap_or_default();
-            termination.record(&mut status, self.now());
-            self.published.store(Some(Arc::new(status)));
+    /// Reads the pod and the runtime, and decides on the pod's admission and resources.
+    async fn observe(&mut self) -> Result<Step, StepError> {
+        self.updates.mark_unchanged();
+        self.resources.changes.mark_unchanged();
+        let ordered = self.termination.borrow_and_update().clone();
+        if let Some(termination) = &ordered {
+            self.begin_termination(termination);
         }
+
+        let mut pod = self.current_pod();
+        self.kubelet.detected().await?;
+        let actual = self.observe_containers(&pod).await?;
+        if pod.spec.is_none() {
+            pod.spec = Some(self.kubelet.orphan_spec(&actual).await?);
+        }
+        if !self.admission_done {
+            self.features = self.kubelet.parts.runtime.features().await?;
+            self.admit(&mut pod, &actual).await?;
+            // Only now: a panic in admission must not admit the pod.
+            self.admission_done = true;
+        }
+        self.update_details(&pod, &actual).await;
+
+        let now = self.now();
+        let mut intent = plan::intent_after(&self.details.lock().history, &pod, &actual, now);
+        if let (Intent::Terminate { cause, grace_seconds }, Some(ordered)) = (&mut intent, ordered) {
+            let limit = if *cause == Cause::Deleted { *grace_seconds } else { i64::MAX };
+            *grace_seconds = ordered.grace_seconds(&pod).min(limit);
+        }
+        Ok(Step { pod: Arc::new(self.allocate(pod, intent)?), actual, intent, now })
+    }
+
+    pub(super) async fn observe_containers(&self, pod: &Pod) -> Result<Actual, RuntimeError> {
+        let actual = self.kubelet.observe(pod).await?;
+        // A hollow runtime loses all containers with each restart of the agent, which must not fail their pods.
+        Ok(if self.kubelet.parts.runtime.is_real() && !pod::has_ended(pod) {
+            lost_containers::restore(pod, actual)
+        } else {
+            actual
+        })
     }
 
     /// The pod's eviction, if it is time to measure its local storage and that exceeds a limit.
-    async fn exceeded_storage(&mut self, pod: &Pod) -> Option<Termination> {
-        self.mounts.as_ref().filter(|_| Instant::now() >= self.storage_due)?;
+    async fn exceeded_storage(&mut self, step: &Step, actions: &mut Vec<Action>) -> Option<Termination> {
+        if !storage_limits::exist(&step.pod) || pod::is_critical(&step.pod) {
+            return None;
+        }
+        actions.extend(step.now.checked_add(STORAGE_PERIOD).ok().map(Action::WakeAt));
+        if step.actual.containers.is_empty() || Instant::now() < self.storage_due {
+            return None;
+        }
         self.storage_due = Instant::now() + STORAGE_PERIOD / 2;
-        self.kubelet.exceeded_storage(pod).await
+        self.kubelet.exceeded_storage(&step.pod).await
     }
 
-    /// Brings the pod's cgroup in line: it grows before its containers do, and shrinks after them.
-    async fn limit_pod(&self, pod: &Pod, actual: &Actual, knowledge: &WorkerState) -> std::io::Result<()> {
-        let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
-        let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
-        let running = of(&resize::as_running(pod, actual, knowledge));
-        let limits = if knowledge.resize_refused.is_some() { running } else { running.widened(of(pod)) };
-        cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await
-    }
-
-    /// Records one Event for each back-off.
-    fn record_back_offs(&mut self, pod: &Pod, status: &PodStatus) {
-        let lists = [&status.container_statuses, &status.init_container_statuses];
-        for container in lists.into_iter().flatten().flatten() {
-            let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
-            if waiting.and_then(|waiting| waiting.reason.as_deref()) != Some("CrashLoopBackOff") {
-                continue;
-            }
-            if self.told.insert((container.name.clone(), container.restart_count)) {
-                let message = status::back_off_event(pod, &container.name);
-                self.kubelet.event(pod, Some(&container.name), true, "BackOff", message);
-            }
-        }
-    }
-
-    async fn act(
-        &mut self,
-        pod: &Pod,
-        intent: Intent,
-        actual: &Actual,
-        actions: Vec<Action>,
-        now: Timestamp,
-    ) -> Result<Next, StepError> {
-        let mut wake_at: Option<Timestamp> = None;
-        let mut acted = false;
-        let (kills, others): (Vec<_>, Vec<_>) =
-            actions.into_iter().partition(|action| matches!(action, Action::KillContainer { .. }));
-        if !kills.is_empty() {
-            self.kill_all(pod, intent, actual, kills).await?;
-            acted = true;
-        }
-        for action in others {
-            match action {
-                Action::WakeAt(time) => wake_at = Some(wake_at.map_or(time, |earlier| earlier.min(time))),
-                action => match self.do_one(pod, actual, action, now).await? {
-                    None => acted = true,
-                    Some(retry) => wake_at = Some(wake_at.map_or(retry, |earlier| earlier.min(retry))),
-                },
-            }
-        }
-        if acted {
-            return Ok(Next::Again);
-        }
-        self.refresh(pod, actual).await?;
-        Ok(Next::Wait(wake_at))
-    }
-
-    async fn refresh(&mut self, pod: &Pod, actual: &Actual) -> Result<(), StepError> {
-        if self.refreshed_at.elapsed() >= REFRESH_PERIOD || (self.mounts.is_none() && actual.alive().next().is_some()) {
-            self.refreshed_at = Instant::now();
-            self.mount(pod, actual).await?;
-        }
-        Ok(())
-    }
-
-    /// Brings the pod's volumes in place, or up to date.
-    pub(super) async fn mount(&mut self, pod: &Pod, actual: &Actual) -> Result<(), StepError> {
-        let parts = &self.kubelet.parts;
-        let ips = actual.sandbox().map(|sandbox| sandbox.ips.clone()).unwrap_or_default();
-        let objects = parts.objects.objects(pod).await.map_err(VolumeError::Objects)?;
-        let tokens = parts.objects.tokens(pod).await.map_err(VolumeError::Objects)?;
-        let facts = parts.settings.facts(ips);
-        let mounts =
-            metrics::storage_operation("volume_mount", parts.volumes.mount(pod, &objects, &tokens, &facts)).await?;
-        self.kubelet.mounts.lock().insert(self.uid.clone(), mounts.clone());
-        self.mounts = Some(mounts);
-        Ok(())
-    }
-
-    async fn finish(
-        &mut self,
-        update: &PodUpdate,
-        pod: &Pod,
-        intent: Intent,
-        actions: &[Action],
-    ) -> Result<Next, StepError> {
-        let deleted = matches!(intent, Intent::Terminate { cause: Cause::Deleted, .. });
+    async fn finish(&mut self, step: &Step, actions: &[Action]) -> Result<Next, StepError> {
         if !*self.finished.borrow() {
-            let pinned = self.kubelet.parts.settings.sub_paths_dir(&self.uid);
-            sub_path::unpin_all(&pinned)
-                .map_err(|source| VolumeError::File { volume: pinned.display().to_string(), source })?;
-            metrics::storage_operation("volume_unmount", self.kubelet.parts.volumes.unmount(pod)).await?;
-            if let Some(cgroups) = self.kubelet.cgroups()
-                && let Err(error) = cgroups.remove(&self.uid).await
-            {
-                tracing::warn!(pod = pod::name(pod), %error, "failed to remove a pod's cgroup");
+            self.release(&step.pod).await?;
+        }
+
+        let is_deleted = matches!(step.intent, Intent::Terminate { cause: Cause::Deleted, .. });
+        if is_deleted || pod::is_evicted(&step.pod) {
+            for action in actions {
+                self.do_one(step, action.clone()).await?;
             }
-            self.mounts = None;
-            self.kubelet.mounts.lock().remove(&self.uid);
-            self.kubelet.options.device_plugins.iter().for_each(|devices| devices.release(|uid| uid == self.uid));
+            self.kubelet.remove_pod_files(&self.uid).await;
         }
-        if !deleted && !pod::is_evicted(pod) {
-            self.finished.send_replace(true);
-            return Ok(Next::Wait(None));
-        }
-        for action in actions {
-            match action {
-                Action::RemoveContainer { id } => self.kubelet.parts.runtime.remove_container(id).await?,
-                Action::RemoveSandbox { id } => self.kubelet.parts.runtime.remove_sandbox(id).await?,
-                _ => {}
-            }
-        }
-        self.kubelet.remove_pod_files(pod);
         self.finished.send_replace(true);
-        if !deleted {
+        if !is_deleted {
             return Ok(Next::Wait(None));
         }
-        if !update.gone {
+
+        if !self.updates.borrow().gone {
             self.reporter.delete().await;
         }
         Ok(Next::Done)
     }
-}
 
-/// Whether the pod is terminal in the API server; containers that were removed since must not change that.
-fn is_settled(pod: &Pod, actual: &Actual) -> bool {
-    matches!(pod::phase(pod), "Succeeded" | "Failed") && actual.is_stopped()
+    /// Frees all that a stopped pod has but its containers and logs. Volumes come last, since a driver may be away.
+    async fn release(&mut self, pod: &Pod) -> Result<(), StepError> {
+        let kubelet = &self.kubelet;
+        if let Some(devices) = &kubelet.options.device_plugins {
+            devices.release(|uid| uid == self.uid);
+        }
+        // A full disk must not keep the volumes that fill it.
+        let saved = kubelet.host.allocations.update(|all| all.release(&self.uid));
+        kubelet.resources_changed.send_replace(());
+
+        self.volumes.stop().await;
+        kubelet.volume_meters.remove(&self.uid);
+        kubelet.parts.objects.release(&self.uid);
+        kubelet.unpin_sub_paths(&self.uid).await?;
+        metrics::storage_operation("volume_unmount", kubelet.parts.volumes.unmount(pod)).await?;
+
+        if let Some(cgroups) = kubelet.cgroups()
+            && let Err(error) = cgroups.remove(&self.uid).await
+        {
+            tracing::warn!(pod = pod::name(pod), %error, "failed to remove a pod's cgroup");
+        }
+        Ok(saved?)
+    }
 }
 
 fn replaces(action: &Action) -> bool {
-    matches!(action, Action::KillContainer { reason: plan::KillReason::SpecChanged | plan::KillReason::Resized, .. })
+    matches!(action, Action::KillContainer { reason: KillReason::SpecChanged | KillReason::Resized, .. })
 }

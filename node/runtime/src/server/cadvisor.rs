@@ -7,6 +7,8 @@ use crate::stats::{Container, PodStats, Snapshot};
 
 /// The order of an interface's counters.
 const NETWORK_COUNTERS: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
+/// The order of a block device's counters.
+const DISK_COUNTERS: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "writes"];
 
 pub(super) fn render(snapshot: &Snapshot, cores: usize, memory_bytes: i64) -> Exposition {
     let mut metrics = Exposition::at(snapshot.time);
@@ -63,6 +65,13 @@ fn container(metrics: &mut Exposition, of_pod: &PodStats, container: &Container,
         ]);
     }
     values.into_iter().for_each(|(name, value)| metrics.add(&format!("container_{name}"), &labels, value));
+
+    for (device, values) in &container.disk_io {
+        let labels = [&labels[..], &[("device", device)]].concat();
+        for (counter, value) in DISK_COUNTERS.into_iter().zip(values) {
+            metrics.add(&format!("container_fs_{counter}_total"), &labels, *value as f64);
+        }
+    }
 }
 
 #[cfg(test)]

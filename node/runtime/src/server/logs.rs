@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, SeekFrom},
+    os::unix::fs::MetadataExt as _,
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -70,8 +71,9 @@ impl Wanted {
         Ok(wanted)
     }
 
-    /// The line as the reader gets it, if it does: a CRI line is `time stream tag content`.
-    fn shown(&self, line: &[u8]) -> Option<Vec<u8>> {
+    /// The line as the reader gets it, if it does: a CRI line is `time stream tag content`. `is_mid_line` tells whether the
+    /// record before was partial.
+    fn shown(&self, line: &[u8], is_mid_line: &mut bool) -> Option<Vec<u8>> {
         let mut words = line.splitn(4, |byte| *byte == b' ');
         let (time, _stream, tag) = (words.next()?, words.next()?, words.next()?);
         let content = words.next().unwrap_or_default();
@@ -82,9 +84,8 @@ impl Wanted {
             return None;
         }
         let mut shown = Vec::with_capacity(line.len());
-        if self.timestamps {
-            shown.extend_from_slice(time.as_bytes());
-            shown.push(b' ');
+        if !std::mem::replace(is_mid_line, tag.starts_with(b"P")) && self.timestamps {
+            shown.extend_from_slice(format!("{:.9} ", time.parse::<Timestamp>().ok()?).as_bytes());
         }
         shown.extend_from_slice(content.strip_suffix(b"\n").unwrap_or(content));
         // A partial line goes on in the next record.
@@ -115,14 +116,7 @@ pub(super) async fn serve(
     };
     let instance = if wanted.previous { previous(&found, &actual, container) } else { actual.newest(container) };
     let Some(instance) = instance else {
-        let what = if wanted.previous { "previous terminated container" } else { "container" };
-        let ephemeral = || pod::ephemeral_containers(&found).iter().any(|known| known.name == container);
-        let message = if pod::container(&found, container).is_none() && !ephemeral() {
-            format!("container {container} is not valid for pod {name}")
-        } else {
-            format!("{what} \"{container}\" in pod \"{name}\" not found")
-        };
-        return plain(StatusCode::BAD_REQUEST, message);
+        return plain(StatusCode::BAD_REQUEST, absence(&found, container, wanted.previous));
     };
     let paths = LogPaths::of(kubelet, &found, container, instance.restart_count);
     let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, io::Error>>(PIECES_MAX);
@@ -132,6 +126,7 @@ pub(super) async fn serve(
         id: instance.id.clone(),
         left: wanted.limit_bytes.unwrap_or(u64::MAX),
         wanted,
+        is_mid_line: false,
         sender,
     };
     tokio::spawn(async move {
@@ -152,6 +147,29 @@ pub(super) async fn serve(
     answer
 }
 
+/// Why a container has no log, in the words that clients match.
+fn absence(pod: &Pod, container: &str, is_previous: bool) -> String {
+    let name = pod::name(pod);
+    if pod::container(pod, container).is_none()
+        && pod::ephemeral_containers(pod).iter().all(|known| known.name != container)
+    {
+        return format!("container {container} is not valid for pod {name}");
+    }
+    if is_previous {
+        return format!("previous terminated container {container:?} in pod {name:?} not found");
+    }
+
+    let state = pod::container_status(pod, container).and_then(|status| status.state.clone()).unwrap_or_default();
+    let problem = match state.waiting.and_then(|waiting| waiting.reason).as_deref() {
+        Some("ErrImagePull") => "waiting to start: image can't be pulled".to_owned(),
+        Some("ImagePullBackOff") => "waiting to start: trying and failing to pull image".to_owned(),
+        Some(reason) => format!("waiting to start: {reason}"),
+        None if state.terminated.is_some() => "terminated".to_owned(),
+        None => "not available".to_owned(),
+    };
+    format!("container {container:?} in pod {name:?} is {problem}")
+}
+
 /// The run that `lastState` describes. While a container waits for its restart, that is the newest one.
 fn previous<'a>(pod: &Pod, actual: &'a Actual, name: &str) -> Option<&'a Container> {
     let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
@@ -166,60 +184,89 @@ struct Reader {
     id: String,
     wanted: Wanted,
     left: u64,
+    is_mid_line: bool,
     sender: mpsc::Sender<Result<Frame<Bytes>, io::Error>>,
+}
+
+/// A position in a log that is being written and rotated. It holds its file open, and so follows it through the rename.
+struct Cursor {
+    file: Option<BufReader<File>>,
+    /// The beginning of a record that is still being written.
+    partial: Vec<u8>,
+}
+
+impl Cursor {
+    /// The next whole record, if there is one yet. `files` lists the log's files, oldest first.
+    async fn next(&mut self, files: impl Fn() -> Vec<PathBuf>) -> io::Result<Option<Vec<u8>>> {
+        loop {
+            if let Some(record) = self.next_in_file().await? {
+                return Ok(Some(record));
+            }
+            let Some(successor) = self.successor(files()).await? else { return Ok(None) };
+            // The runtime may have written once more before it went on to the successor.
+            if let Some(record) = self.next_in_file().await? {
+                return Ok(Some(record));
+            }
+            *self = Self { file: Some(successor), partial: Vec::new() };
+        }
+    }
+
+    async fn next_in_file(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let Some(file) = &mut self.file else { return Ok(None) };
+        file.read_until(b'\n', &mut self.partial).await?;
+        Ok(self.partial.ends_with(b"\n").then(|| std::mem::take(&mut self.partial)))
+    }
+
+    /// The next file that the runtime has written to.
+    async fn successor(&mut self, files: Vec<PathBuf>) -> io::Result<Option<BufReader<File>>> {
+        let found: Vec<_> = files.iter().filter_map(|path| Some((path, std::fs::metadata(path).ok()?))).collect();
+        let mut later = &found[..];
+        if let Some(file) = &mut self.file {
+            let own = file.get_ref().metadata().await?;
+            // Truncated in place, as by logrotate.
+            if own.len() < file.stream_position().await? {
+                file.rewind().await?;
+            }
+            later = match found.iter().position(|(_, other)| other.ino() == own.ino()) {
+                Some(index) => &found[index + 1..],
+                // It was renamed while the files were listed.
+                None if own.nlink() > 0 => &[],
+                None => &found[found.partition_point(|(_, other)| other.mtime() < own.mtime())..],
+            };
+        }
+        match later.iter().find(|(_, metadata)| metadata.len() > 0) {
+            Some((path, _)) => open(path, 0).await,
+            None => Ok(None),
+        }
+    }
 }
 
 impl Reader {
     async fn run(mut self, paths: LogPaths) -> io::Result<()> {
         let files = paths.all();
-        let current = paths.current();
-        let (first, mut position) = match self.wanted.tail {
+        let (first, position) = match self.wanted.tail {
             Some(lines) => tail_start(&files, lines).await?,
             None => (0, 0),
         };
-        for (index, path) in files.iter().enumerate().skip(first) {
-            if index > first {
-                position = 0;
-            }
-            let Some(mut lines) = open(path, position).await? else { continue };
-            while let Some(line) = next_line(&mut lines).await? {
-                position += line.len() as u64;
-                if let Some(shown) = self.wanted.shown(&line) {
+        let mut cursor = Cursor { file: open(&files[first], position).await?, partial: Vec::new() };
+
+        let mut may_grow = self.wanted.follow;
+        let mut quiet = 0;
+        loop {
+            while let Some(record) = cursor.next(|| paths.all()).await? {
+                quiet = 0;
+                if let Some(shown) = self.wanted.shown(&record, &mut self.is_mid_line) {
                     self.send(shown).await?;
                 }
             }
-        }
-        if self.wanted.follow { self.follow(current, position).await } else { Ok(()) }
-    }
+            if !may_grow {
+                return Ok(());
+            }
 
-    async fn follow(&mut self, path: PathBuf, mut position: u64) -> io::Result<()> {
-        let mut quiet = 0;
-        loop {
-            // A rotated log starts again under the same name.
-            let length = tokio::fs::metadata(&path).await.map_or(0, |metadata| metadata.len());
-            if length < position {
-                position = 0;
-            }
-            let mut read = false;
-            if length > position
-                && let Some(mut lines) = open(&path, position).await?
-            {
-                while let Some(line) = next_line(&mut lines).await? {
-                    position += line.len() as u64;
-                    read = true;
-                    if let Some(shown) = self.wanted.shown(&line) {
-                        self.send(shown).await?;
-                    }
-                }
-            }
-            quiet = if read { 0 } else { quiet + 1 };
-            if quiet >= QUIET_LOOKS {
-                quiet = 0;
+            quiet = (quiet + 1) % QUIET_LOOKS;
+            if quiet == 0 {
                 let actual = self.kubelet.parts.runtime.observe(&self.uid).await.map_err(io::Error::other)?;
-                let running = actual.containers.iter().any(|c| c.id == self.id && c.state == State::Running);
-                if !running {
-                    return Ok(());
-                }
+                may_grow = actual.containers.iter().any(|each| each.id == self.id && each.state == State::Running);
             }
             tokio::select! {
                 () = self.sender.closed() => return Ok(()),
@@ -272,13 +319,6 @@ async fn open(path: &PathBuf, position: u64) -> io::Result<Option<BufReader<File
     Ok(Some(BufReader::new(file)))
 }
 
-/// The next whole line; a line being written is left for later.
-async fn next_line(lines: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    lines.read_until(b'\n', &mut line).await?;
-    Ok(line.ends_with(b"\n").then_some(line))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -287,13 +327,43 @@ mod tests {
     fn lines_lose_their_prefix_and_keep_their_rest() {
         let line = b"2026-11-21T03:00:00.5Z stdout F a b\n";
         let now = "2026-11-21T03:00:10Z".parse().unwrap();
-        let shown = |query: &str| Wanted::parse(query, now).unwrap().shown(line).map(|l| String::from_utf8(l).unwrap());
+        let shown = |query: &str| {
+            Wanted::parse(query, now).unwrap().shown(line, &mut false).map(|l| String::from_utf8(l).unwrap())
+        };
         assert_eq!(shown("").as_deref(), Some("a b\n"));
-        assert_eq!(shown("timestamps=true").as_deref(), Some("2026-11-21T03:00:00.5Z a b\n"));
+        assert_eq!(shown("timestamps=true").as_deref(), Some("2026-11-21T03:00:00.500000000Z a b\n"));
         assert_eq!(shown("sinceSeconds=5"), None);
         assert_eq!(shown("sinceSeconds=15").as_deref(), Some("a b\n"));
-        assert_eq!(Wanted::default().shown(b"t stdout P half\n").unwrap(), b"half");
+        assert_eq!(Wanted::default().shown(b"t stdout P half\n", &mut false).unwrap(), b"half");
+        assert_eq!(Wanted::parse("timestamps=true", now).unwrap().shown(line, &mut true).unwrap(), b"a b\n");
         assert!(Wanted::parse("tailLines=x", now).is_err());
+    }
+
+    #[test]
+    fn a_container_without_a_log_says_what_it_waits_for() {
+        let status = serde_json::json!({"containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "PodInitializing"}}}]});
+        let pod =
+            serde_json::from_value(serde_json::json!({"spec": {"containers": [{"name": "c"}]}, "status": status}))
+                .unwrap();
+        assert!(absence(&pod, "c", false).ends_with("is waiting to start: PodInitializing"));
+    }
+
+    #[tokio::test]
+    async fn a_cursor_loses_nothing_across_two_rotations() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["log.1", "log.2", "log"].map(|name| dir.path().join(name));
+        std::fs::write(&files[2], "a").unwrap();
+        let mut cursor = Cursor { file: None, partial: Vec::new() };
+        assert_eq!(cursor.next(|| files.to_vec()).await.unwrap(), None);
+
+        std::fs::rename(&files[2], &files[0]).unwrap();
+        let records = ["ab\n", "c\n", "d\n"];
+        for (path, record) in files.iter().zip(records) {
+            std::fs::write(path, record).unwrap();
+        }
+        for record in records {
+            assert_eq!(cursor.next(|| files.to_vec()).await.unwrap().unwrap(), record.as_bytes());
+        }
     }
 
     #[tokio::test]

@@ -29,12 +29,17 @@ pub(super) async fn serve(context: &Context, path: &[&str]) -> Result<Response<B
             let snapshot = context.stats.snapshot(kubelet).await.unwrap_or_default();
             metrics = own(&kubelet.parts.settings.node_name, &snapshot);
             kubelet.counters.expose("kubelet_", &mut metrics);
-            let mounted: usize = kubelet.mounts.lock().values().map(|mounts| mounts.len()).sum();
+            let mounted: usize = kubelet.volume_meters.count();
             let desired: usize = kubelet
                 .pods()
                 .iter()
                 .filter(|pod| !pod::has_ended(pod))
-                .map(|pod| pod::spec(pod).volumes.as_ref().map_or(0, Vec::len))
+                .map(|pod| {
+                    pod::used_volumes(pod)
+                        .iter()
+                        .filter(|each| each.host_path.is_none() && each.image.is_none())
+                        .count()
+                })
                 .sum();
             for (state, count) in [("actual_state_of_world", mounted), ("desired_state_of_world", desired)] {
                 metrics.add("volume_manager_total_volumes", &[("state", state)], count as f64);

@@ -89,6 +89,39 @@ pub(crate) fn key_values(path: &Path) -> BTreeMap<String, u64> {
     fs::read_to_string(path).unwrap_or_default().lines().filter_map(entry).collect()
 }
 
+/// A cgroup's I/O by device number: bytes read, bytes written, reads and writes. On cgroup v2 or v1.
+pub(crate) fn disk_io(cgroup: &Path) -> BTreeMap<String, [u64; 4]> {
+    let mut devices = BTreeMap::<String, [u64; 4]>::new();
+    for (file, keys, first) in [
+        ("io.stat", &["rbytes", "wbytes", "rios", "wios"][..], 0),
+        ("blkio.throttle.io_service_bytes", &["Read", "Write"], 0),
+        ("blkio.throttle.io_serviced", &["Read", "Write"], 2),
+    ] {
+        for line in fs::read_to_string(cgroup.join(file)).unwrap_or_default().lines() {
+            let words: Vec<&str> = line.split([' ', '=']).collect();
+            for pair in words.windows(2) {
+                if let Some(index) = keys.iter().position(|key| *key == pair[0]) {
+                    devices.entry(words[0].to_owned()).or_default()[first + index] = pair[1].parse().unwrap_or(0);
+                }
+            }
+        }
+    }
+    devices
+}
+
+/// The path of the block device with a number such as `8:0`.
+pub(crate) fn device_path(number: &str) -> String {
+    let link = fs::read_link(Path::new("/sys/dev/block").join(number)).unwrap_or_default();
+    link.file_name().map_or_else(|| number.to_owned(), |name| format!("/dev/{}", name.display()))
+}
+
+/// A cgroup's memory without the page cache that the kernel would drop first, on cgroup v2 or v1.
+pub(crate) fn working_set_bytes(cgroup: &Path) -> Option<u64> {
+    let usage = number(&cgroup.join("memory.current")).or_else(|| number(&cgroup.join("memory.usage_in_bytes")))?;
+    let stat = key_values(&cgroup.join("memory.stat"));
+    Some(usage.saturating_sub(*stat.get("total_inactive_file").or(stat.get("inactive_file"))?))
+}
+
 /// The number of processes and threads on the machine.
 pub(crate) fn processes() -> u64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -98,6 +131,14 @@ pub(crate) fn processes() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn disk_io_is_read_in_both_cgroup_versions() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("io.stat"), "8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=9\n").unwrap();
+        fs::write(dir.path().join("blkio.throttle.io_serviced"), "8:16 Read 5\n8:16 Write 6\nTotal 11\n").unwrap();
+        assert_eq!(disk_io(dir.path()), [("8:0".into(), [1, 2, 3, 4]), ("8:16".into(), [0, 0, 5, 6])].into());
+    }
 
     #[test]
     fn interfaces_are_read_without_loopback() {

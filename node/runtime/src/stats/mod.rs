@@ -1,6 +1,7 @@
 //! Measures what pods and the node use, for eviction, `/stats/summary` and `/metrics/cadvisor`.
 
 pub(crate) mod host;
+mod volumes;
 
 use std::{
     collections::BTreeMap,
@@ -14,6 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use xebec_node_core::{eviction::PodUsage, pod, validate::path_component};
 
 use self::host::{DiskUsage, FileSystem, Interface};
+pub(crate) use self::volumes::VolumeMeters;
 use crate::{
     kubelet::Kubelet,
     runtime::{ContainerStats, RuntimeError},
@@ -26,6 +28,8 @@ pub(crate) struct Container {
     pub(crate) logs: DiskUsage,
     /// Its cgroup's `cpu.stat`.
     pub(crate) cpu_stat: BTreeMap<String, u64>,
+    /// See [`host::disk_io`]; by the path of the device.
+    pub(crate) disk_io: BTreeMap<String, [u64; 4]>,
 }
 
 /// A volume's usage.
@@ -50,15 +54,39 @@ pub(crate) struct PodStats {
     /// Empty on the host's network.
     pub(crate) interfaces: Vec<Interface>,
     pub(crate) processes: u64,
+    /// Of the pod's cgroup, which is also charged for what exited containers left in a tmpfs.
+    pub(crate) working_set_bytes: Option<u64>,
+}
+
+/// The part of a pod's disk usage that is on one file system.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum DiskPart {
+    All,
+    LogsAndVolumes,
+    WritableLayers,
 }
 
 impl PodStats {
     pub(crate) fn usage(&self) -> PodUsage {
-        let volumes = self.volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.used);
-        let layer = |each: &Container| DiskUsage { bytes: each.stats.layer_bytes, inodes: each.stats.layer_inodes };
-        let disk: Vec<_> = self.containers.iter().flat_map(|each| [each.logs, layer(each)]).chain(volumes).collect();
+        self.usage_of(DiskPart::All)
+    }
+
+    pub(crate) fn usage_of(&self, part: DiskPart) -> PodUsage {
+        let mut disk = Vec::new();
+        if part != DiskPart::WritableLayers {
+            disk.extend(self.volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.used));
+            disk.extend(self.containers.iter().map(|each| each.logs));
+        }
+        if part != DiskPart::LogsAndVolumes {
+            disk.extend(
+                self.containers
+                    .iter()
+                    .map(|each| DiskUsage { bytes: each.stats.layer_bytes, inodes: each.stats.layer_inodes }),
+            );
+        }
+        let of_containers = self.containers.iter().map(|each| each.stats.usage.memory_bytes).sum();
         PodUsage {
-            memory_bytes: self.containers.iter().map(|each| each.stats.usage.memory_bytes).sum(),
+            memory_bytes: self.working_set_bytes.unwrap_or(0).max(of_containers),
             disk_bytes: disk.iter().map(|each| each.bytes).sum(),
             inodes: disk.iter().map(|each| each.inodes).sum(),
             processes: self.processes,
@@ -78,6 +106,12 @@ pub(crate) struct Snapshot {
 }
 
 impl Kubelet {
+    /// Whether images and writable layers are on another file system than the pods' directories.
+    pub(crate) async fn has_separate_image_fs(&self) -> bool {
+        let dir = self.parts.runtime.image_dir().await.ok().flatten();
+        dir.is_some_and(|dir| FileSystem::of(&dir).id != FileSystem::of(self.root_dir()).id)
+    }
+
     /// Walks the pods' directories, which may take seconds.
     pub(crate) async fn snapshot(self: &Arc<Self>) -> Result<Snapshot, RuntimeError> {
         let runtime = &self.parts.runtime;
@@ -85,7 +119,7 @@ impl Kubelet {
         Ok(Snapshot {
             pods: self.pod_stats(running).await?,
             time: Timestamp::now(),
-            node_fs: FileSystem::of(&self.parts.settings.data_dir),
+            node_fs: FileSystem::of(self.root_dir()),
             image_fs: runtime.image_dir().await?.map(|dir| FileSystem::of(&dir)).unwrap_or_default(),
             images_bytes: runtime.images().await?.iter().map(|image| image.size_bytes).sum(),
             interfaces: host::interfaces("self"),
@@ -95,18 +129,24 @@ impl Kubelet {
     pub(crate) async fn pod_stats(self: &Arc<Self>, pods: Vec<Arc<Pod>>) -> Result<Vec<PodStats>, RuntimeError> {
         let only = if let [pod] = pods.as_slice() { Some(pod::uid(pod)) } else { None };
         let (containers, kubelet) = (self.parts.runtime.container_stats(only).await?, self.clone());
-        let measure = move || pods.into_iter().map(|pod| kubelet.measure(pod, &containers)).collect();
+        let volumes = futures::future::join_all(pods.iter().map(|pod| self.volume_meters.read(pod::uid(pod)))).await;
+        let measure = move || {
+            pods.into_iter().zip(volumes).map(|(pod, volumes)| kubelet.measure(pod, volumes, &containers)).collect()
+        };
         tokio::task::spawn_blocking(measure).await.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 
-    fn measure(&self, pod: Arc<Pod>, all: &[ContainerStats]) -> PodStats {
+    fn measure(&self, pod: Arc<Pod>, volumes: Vec<Volume>, all: &[ContainerStats]) -> PodStats {
         let cgroup = |controller: &str| self.cgroups().map(|cgroups| cgroups.pod_dir(controller, &pod));
         let (by_cpu, logs) = (cgroup("cpu").map(|dir| children(&dir)).unwrap_or_default(), self.pod_logs_dir(&pod));
         let container = |stats: &ContainerStats| {
             // Each runtime and driver names a container's cgroup differently, but always with its ID.
             let own = by_cpu.iter().find(|dir| dir.to_string_lossy().contains(&stats.id));
+            let disk_io =
+                own.and_then(|dir| Some(host::disk_io(&cgroup("blkio")?.join(dir.file_name()?)))).unwrap_or_default();
             Container {
                 stats: stats.clone(),
+                disk_io: disk_io.into_iter().map(|(number, counters)| (host::device_path(&number), counters)).collect(),
                 logs: DiskUsage::under(&logs.join(&*path_component(&stats.usage.container))),
                 cpu_stat: own.map(|dir| host::key_values(&dir.join("cpu.stat"))).unwrap_or_default(),
             }
@@ -119,28 +159,31 @@ impl Kubelet {
         PodStats {
             cgroup: self.cgroup_parent(&pod),
             containers,
-            volumes: self.measure_volumes(&pod),
+            volumes,
+            working_set_bytes: cgroup("memory").and_then(|dir| host::working_set_bytes(&dir)),
             interfaces: process.map(|pid| host::interfaces(&pid.to_string())).unwrap_or_default(),
             processes: cgroup("pids").and_then(|dir| host::number(&dir.join("pids.current"))).unwrap_or(0),
             pod,
         }
     }
-
-    fn measure_volumes(&self, pod: &Pod) -> Vec<Volume> {
-        let mounts = self.mounts.lock().get(pod::uid(pod)).cloned().unwrap_or_default();
-        let volumes = pod::spec(pod).volumes.iter().flatten().filter(|volume| volume.host_path.is_none());
-        let node_device = FileSystem::of(&self.parts.settings.data_dir).id;
-        let measured = volumes.filter_map(|volume| {
-            let path = &mounts.get(&volume.name)?.path;
-            let (claim, file_system) = (pod::claim_name(pod, volume), FileSystem::of(path));
-            let used = if claim.is_some() { file_system.used } else { DiskUsage::under(path) };
-            let is_ephemeral = claim.is_none() && file_system.id == node_device;
-            Some(Volume { name: volume.name.clone(), claim, used, file_system, is_ephemeral })
-        });
-        measured.collect()
-    }
 }
 
 fn children(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_is_split_by_file_system_and_includes_the_pods_own_memory() {
+        let mut container = Container { logs: DiskUsage { bytes: 1, inodes: 0 }, ..Container::default() };
+        container.stats.layer_bytes = 2;
+        let stats = PodStats { containers: vec![container], working_set_bytes: Some(9), ..PodStats::default() };
+
+        let parts = [DiskPart::All, DiskPart::LogsAndVolumes, DiskPart::WritableLayers];
+        assert_eq!(parts.map(|part| stats.usage_of(part).disk_bytes), [3, 1, 2]);
+        assert_eq!(stats.usage().memory_bytes, 9);
+    }
 }

@@ -2,7 +2,7 @@
 //! names the current one, and the visible names are links through `..data` (`pkg/volume/util/atomic_writer.go`).
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::unix::fs::{PermissionsExt, chown, symlink},
     path::Path,
@@ -10,40 +10,55 @@ use std::{
 
 use xebec_node_core::files::Files;
 
+use super::ownership::set_dir_mode;
+
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
 
-pub(super) fn write(root: &Path, files: &Files, group: Option<i64>) -> io::Result<()> {
-    fs::create_dir_all(root)?;
-    let current = fs::read_link(root.join(DATA)).ok();
-    if current.as_ref().is_some_and(|current| is_same(&root.join(current), files)) {
-        return Ok(());
-    }
-    let name = format!("..{}", jiff::Timestamp::now().strftime("%Y_%m_%d_%H_%M_%S.%f"));
-    let fresh = root.join(&name);
-    fs::create_dir(&fresh)?;
-    fs::set_permissions(&fresh, fs::Permissions::from_mode(0o755))?;
-    for (path, file) in files {
-        let target = fresh.join(path);
-        if let Some(parent) = target.parent() {
-            fs::create_dir_all(parent)?;
+/// `owners` has the users of the files that are not root's.
+pub(super) fn write(root: &Path, files: &Files, owners: &BTreeMap<String, u32>, group: Option<u32>) -> io::Result<()> {
+    let current = match fs::read_link(root.join(DATA)) {
+        Ok(current) if is_same(&root.join(&current), files) => current,
+        _ => {
+            let name = format!("..{}", jiff::Timestamp::now().strftime("%Y_%m_%d_%H_%M_%S.%f"));
+            if let Err(error) = write_version(&root.join(&name), files, owners, group) {
+                // Each retry would leave another partial copy.
+                return fs::remove_dir_all(root.join(&name)).and(Err(error));
+            }
+            match fs::remove_file(root.join(DATA_NEW)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => symlink(&name, root.join(DATA_NEW))?,
+            }
+            fs::rename(root.join(DATA_NEW), root.join(DATA))?;
+            name.into()
         }
-        fs::write(&target, &file.content)?;
-        let mut mode = u32::try_from(file.mode).unwrap_or(0o644) & 0o777;
-        if let Some(group) = group.and_then(|group| u32::try_from(group).ok()) {
-            chown(&target, None, Some(group))?;
-            mode |= 0o440;
-        }
-        fs::set_permissions(&target, fs::Permissions::from_mode(mode))?;
-    }
-    match fs::remove_file(root.join(DATA_NEW)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => symlink(&name, root.join(DATA_NEW))?,
-    }
-    fs::rename(root.join(DATA_NEW), root.join(DATA))?;
+    };
+
+    // Also without a change, since the agent may have been killed after the rename.
     link_visible_names(root, files)?;
-    if let Some(current) = current {
-        fs::remove_dir_all(root.join(current))?;
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("..2") && entry.file_name() != current {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn write_version(dir: &Path, files: &Files, owners: &BTreeMap<String, u32>, group: Option<u32>) -> io::Result<()> {
+    let parents = files.keys().flat_map(|path| Path::new(path).ancestors().skip(1));
+    for parent in parents.chain([Path::new("")]).collect::<BTreeSet<_>>() {
+        fs::create_dir(dir.join(parent))?;
+        set_dir_mode(&dir.join(parent), 0o755, group)?;
+    }
+
+    let for_group = if group.is_some() { 0o440 } else { 0 };
+    for (path, file) in files {
+        let target = dir.join(path);
+        fs::write(&target, &file.content)?;
+        chown(&target, owners.get(path).copied(), group)?;
+        let mode = u32::try_from(file.mode).unwrap_or(0o644) & 0o777;
+        fs::set_permissions(&target, fs::Permissions::from_mode(mode | for_group))?;
     }
     Ok(())
 }
@@ -53,7 +68,8 @@ fn link_visible_names(root: &Path, files: &Files) -> io::Result<()> {
     for entry in fs::read_dir(root)? {
         let name = entry?.file_name();
         let name = name.to_string_lossy();
-        if !name.starts_with("..") && !wanted.contains(&*name) {
+        // A directory is a mount point, or a `subPath`.
+        if !name.starts_with("..") && !wanted.contains(&*name) && root.join(&*name).is_symlink() {
             fs::remove_file(root.join(&*name))?;
         }
     }
@@ -73,4 +89,28 @@ fn is_same(dir: &Path, files: &Files) -> bool {
     }
     count(dir) == files.len()
         && files.iter().all(|(path, file)| fs::read(dir.join(path)).is_ok_and(|content| content == file.content))
+}
+
+#[cfg(test)]
+mod tests {
+    use xebec_node_core::files::File;
+
+    use super::*;
+
+    #[test]
+    fn an_update_spares_mount_points_and_restores_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let update = |path: &str| {
+            let files = [(path.to_owned(), File { content: b"x".into(), mode: 0o644 })].into();
+            write(dir.path(), &files, &BTreeMap::new(), None).unwrap();
+        };
+        update("old");
+        fs::create_dir(dir.path().join("tls")).unwrap();
+        update("new/file");
+        fs::remove_file(dir.path().join("new")).unwrap();
+        update("new/file");
+
+        assert_eq!(["old", "tls", "new/file"].map(|name| dir.path().join(name).exists()), [false, true, true]);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4);
+    }
 }

@@ -3,157 +3,204 @@
 use std::{
     collections::HashSet,
     fs, io,
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
+    os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{NFSVolumeSource, Node, PersistentVolumeSpec, Pod, Volume};
+use k8s_openapi::api::core::v1::{NFSVolumeSource, Node, Pod};
 use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::process::Command;
 use xebec_api::typed::csi::{DELETE_LOCAL_PREFIX, LOCAL_DRIVER};
-use xebec_client::{Cache, ObjectKey};
+use xebec_client::{Cache, EventType, ObjectKey};
 use xebec_node_core::{
     env::{DownwardValues, Objects},
-    pod,
-    validate::path_component,
+    labels, pod,
 };
 
 use super::{
-    HostVolumes, Mounted, Mounts, Tokens, VolumeError, Volumes,
+    HostVolumes, Mounted, Mounts, PodDirVolumes, Tokens, VolumeError, VolumeRequest, Volumes,
     csi::{Csi, Source},
-    ownership,
+    local::LocalDirs,
+    mount_table, ownership,
     records::{Kind, Record, Records},
+    request::set_up_all,
 };
-use crate::{Flags, kubelet::Kubelet, process};
+use crate::kubelet::Kubelet;
 
 /// Time between two looks for orphaned volumes and for local volumes to delete.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a failure of that.
 const MAINTENANCE_RETRY: Duration = Duration::from_secs(30);
-/// Time for `mount` and `umount`.
-const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct NodeVolumes {
-    host: HostVolumes,
-    csi: Csi,
+    pod_dirs: PodDirVolumes,
+    pub(super) csi: Csi,
+    local: LocalDirs,
     records: Arc<Records>,
-    /// Has a directory for each local volume.
-    local_dir: PathBuf,
-    /// The targets that this process has set up. Others are set up again, since the machine may have rebooted.
-    ready: Mutex<HashSet<PathBuf>>,
+    /// The pod UIDs and names of the volumes that this process has set up. Others are set up again, since the machine may have
+    /// rebooted.
+    ready: Mutex<HashSet<(String, String)>>,
 }
 
 impl NodeVolumes {
-    pub(crate) fn open(host: HostVolumes, flags: &Flags, node_name: &str, client: kube::Client) -> io::Result<Self> {
-        let records = Arc::new(Records::open(flags.data_dir.join("mounts.json"))?);
-        let csi = Csi::new(flags.kubelet_dir.clone(), node_name, client, records.clone());
-        Ok(Self { host, csi, records, local_dir: flags.data_dir.join("volumes"), ready: Mutex::default() })
+    pub(crate) fn open(
+        earlier: HostVolumes,
+        data_dir: &Path,
+        kubelet_dir: &Path,
+        node_name: &str,
+        client: kube::Client,
+    ) -> io::Result<Self> {
+        let records = Arc::new(Records::open(data_dir.join("mounts.json"))?);
+        Ok(Self {
+            pod_dirs: PodDirVolumes::new(kubelet_dir, earlier),
+            csi: Csi::new(kubelet_dir.to_owned(), node_name, client, records.clone()),
+            local: LocalDirs::open(data_dir)?,
+            records,
+            ready: Mutex::default(),
+        })
     }
 
-    /// `None` for a volume that is the host's business.
-    async fn mount_one(&self, pod: &Pod, volume: &Volume, objects: &Objects) -> io::Result<Option<Mounted>> {
-        let claim = pod::claim_name(pod, volume);
-        let spec = claim.as_ref().and_then(|claim| objects.volumes.get(claim));
-        let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
-        let source = match (claim.as_deref().zip(spec), &volume.csi) {
-            (Some((claim, spec)), _) => {
-                Source::persistent(claim, spec, read_only).filter(|source| source.driver != LOCAL_DRIVER)
-            }
-            (None, Some(inline)) => Some(Source::inline(pod, &volume.name, inline)),
-            (None, None) => None,
-        };
-        let known = self.records.of(pod::uid(pod)).remove(&volume.name);
-        let mut record = match (known.as_ref().filter(|known| self.ready.lock().contains(&known.target)), &source) {
-            (Some(ready), source) => {
-                if let Some(source) = source {
-                    self.csi.refresh(pod, ready, source).await;
-                }
-                return Ok(Some(Mounted { path: ready.target.clone(), read_only: ready.read_only }));
-            }
-            (None, Some(source)) => {
-                self.csi.publish(pod, &volume.name, source, known.is_some_and(|known| known.is_complete)).await?
-            }
-            (None, None) => match self.set_up(pod, volume, spec, read_only, known).await? {
-                Some(record) => record,
-                None => return Ok(None),
-            },
-        };
-        record.is_complete = true;
-        self.records.set(pod::uid(pod), &volume.name, Some(&record))?;
-        self.ready.lock().insert(record.target.clone());
-        Ok(Some(Mounted { path: record.target, read_only: record.read_only }))
+    fn save(&self, request: &VolumeRequest, record: &Record) -> io::Result<()> {
+        self.records.set(pod::uid(&request.pod), &request.volume.name, Some(record))
     }
 
-    /// An NFS or local volume.
-    async fn set_up(
-        &self,
-        pod: &Pod,
-        volume: &Volume,
-        spec: Option<&PersistentVolumeSpec>,
-        read_only: bool,
-        known: Option<Record>,
-    ) -> io::Result<Option<Record>> {
-        let mut options = spec.and_then(|spec| spec.mount_options.clone()).unwrap_or_default();
-        let is_complete = known.is_some_and(|known| known.is_complete);
-        let target = self.csi.pod_dir(pod).join("volumes/xebec.io~mount").join(&*path_component(&volume.name));
-        let mut record = Record { target, read_only, kind: Kind::Mount, is_complete };
-        if let Some(nfs) = volume.nfs.as_ref().or(spec.and_then(|spec| spec.nfs.as_ref())) {
-            record.read_only |= nfs.read_only == Some(true);
-            options.extend(record.read_only.then(|| "ro".to_owned()));
-            self.records.set(pod::uid(pod), &volume.name, Some(&record))?;
-            return mount("nfs", &options, &nfs_source(nfs), &record.target).await.map(|()| Some(record));
+    /// Sets up a CSI, NFS or local volume; `None` for any other. A volume that has a record keeps the paths in it.
+    async fn set_up_persistent(&self, request: &VolumeRequest) -> io::Result<Option<Record>> {
+        let key = (pod::uid(&request.pod).to_owned(), request.volume.name.clone());
+        let known = self.records.of(&key.0).remove(&key.1);
+        let source = Source::of(request).filter(|source| source.driver != LOCAL_DRIVER);
+        if let Some(record) = &known
+            && self.ready.lock().contains(&key)
+        {
+            if let Some(source) = &source {
+                self.csi.refresh(request, record, source).await?;
+            }
+            return Ok(known);
         }
-        let Some(path) = spec.map(|spec| self.local_path(spec)).transpose()?.flatten() else { return Ok(None) };
-        if options.is_empty() {
-            (record.target, record.kind) = (path, Kind::Directory);
+
+        let spec = request.persistent_spec();
+        let mut record = if let Some(source) = &source {
+            self.csi.publish(request, source, &self.pod_dirs.volume_dir(request, "csi"), known).await?
+        } else if let Some(nfs) = request.volume.nfs.as_ref().or(spec.and_then(|spec| spec.nfs.as_ref())) {
+            self.mount_nfs(request, nfs, known).await?
+        } else if let Some(path) = self.local_path(request).await? {
+            self.mount_local(request, path, known).await?
         } else {
-            options.push("bind".to_owned());
-            self.records.set(pod::uid(pod), &volume.name, Some(&record))?;
-            mount("none", &options, &path.to_string_lossy(), &record.target).await?;
+            return Ok(None);
+        };
+        if request.is_block() {
+            self.link_device(request, if source.is_some() { "csi" } else { "local-volume" }, &record.target)?;
         }
-        if !read_only && !is_complete {
-            ownership::apply(pod, &record.target).await?;
-        }
+
+        record.is_complete = true;
+        self.save(request, &record)?;
+        self.ready.lock().insert(key);
         Ok(Some(record))
     }
 
-    fn local_path(&self, spec: &PersistentVolumeSpec) -> io::Result<Option<PathBuf>> {
-        if let Some(csi) = &spec.csi {
-            let path = self.local_dir.join(&*path_component(&csi.volume_handle));
-            if !path.exists() {
-                fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-                fs::set_permissions(&path, fs::Permissions::from_mode(0o777))?;
-            }
-            return Ok(Some(path));
-        }
-        let Some(local) = &spec.local else { return Ok(None) };
-        // A missing path may be a disk that is not mounted; creating it would write to the wrong disk.
-        let is_directory = fs::metadata(&local.path)?.is_dir();
-        match (spec.volume_mode.as_deref() == Some("Block"), is_directory) {
-            (true, true) => Err(io::Error::other(format!("{} is no block device", local.path))),
-            (false, false) => {
-                Err(io::Error::other(format!("{} is no directory; format and mount a device first", local.path)))
-            }
-            _ => Ok(Some(local.path.clone().into())),
-        }
+    fn link_device(&self, request: &VolumeRequest, plugin: &str, device: &Path) -> io::Result<()> {
+        let dir = self.pod_dirs.plugin_dir(&request.pod, "volumeDevices", plugin);
+        fs::create_dir_all(&dir)?;
+        let link = dir.join(request.dir_name());
+        if link.is_symlink() { Ok(()) } else { symlink(device, link) }
     }
 
-    async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
-        for (name, record) in self.records.of(uid) {
-            self.ready.lock().remove(&record.target);
-            let result = match &record.kind {
-                Kind::Csi(volume) => self.csi.unpublish(uid, &name, &record.target, volume).await,
-                Kind::Mount => unmount(&record.target).await.and_then(|()| self.records.set(uid, &name, None)),
-                Kind::Directory => self.records.set(uid, &name, None),
-            };
-            result.map_err(|source| VolumeError::File { volume: name, source })?;
+    async fn mount_nfs(
+        &self,
+        request: &VolumeRequest,
+        nfs: &NFSVolumeSource,
+        known: Option<Record>,
+    ) -> io::Result<Record> {
+        let read_only = request.is_read_only_claim() || nfs.read_only == Some(true);
+        let record =
+            known.unwrap_or_else(|| Record::new(self.pod_dirs.volume_dir(request, "nfs"), Kind::Mount, read_only));
+        self.save(request, &record)?;
+
+        let mut options = mount_options(request);
+        options.extend(read_only.then(|| "ro".to_owned()));
+        mount_table::mount("nfs", &options, &nfs_source(nfs), &record.target).await?;
+        Ok(record)
+    }
+
+    async fn mount_local(&self, request: &VolumeRequest, path: PathBuf, known: Option<Record>) -> io::Result<Record> {
+        let read_only = request.is_read_only_claim();
+        if request.is_block() {
+            return Ok(Record::new(path, Kind::Directory, read_only));
+        }
+
+        // A volume of the class `local` is a CSI volume in the API, so tools look for it among those.
+        let target = if request.persistent_spec().is_some_and(|spec| spec.csi.is_some()) {
+            self.pod_dirs.volume_dir(request, "csi").join("mount")
+        } else {
+            self.pod_dirs.volume_dir(request, "local-volume")
+        };
+        let record =
+            Record { source: Some(path.clone()), ..known.unwrap_or(Record::new(target, Kind::Mount, read_only)) };
+        self.save(request, &record)?;
+        if record.kind == Kind::Mount {
+            let options = [mount_options(request), vec!["bind".to_owned()]].concat();
+            mount_table::mount("none", &options, &path.to_string_lossy(), &record.target).await?;
+        }
+
+        if !read_only && !record.is_complete {
+            self.apply_fs_group(request, &path).await?;
+        }
+        Ok(record)
+    }
+
+    /// Only the first pod changes the group: a second one would take the files from it.
+    async fn apply_fs_group(&self, request: &VolumeRequest, path: &Path) -> io::Result<()> {
+        if !self.records.list().iter().any(|other| other.is_complete && !other.read_only && other.uses(path)) {
+            return ownership::apply(&request.pod, path).await;
+        }
+        let current = tokio::fs::metadata(path).await?.gid();
+        if let Some(wanted) = request.fs_group().filter(|wanted| *wanted != current) {
+            let name = request.dir_name();
+            let message = format!(
+                "The requested fsGroup is {wanted}, but the volume {name} has GID {current}. The volume may not be shareable."
+            );
+            request.event(EventType::Warning, "AlreadyMountedVolume", message);
         }
         Ok(())
+    }
+
+    async fn local_path(&self, request: &VolumeRequest) -> io::Result<Option<PathBuf>> {
+        let Some(spec) = request.persistent_spec() else { return Ok(None) };
+        if let Some(csi) = &spec.csi {
+            let created =
+                request.sources.persistent.as_ref().and_then(|bound| bound.metadata.creation_timestamp.as_ref());
+            return self.local.ensure(&csi.volume_handle, created.map(|time| time.0.into())).map(Some);
+        }
+
+        let Some(local) = &spec.local else { return Ok(None) };
+        // A missing path may be a disk that is not mounted; creating it would write to the wrong disk.
+        let problem = match tokio::fs::metadata(&local.path).await {
+            Err(error) => error.to_string(),
+            Ok(found) if found.is_dir() != request.is_block() => return Ok(Some(local.path.clone().into())),
+            Ok(_) if request.is_block() => "not a block device".to_owned(),
+            Ok(_) => "not a directory; format and mount a device first".to_owned(),
+        };
+        Err(io::Error::other(format!("{}: {problem}", local.path)))
+    }
+
+    /// Tries all of a pod's volumes at once, so that one absent driver keeps no other volume attached.
+    async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
+        self.ready.lock().retain(|(owner, _)| owner != uid);
+        let all = self.records.of(uid).into_iter().map(|(name, record)| async move {
+            let result = match &record.kind {
+                Kind::Csi(volume) => self.csi.unpublish(uid, &name, &record.target, volume).await,
+                Kind::Mount => {
+                    mount_table::unmount(&record.target).await.and_then(|()| self.records.set(uid, &name, None))
+                }
+                Kind::Directory => self.records.set(uid, &name, None),
+            };
+            result.map_err(|source| VolumeError::File { volume: name, source })
+        });
+        futures::future::join_all(all).await.into_iter().collect()
     }
 
     /// Registers CSI drivers, unmounts the volumes of pods that went while the agent was away, and deletes local volumes.
@@ -164,28 +211,23 @@ impl NodeVolumes {
             loop {
                 tokio::time::sleep(pause).await;
                 let node = nodes.get(&ObjectKey::cluster(&self.csi.node_name));
-                let results = [
-                    self.unmount_orphans(&kubelet, &pods).await,
-                    self.delete_local(node.as_deref()).await,
-                    self.csi.report_in_use().await,
-                ];
+                self.adopt_orphans(&kubelet, &pods);
+                let results = [self.delete_local(node.as_deref()).await, self.csi.report_in_use().await];
                 let error = results.into_iter().find_map(Result::err);
                 error.iter().for_each(|error| tracing::warn!(%error, "failed to clean up volumes; retrying"));
                 pause = if error.is_some() { MAINTENANCE_RETRY } else { MAINTENANCE_INTERVAL };
             }
         };
-        tokio::join!(self.csi.register_drivers(), cleanup);
+        tokio::join!(self.csi.register_drivers(), self.csi.update_attach_limits(), cleanup);
     }
 
-    async fn unmount_orphans(&self, kubelet: &Kubelet, pods: &Cache<Pod>) -> io::Result<()> {
-        for uid in self.records.pods().iter().filter(|uid| !kubelet.has_worker(uid)) {
-            let is_known = pods.list().iter().any(|pod| pod::uid(pod) == uid);
-            // A pod that still has containers gets a worker, which stops them first.
-            if !is_known && kubelet.parts.runtime.observe(uid).await.map_err(io::Error::other)?.is_stopped() {
-                self.tear_down(uid).await.map_err(io::Error::other)?;
+    fn adopt_orphans(&self, kubelet: &Arc<Kubelet>, pods: &Cache<Pod>) {
+        for uid in self.records.pods().into_iter().filter(|uid| !kubelet.has_worker(uid) && !labels::is_static_uid(uid))
+        {
+            if !pods.list().iter().any(|pod| pod::uid(pod) == uid) {
+                kubelet.adopt_uid(uid);
             }
         }
-        Ok(())
     }
 
     /// Carries out the orders in the Node's annotations.
@@ -193,14 +235,14 @@ impl NodeVolumes {
         let Some(annotations) = node.and_then(|node| node.metadata.annotations.as_ref()) else { return Ok(()) };
         for key in annotations.keys() {
             let Some(handle) = key.strip_prefix(DELETE_LOCAL_PREFIX) else { continue };
-            let path = self.local_dir.join(&*path_component(handle));
-            if self.records.list().iter().any(|record| record.target == path) {
+            if self.records.list().iter().any(|record| record.uses(&self.local.path(handle))) {
                 continue;
             }
-            match tokio::fs::remove_dir_all(&path).await {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => tracing::info!(volume = handle, "local volume deleted"),
-            }
+            let local = self.local.clone();
+            let owned = handle.to_owned();
+            tokio::task::spawn_blocking(move || local.delete(&owned)).await??;
+            tracing::info!(volume = handle, "local volume deleted");
+
             let done = Patch::Merge(json!({"metadata": {"annotations": {key: null}}}));
             Api::<Node>::all(self.csi.client.clone())
                 .patch(&self.csi.node_name, &PatchParams::default(), &done)
@@ -220,73 +262,26 @@ impl Volumes for NodeVolumes {
         tokens: &Tokens,
         facts: &DownwardValues,
     ) -> Result<Mounts, VolumeError> {
-        let (mut mounts, mut rest) = (Mounts::new(), pod.clone());
-        for volume in pod::spec(pod).volumes.iter().flatten() {
-            let mounted = self.mount_one(pod, volume, objects).await;
-            let mounted = mounted.map_err(|source| VolumeError::File { volume: volume.name.clone(), source })?;
-            mounts.extend(mounted.map(|mounted| (volume.name.clone(), mounted)));
+        set_up_all(self, pod, objects, tokens, facts).await
+    }
+
+    async fn set_up(&self, request: Arc<VolumeRequest>) -> Result<Option<Mounted>, VolumeError> {
+        match self.set_up_persistent(&request).await.map_err(|error| request.failed(error))? {
+            Some(record) => Ok(Some(Mounted { path: record.target, read_only: record.read_only })),
+            None => self.pod_dirs.set_up(request).await,
         }
-        rest.spec
-            .iter_mut()
-            .flat_map(|spec| &mut spec.volumes)
-            .for_each(|all| all.retain(|volume| !mounts.contains_key(&volume.name)));
-        mounts.extend(self.host.mount(&rest, objects, tokens, facts).await?);
-        Ok(mounts)
     }
 
     async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError> {
-        // First: the host's directories are deleted recursively, and may be the same ones.
-        self.tear_down(pod::uid(pod)).await?;
-        self.host.unmount(pod).await
+        let (persistent, ephemeral) = tokio::join!(self.tear_down(pod::uid(pod)), self.pod_dirs.unmount(pod));
+        persistent.and(ephemeral)
     }
+}
+
+fn mount_options(request: &VolumeRequest) -> Vec<String> {
+    request.persistent_spec().and_then(|spec| spec.mount_options.clone()).unwrap_or_default()
 }
 
 fn nfs_source(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> String {
     if server.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{server}]:{path}") } else { format!("{server}:{path}") }
-}
-
-async fn is_mounted(target: &Path) -> io::Result<bool> {
-    // Not by `stat`, which hangs while an NFS server is away.
-    let mounts = tokio::fs::read_to_string("/proc/self/mounts").await?;
-    let parent = target.parent().and_then(|parent| fs::canonicalize(parent).ok()).unwrap_or_default();
-    let escaped = parent.join(target.file_name().unwrap_or_default()).to_string_lossy().replace(' ', "\\040");
-    Ok(mounts.lines().any(|line| line.split(' ').nth(1) == Some(&escaped)))
-}
-
-async fn mount(file_system: &str, options: &[String], source: &str, target: &Path) -> io::Result<()> {
-    if is_mounted(target).await? {
-        return Ok(());
-    }
-    fs::DirBuilder::new().recursive(true).mode(0o750).create(target)?;
-    let mut mount = Command::new("mount");
-    mount.args(["-t", file_system]).args(options.iter().flat_map(|option| ["-o", option]));
-    process::output(mount.args(["--source", source, "--target"]).arg(target), &[], MOUNT_TIMEOUT).await.map(drop)
-}
-
-async fn unmount(target: &Path) -> io::Result<()> {
-    if is_mounted(target).await? {
-        process::output(Command::new("umount").arg("--force").arg(target), &[], MOUNT_TIMEOUT).await?;
-    }
-    remove_mount_point(target)
-}
-
-/// Removes a mount point, and the directories above it that are then empty, up to the pod's. Never recursively: it fails if
-/// something is still mounted.
-pub(super) fn remove_mount_point(target: &Path) -> io::Result<()> {
-    let removed = if fs::symlink_metadata(target).is_ok_and(|found| !found.is_dir()) {
-        fs::remove_file(target)
-    } else {
-        fs::remove_dir(target)
-    };
-    match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io::Error::other(format!("failed to remove {}: {error}", target.display())))
-        }
-        _ => {
-            let parents =
-                target.ancestors().skip(1).take_while(|dir| !dir.ends_with("pods") && !dir.ends_with("plugins"));
-            parents.take_while(|dir| fs::remove_dir(dir).is_ok()).for_each(drop);
-            Ok(())
-        }
-    }
 }

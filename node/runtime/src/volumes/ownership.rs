@@ -23,16 +23,29 @@ const DIRECTORY_MODE: u32 = 0o2770;
 pub(super) async fn apply(pod: &Pod, path: &Path) -> io::Result<()> {
     let Some(context) = &pod::spec(pod).security_context else { return Ok(()) };
     let Some(group) = context.fs_group.and_then(|group| u32::try_from(group).ok()) else { return Ok(()) };
+    let trusts_root = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
     // The volume's own path is the administrator's, and may be a link.
-    let path = fs::canonicalize(path)?;
-    let root = fs::metadata(&path)?;
+    let path = tokio::fs::canonicalize(path).await?;
+    let root = tokio::fs::metadata(&path).await?;
     let is_done = root.gid() == group && root.mode() & DIRECTORY_MODE == DIRECTORY_MODE;
-    if !root.is_dir() || (is_done && context.fs_group_change_policy.as_deref() == Some("OnRootMismatch")) {
+    if !root.is_dir() || (is_done && trusts_root) {
         return Ok(());
     }
-    tokio::task::spawn_blocking(move || change(&path, group, 0)).await?
+
+    // An NFS export with `root_squash` rejects every change, and may be usable all the same.
+    if let Err(error) = tokio::task::spawn_blocking(move || change(&path, group, 0)).await? {
+        tracing::warn!(pod = pod::name(pod), %error, "failed to apply fsGroup to all files of a volume");
+    }
+    Ok(())
 }
 
+/// Sets the mode of a directory, and the group that its new entries inherit.
+pub(super) fn set_dir_mode(dir: &Path, mode: u32, group: Option<u32>) -> io::Result<()> {
+    chown(dir, None, group)?;
+    fs::set_permissions(dir, Permissions::from_mode(if group.is_some() { mode | 0o2000 } else { mode }))
+}
+
+/// Changes all that it can, and returns the first error.
 /// Works through descriptors: another pod may be swapping files for links to the host's.
 fn change(path: &Path, group: u32, depth: usize) -> io::Result<()> {
     let pinned = match File::options().read(true).custom_flags((OFlag::O_PATH | OFlag::O_NOFOLLOW).bits()).open(path) {
@@ -43,21 +56,33 @@ fn change(path: &Path, group: u32, depth: usize) -> io::Result<()> {
     if metadata.is_symlink() {
         return Ok(());
     }
+    let mut result = Ok(());
     if metadata.is_dir() {
         if depth == DEPTH_MAX {
             return Err(io::Error::other(format!("fsGroup: directories are nested deeper than {DEPTH_MAX}")));
         }
-        fs::read_dir(&own)?.try_for_each(|entry| change(&entry?.path(), group, depth + 1))?;
+        for entry in fs::read_dir(&own)? {
+            result = result.and(change(&entry?.path(), group, depth + 1));
+        }
     }
     // After its entries, so that `OnRootMismatch` repeats a walk that was interrupted.
-    chown(&own, None, Some(group))?;
+    result = result.and(chown(&own, None, Some(group)));
     let added = if metadata.is_dir() { DIRECTORY_MODE } else { FILE_MODE };
-    fs::set_permissions(&own, Permissions::from_mode(metadata.mode() | added))
+    result.and(fs::set_permissions(&own, Permissions::from_mode(metadata.mode() | added)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_part_that_cannot_be_changed_fails_neither_the_mount_nor_the_rest() {
+        let volume = tempfile::tempdir().unwrap();
+        fs::create_dir_all(volume.path().join("d/".repeat(DEPTH_MAX))).unwrap();
+        let spec = serde_json::json!({"spec": {"securityContext": {"fsGroup": nix::unistd::getegid().as_raw()}}});
+        apply(&serde_json::from_value(spec).unwrap(), volume.path()).await.unwrap();
+        assert_eq!(fs::metadata(volume.path()).unwrap().mode() & DIRECTORY_MODE, DIRECTORY_MODE);
+    }
 
     #[test]
     fn every_file_is_changed_and_no_link_is_followed() {

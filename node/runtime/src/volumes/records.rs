@@ -1,7 +1,11 @@
 //! What the node has mounted outside its own directories. A record is written before its mount and removed after its
 //! unmount, so that a restarted agent can clean up after a pod that no longer exists.
 
-use std::{collections::BTreeMap, fs, io, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -18,6 +22,20 @@ pub(super) struct Record {
     pub(super) kind: Kind,
     /// Whether its set-up has been completed once, with the change of its group.
     pub(super) is_complete: bool,
+    /// The directory that is bind-mounted at the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) source: Option<PathBuf>,
+}
+
+impl Record {
+    pub(super) fn new(target: PathBuf, kind: Kind, read_only: bool) -> Self {
+        Self { target, read_only, kind, is_complete: false, source: None }
+    }
+
+    /// Whether its pod uses this directory of the host.
+    pub(super) fn uses(&self, dir: &Path) -> bool {
+        self.source.as_ref().unwrap_or(&self.target) == dir
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +56,18 @@ pub(super) struct CsiVolume {
     /// Absent if the driver does not stage.
     pub(super) staging: Option<PathBuf>,
     pub(super) is_attachable: bool,
+    #[serde(default)]
+    pub(super) progress: Progress,
+}
+
+/// The last call to the driver that may have taken effect, and so must be undone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Progress {
+    None,
+    Staged,
+    #[default]
+    Published,
 }
 
 impl CsiVolume {

@@ -7,7 +7,7 @@
 use std::{
     ffi::OsStr,
     fs::{self, File},
-    io,
+    io::{self, Read as _},
     os::fd::{AsRawFd, OwnedFd},
     path::Path,
 };
@@ -15,14 +15,34 @@ use std::{
 use nix::{
     errno::Errno,
     fcntl::{self, OFlag},
-    mount::{self, MntFlags, MsFlags},
+    mount::{self, MsFlags},
     sys::stat::{self, Mode},
 };
 
+/// What to do about a path that does not exist.
+#[derive(Clone, Copy, PartialEq)]
+enum Missing {
+    Create,
+    Fail,
+}
+
+/// Reads a regular file of at most `bytes_max` bytes in a volume that containers can write.
+pub(crate) fn read(volume: &Path, part: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let pinned = open(volume, part, Missing::Fail)?;
+    let metadata = pinned.metadata()?;
+    if !metadata.is_file() || metadata.len() > bytes_max {
+        return Err(io::Error::other(format!("not a regular file of at most {bytes_max} bytes")));
+    }
+
+    let mut content = Vec::new();
+    File::open(format!("/proc/self/fd/{}", pinned.as_raw_fd()))?.take(bytes_max).read_to_end(&mut content)?;
+    Ok(content)
+}
+
 /// Bind-mounts `part` of `volume` at `target`, in place of an earlier mount there. Missing directories are created
-/// unless the volume is `read_only`.
-pub(crate) fn pin(volume: &Path, part: &str, read_only: bool, target: &Path) -> io::Result<()> {
-    let source = open(volume, part, read_only)?;
+/// with the mode of the volume's root.
+pub(crate) fn pin(volume: &Path, part: &str, target: &Path) -> io::Result<()> {
+    let source = open(volume, part, Missing::Create)?;
     unpin(target)?;
     target.parent().map_or(Ok(()), fs::create_dir_all)?;
     if source.metadata()?.is_dir() {
@@ -35,12 +55,15 @@ pub(crate) fn pin(volume: &Path, part: &str, read_only: bool, target: &Path) -> 
     Ok(mount::mount(Some(source_path.as_str()), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
-/// Unmounts and removes everything that was pinned in `dir`.
-pub(crate) fn unpin_all(dir: &Path) -> io::Result<()> {
+/// Unmounts and removes everything that was pinned `depth` levels below `dir`.
+pub(crate) fn unpin_all(dir: &Path, depth: usize) -> io::Result<()> {
+    if depth == 0 {
+        return unpin(dir);
+    }
     match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         entries => {
-            entries?.try_for_each(|entry| unpin(&entry?.path()))?;
+            entries?.try_for_each(|entry| unpin_all(&entry?.path(), depth - 1))?;
             fs::remove_dir(dir)
         }
     }
@@ -48,7 +71,7 @@ pub(crate) fn unpin_all(dir: &Path) -> io::Result<()> {
 
 /// Never removes recursively: if the unmount had no effect, that would delete the volume's data.
 fn unpin(target: &Path) -> io::Result<()> {
-    match mount::umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+    match super::mount_table::detach(target) {
         Err(Errno::ENOENT) => return Ok(()),
         // Not a mount point, as after a reboot.
         Ok(()) | Err(Errno::EINVAL) => {}
@@ -59,39 +82,39 @@ fn unpin(target: &Path) -> io::Result<()> {
 
 /// Opens `part` of `volume`. Symlinks that stay inside the volume are resolved first; the result is then opened one
 /// component at a time, so that a symlink that appears in between is an error.
-fn open(volume: &Path, part: &str, read_only: bool) -> io::Result<File> {
+fn open(volume: &Path, part: &str, missing: Missing) -> io::Result<File> {
     let escapes = || io::Error::new(io::ErrorKind::PermissionDenied, "the path leads out of the volume");
     if part.starts_with('/') || part.split('/').any(|component| component == "..") {
         return Err(escapes());
     }
     let root = volume.canonicalize()?;
     let path = root.join(part);
-    let existing = path.ancestors().find(|ancestor| read_only || ancestor.exists()).unwrap_or(&root);
+    let existing = path.ancestors().find(|ancestor| missing == Missing::Fail || ancestor.exists()).unwrap_or(&root);
     let resolved = existing.canonicalize()?;
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut opened = fcntl::open(&root, flags, Mode::empty())?;
+    let mode = Mode::from_bits_truncate(stat::fstat(&opened)?.st_mode);
     for component in resolved.strip_prefix(&root).map_err(|_| escapes())? {
         opened = fcntl::openat(&opened, component, flags, Mode::empty())?;
     }
     for component in path.strip_prefix(existing).map_err(|_| escapes())? {
-        opened = create_dir(&opened, component)?;
+        opened = create_dir(&opened, component, mode)?;
     }
     let opened = File::from(opened);
     if opened.metadata()?.is_symlink() { Err(escapes()) } else { Ok(opened) }
 }
 
-/// Creates a directory that every user of a container can write, and opens it.
-fn create_dir(parent: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
-    let everyone = Mode::from_bits_truncate(0o777);
-    let is_new = match stat::mkdirat(parent, name, everyone) {
+/// Creates a directory, and opens it.
+fn create_dir(parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
+    let is_new = match stat::mkdirat(parent, name, mode) {
         Err(Errno::EEXIST) => false,
         created => created.map(|()| true)?,
     };
     let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let dir = fcntl::openat(parent, name, flags, Mode::empty())?;
     if is_new {
-        // The umask has reduced the mode; the setgid bit that `fsGroup` needs is inherited and must stay.
-        stat::fchmod(&dir, Mode::from_bits_truncate(stat::fstat(&dir)?.st_mode) | everyone)?;
+        // The umask has reduced the mode.
+        stat::fchmod(&dir, mode)?;
     }
     Ok(dir)
 }
@@ -107,18 +130,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (volume, outside) = (dir.path().canonicalize().unwrap().join("v"), dir.path().join("outside"));
         [&volume, &outside].into_iter().try_for_each(fs::create_dir).unwrap();
-        let resolve = |part: &str, read_only: bool| {
-            open(&volume, part, read_only).and_then(|file| fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())))
+        let resolve = |part: &str, missing| {
+            open(&volume, part, missing).and_then(|file| fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())))
         };
-        assert_eq!(resolve("a/b", false).unwrap(), volume.join("a/b"));
+        assert_eq!(resolve("a/b", Missing::Create).unwrap(), volume.join("a/b"));
+        assert_eq!(stat::stat(&volume.join("a/b")).unwrap().st_mode, stat::stat(&volume).unwrap().st_mode);
         symlink("a/b", volume.join("in")).unwrap();
-        assert_eq!(resolve("in", true).unwrap(), volume.join("a/b"));
+        assert_eq!(resolve("in", Missing::Fail).unwrap(), volume.join("a/b"));
         symlink(&outside, volume.join("out")).unwrap();
         symlink(outside.join("absent"), volume.join("dangling")).unwrap();
         for part in ["../outside", "/a", "out", "out/new", "dangling", "dangling/new"] {
-            assert!(resolve(part, false).is_err(), "{part}");
+            assert!(resolve(part, Missing::Create).is_err(), "{part}");
         }
-        assert!(resolve("missing", true).is_err());
+        assert!(resolve("missing", Missing::Fail).is_err());
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     }
 }

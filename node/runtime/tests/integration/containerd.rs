@@ -244,11 +244,11 @@ async fn security_fields_and_termination_messages(
     let ended = wait(kubelet, "job", "failed", |status| status.phase.as_deref() == Some("Failed")).await;
     let statuses = ended.status.unwrap().container_statuses.unwrap();
     let messages: Vec<_> = statuses.into_iter().filter_map(|status| status.state?.terminated?.message).collect();
-    assert_eq!(messages, ["DONE", "10000", "0:2000"]);
+    assert_eq!(messages, ["10000", "0:2000", "DONE"]);
     kubelet.update(PodUpdate { pod: Arc::new(job), gone: true });
     gone(kubelet, runtime, "uid-job").await;
     assert_eq!(std::fs::read_to_string(host_dir.join("a/b/file")).unwrap(), "kept\n");
-    assert!(!containerd.dir.path().join("data/volume-subpaths/uid-job").exists());
+    assert!(!containerd.dir.path().join("data/pods/uid-job").exists());
 }
 
 async fn follow(path: &Path, until: &str) -> String {

@@ -121,7 +121,7 @@ async fn a_running_pod_takes_new_resources_and_visitors() {
     wait("a visitor", || !told("u", "/ephemeralContainerStatuses/0/state/running/startedAt").is_empty()).await;
     assert_eq!(told("u", "/containerStatuses/0/containerID"), id, "the container was not replaced");
     send("2", json!([]));
-    wait("too much is refused", || told("u", "/conditions/5/reason") == "Infeasible").await;
+    wait("too much is refused", || told("u", "/conditions/0/reason") == "Infeasible").await;
     assert_eq!(told("u", cpu), "200m");
     let rival = json!({
         "metadata": {"name": "r", "namespace": "d", "uid": "r"},
@@ -137,11 +137,11 @@ async fn a_pod_with_a_field_that_is_not_enforced_fails_with_its_name() {
     let stop = CancellationToken::new();
     let kubelet = kubelet(&stop);
     let mut pod = pod(0);
-    pod.spec.as_mut().unwrap().host_users = Some(false);
+    pod.spec.as_mut().unwrap().resource_claims = Some(vec![Default::default()]);
     kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
     let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
     wait("the pod fails", || status().phase.as_deref() == Some("Failed")).await;
-    assert!(status().message.unwrap().contains("spec.hostUsers"));
+    assert!(status().message.unwrap().contains("spec.resourceClaims"));
     stop.cancel();
 }
 
@@ -150,12 +150,12 @@ struct DefectiveVolumes;
 
 #[async_trait::async_trait]
 impl Volumes for DefectiveVolumes {
-    async fn mount(&self, pod: &Pod, _: &Objects, _: &Tokens, _: &DownwardValues) -> Result<Mounts, VolumeError> {
-        assert!(pod.metadata.labels.is_none(), "a defect");
+    async fn mount(&self, _: &Pod, _: &Objects, _: &Tokens, _: &DownwardValues) -> Result<Mounts, VolumeError> {
         Ok(Mounts::new())
     }
 
-    async fn unmount(&self, _: &Pod) -> Result<(), VolumeError> {
+    async fn unmount(&self, pod: &Pod) -> Result<(), VolumeError> {
+        assert!(pod.metadata.labels.is_none(), "a defect");
         Ok(())
     }
 }
@@ -169,13 +169,35 @@ async fn a_panic_fails_one_pod_until_that_is_changed() {
     let mut defective = pod(0);
     defective.metadata.labels = Some(Default::default());
 
-    send(defective);
+    let delete = |pod| kubelet.update(PodUpdate { pod: Arc::new(pod), gone: true });
+    delete(defective);
     wait("the panic is counted", || xebec_metrics::encode(&["xebec_panics_"]).contains("component=\"node\"")).await;
     send(pod(1));
     wait("the other pod runs", || runs("p1")).await;
-    assert!(!runs("p0"));
+    assert!(kubelet.pod("d", "p0").is_some());
 
-    send(pod(0));
-    wait("the changed pod runs", || runs("p0")).await;
+    delete(pod(0));
+    wait("the changed pod goes", || kubelet.pod("d", "p0").is_none()).await;
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn the_pod_of_an_ordinary_chart_runs() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    let spec = json!({
+        "hostNetwork": true,
+        "securityContext": {"runAsNonRoot": true},
+        "initContainers": [{"name": "i", "image": "any"}],
+        "containers": [{"name": "c", "image": "any", "envFrom": [{"configMapRef": {"name": "settings"}}]}],
+    });
+    kubelet.update(PodUpdate {
+        pod: Arc::new(Pod { spec: serde_json::from_value(spec).unwrap(), ..pod(0) }),
+        gone: false,
+    });
+
+    let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
+    wait("the pod runs", || status().phase.as_deref() == Some("Running")).await;
+    assert_ne!(status().pod_ip, status().host_ip, "a loopback address is no valid endpoint");
     stop.cancel();
 }

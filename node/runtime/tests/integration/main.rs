@@ -6,3 +6,6 @@ mod containerd;
 mod hollow;
 mod mock_cri;
 mod support;
+
+#[path = "../../src/proto.rs"]
+mod proto;

@@ -1,8 +1,11 @@
 //! CSI drivers: their registration, and the staging, publishing and expansion of their volumes.
 
+mod expand;
 mod publish;
 mod registration;
 mod source;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -12,13 +15,12 @@ use std::{
     time::Duration,
 };
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
-use tonic::transport::Channel;
-use xebec_node_core::{pod, validate::path_component};
+use tonic::{Code, Status, transport::Channel};
 use xebec_proto::csi::v1::node_client::NodeClient;
 
 pub(super) use self::source::Source;
@@ -36,19 +38,16 @@ pub(super) struct Csi {
     drivers: Mutex<HashMap<String, NodeClient<Channel>>>,
     /// By the volume's unique name: a driver gets one call at a time for a volume.
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    /// The size in bytes that each published volume was last seen with on this node, by its target.
+    sizes: Mutex<HashMap<PathBuf, i64>>,
     /// What the Node's `volumesInUse` was last set to.
     reported: tokio::sync::Mutex<Option<BTreeSet<String>>>,
 }
 
 impl Csi {
     pub(super) fn new(dir: PathBuf, node_name: &str, client: kube::Client, records: Arc<Records>) -> Self {
-        let (drivers, locks, reported) = Default::default();
-        Self { dir, node_name: node_name.to_owned(), client, records, drivers, locks, reported }
-    }
-
-    /// Below the path that drivers' manifests mount.
-    pub(super) fn pod_dir(&self, pod: &Pod) -> PathBuf {
-        self.dir.join("pods").join(&*path_component(pod::uid(pod)))
+        let (drivers, locks, sizes, reported) = Default::default();
+        Self { dir, node_name: node_name.to_owned(), client, records, drivers, locks, sizes, reported }
     }
 
     fn driver(&self, name: &str) -> io::Result<NodeClient<Channel>> {
@@ -88,12 +87,29 @@ impl Csi {
     }
 }
 
-async fn call<T>(name: &str, rpc: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> io::Result<T> {
-    match tokio::time::timeout(CALL_TIMEOUT, rpc).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => {
-            Err(io::Error::other(format!("{name}: rpc error: code = {:?} desc = {}", status.code(), status.message())))
-        }
-        Err(_) => Err(io::Error::other(format!("{name}: the driver did not respond within {CALL_TIMEOUT:?}"))),
-    }
+/// A call that a driver has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{name}: rpc error: code = {:?} desc = {}", status.code(), status.message())]
+struct CallError {
+    name: &'static str,
+    status: Status,
+}
+
+async fn call<T>(name: &'static str, rpc: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> io::Result<T> {
+    let timed_out = |_| Err(Status::deadline_exceeded(format!("the driver did not respond within {CALL_TIMEOUT:?}")));
+    let response = tokio::time::timeout(CALL_TIMEOUT, rpc).await.unwrap_or_else(timed_out);
+    response.map(tonic::Response::into_inner).map_err(|status| io::Error::other(CallError { name, status }))
+}
+
+fn status_of(error: &io::Error) -> Option<&Status> {
+    Some(&error.get_ref()?.downcast_ref::<CallError>()?.status)
+}
+
+/// Whether a failed call may still be running in the driver, or may have succeeded there.
+fn is_uncertain(error: &io::Error) -> bool {
+    let transient =
+        [Code::Cancelled, Code::DeadlineExceeded, Code::Unavailable, Code::ResourceExhausted, Code::Aborted];
+    // A status with a source comes from a broken connection, not from the driver.
+    status_of(error)
+        .is_some_and(|status| transient.contains(&status.code()) || std::error::Error::source(status).is_some())
 }

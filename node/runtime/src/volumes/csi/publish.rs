@@ -1,13 +1,20 @@
 //! The calls that bring a CSI volume into a pod, and take it out again. Every one may be repeated.
 
-use std::{collections::HashMap, fs, io, os::unix::fs::DirBuilderExt as _, path::Path, time::Duration};
+use std::{
+    collections::HashMap,
+    fs, io,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use k8s_openapi::api::{
     authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec},
-    core::v1::{PersistentVolumeClaim, Pod, Secret, SecretReference, ServiceAccount},
+    core::v1::{Pod, Secret, SecretReference, ServiceAccount},
     storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment},
 };
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, PostParams};
+use serde_json::json;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use xebec_api::typed::csi::{attachment_name, digest};
@@ -18,91 +25,114 @@ use xebec_node_core::{
 };
 use xebec_proto::csi::v1::{self as rpc, node_client::NodeClient, volume_capability};
 
-use super::{Csi, Source, call};
+use super::{Csi, Source, call, is_uncertain};
 use crate::volumes::{
-    node::remove_mount_point,
+    VolumeRequest,
+    mount_table::{self, remove_mount_point},
     ownership,
-    records::{CsiVolume, Kind, Record},
+    records::{CsiVolume, Kind, Progress, Record},
 };
 
-/// Time that one attempt waits for the attachment; the pod's worker then reports it, and tries again.
+/// Time that one attempt waits for the attachment; the failure is then reported, and retried.
 const ATTACH_WAIT_MAX: Duration = Duration::from_secs(15);
 const ATTACH_POLL: Duration = Duration::from_millis(500);
+
+/// The file beside a mount point that tells tools and drivers which volume it is.
+const VOLUME_DATA: &str = "vol_data.json";
 
 type Strings = HashMap<String, String>;
 
 /// A volume of a pod, with what is known of its driver.
-struct Volume<'a> {
-    csi: &'a Csi,
+pub(super) struct Volume<'a> {
+    pub(super) csi: &'a Csi,
+    pub(super) request: &'a VolumeRequest,
     pod: &'a Pod,
-    source: &'a Source,
-    client: NodeClient<Channel>,
+    pub(super) source: &'a Source,
+    pub(super) client: NodeClient<Channel>,
     capabilities: Vec<i32>,
     /// Absent without a CSIDriver object.
     driver: Option<CSIDriverSpec>,
 }
 
 impl Csi {
-    async fn volume<'a>(&'a self, pod: &'a Pod, source: &'a Source) -> io::Result<Volume<'a>> {
+    async fn volume<'a>(&'a self, request: &'a VolumeRequest, source: &'a Source) -> io::Result<Volume<'a>> {
         let mut client = self.driver(&source.driver)?;
         let listed = call("NodeGetCapabilities", client.node_get_capabilities(rpc::Empty {})).await?.capabilities;
         let capabilities = listed.into_iter().filter_map(|capability| Some(capability.rpc?.r#type)).collect();
         let driver =
             Api::<CSIDriver>::all(self.client.clone()).get_opt(&source.driver).await.map_err(io::Error::other)?;
-        Ok(Volume { csi: self, pod, source, client, capabilities, driver: driver.map(|driver| driver.spec) })
+        Ok(Volume {
+            csi: self,
+            request,
+            pod: &request.pod,
+            source,
+            client,
+            capabilities,
+            driver: driver.map(|driver| driver.spec),
+        })
     }
 
-    /// `is_complete`: the volume was published for this pod before, and has its group.
+    /// Publishes a volume in `dir`, or again where its `known` record has it.
     pub(in crate::volumes) async fn publish(
         &self,
-        pod: &Pod,
-        name: &str,
+        request: &VolumeRequest,
         source: &Source,
-        is_complete: bool,
+        dir: &Path,
+        known: Option<Record>,
     ) -> io::Result<Record> {
-        let (volume, is_inline) = (self.volume(pod, source).await?, source.claim.is_none());
-        if let Some(error) = csi::lifecycle_error(&source.driver, volume.driver.as_ref(), is_inline) {
+        let volume = self.volume(request, source).await?;
+        if let Some(error) = csi::lifecycle_error(&source.driver, volume.driver.as_ref(), source.claim.is_none()) {
             return Err(io::Error::other(error));
         }
-        let staging = self.dir.join("plugins/kubernetes.io/csi").join(&*path_component(&source.driver));
-        let own = CsiVolume {
-            driver: source.driver.clone(),
-            handle: source.handle.clone(),
-            staging: (!is_inline && volume.has(capability::STAGE_UNSTAGE))
-                .then(|| staging.join(digest(&[&source.handle])).join("globalmount")),
-            is_attachable: !is_inline
-                && volume.driver.as_ref().is_none_or(|driver| driver.attach_required != Some(false)),
+        let (target, own) = match &known {
+            Some(Record { target, kind: Kind::Csi(own), .. }) if own.progress > Progress::None => {
+                (target.clone(), own.clone())
+            }
+            _ => volume.paths(dir),
         };
-        let target = self.pod_dir(pod).join("volumes/kubernetes.io~csi").join(&*path_component(name)).join("mount");
-        let record = Record { target, read_only: source.read_only, kind: Kind::Csi(own.clone()), is_complete };
+        let is_complete = known.is_some_and(|known| known.is_complete);
+        let save = |progress: Progress| {
+            let kind = Kind::Csi(CsiVolume { progress: progress.max(own.progress), ..own.clone() });
+            let record = Record { is_complete, ..Record::new(target.clone(), kind, source.read_only) };
+            self.records.set(pod::uid(&request.pod), &request.volume.name, Some(&record)).map(|()| record)
+        };
+        let revert_to = |progress: Progress, error: io::Error| {
+            if is_uncertain(&error) { error } else { save(progress).err().unwrap_or(error) }
+        };
+
         let _lock = self.lock(own.unique_name()).await;
-        self.records.set(pod::uid(pod), name, Some(&record))?;
+        save(Progress::None)?;
         // Before the attachment is looked at, so that it cannot be detached after that.
         self.report_in_use().await?;
         let publish_context = volume.attachment(&own).await?;
-        volume.stage(&own, &publish_context).await?;
-        volume.publish(&own, &record.target, publish_context).await?;
+
+        save(Progress::Staged)?;
+        volume.stage(&own, &publish_context).await.map_err(|error| revert_to(Progress::None, error))?;
+        let record = save(Progress::Published)?;
+        volume.publish(&own, &target, publish_context).await.map_err(|error| revert_to(Progress::Staged, error))?;
+
         let takes_group = csi::takes_fs_group(volume.driver.as_ref(), &source.fs_type, &source.access_modes);
         if takes_group && !is_complete && !source.read_only && !volume.has(capability::VOLUME_MOUNT_GROUP) {
-            ownership::apply(pod, &record.target).await?;
+            ownership::apply(&request.pod, &target).await?;
         }
-        volume.expand(&own, &record.target).await?;
+        volume.expand(&own, &target).await?;
         Ok(record)
     }
 
-    /// Republishes and expands the volume of a running pod, which a failure must not disturb.
-    pub(in crate::volumes) async fn refresh(&self, pod: &Pod, record: &Record, source: &Source) {
-        let Kind::Csi(own) = &record.kind else { return };
-        let refresh = async {
-            let (volume, _lock) = (self.volume(pod, source).await?, self.lock(own.unique_name()).await);
-            if volume.driver.as_ref().is_some_and(|driver| driver.requires_republish == Some(true)) {
-                volume.publish(own, &record.target, volume.attachment(own).await?).await?;
-            }
-            volume.expand(own, &record.target).await
-        };
-        if let Err(error) = refresh.await {
-            tracing::warn!(pod = pod::name(pod), driver = source.driver, %error, "failed to republish or expand a volume; retrying");
+    /// Republishes and expands the volume of a running pod.
+    pub(in crate::volumes) async fn refresh(
+        &self,
+        request: &VolumeRequest,
+        record: &Record,
+        source: &Source,
+    ) -> io::Result<()> {
+        let Kind::Csi(own) = &record.kind else { return Ok(()) };
+        let volume = self.volume(request, source).await?;
+        let _lock = self.lock(own.unique_name()).await;
+        if volume.driver.as_ref().is_some_and(|driver| driver.requires_republish == Some(true)) {
+            volume.publish(own, &record.target, volume.attachment(own).await?).await?;
         }
+        volume.expand(own, &record.target).await
     }
 
     pub(in crate::volumes) async fn unpublish(
@@ -112,24 +142,42 @@ impl Csi {
         target: &Path,
         own: &CsiVolume,
     ) -> io::Result<()> {
-        let (mut client, _lock) = (self.driver(&own.driver)?, self.lock(own.unique_name()).await);
-        let request = rpc::NodeUnpublishVolumeRequest { volume_id: own.handle.clone(), target_path: text(target) };
-        call("NodeUnpublishVolume", client.node_unpublish_volume(request)).await?;
-        remove_mount_point(target)?;
-        let is_last =
-            self.records.csi_volumes().iter().filter(|other| other.unique_name() == own.unique_name()).count() == 1;
-        if let Some(staging) = own.staging.as_deref().filter(|_| is_last) {
+        let _lock = self.lock(own.unique_name()).await;
+        if own.progress == Progress::Published {
+            let request = rpc::NodeUnpublishVolumeRequest { volume_id: own.handle.clone(), target_path: text(target) };
+            call("NodeUnpublishVolume", self.driver(&own.driver)?.node_unpublish_volume(request)).await?;
+        }
+        remove_volume_dir(target)?;
+        self.sizes.lock().remove(target);
+
+        let users = self.records.csi_volumes();
+        let staged = users
+            .iter()
+            .filter(|user| user.unique_name() == own.unique_name() && user.progress > Progress::None)
+            .count();
+        if let Some(staging) = &own.staging
+            && own.progress > Progress::None
+            && staged == 1
+        {
             let request =
                 rpc::NodeUnstageVolumeRequest { volume_id: own.handle.clone(), staging_target_path: text(staging) };
-            call("NodeUnstageVolume", client.node_unstage_volume(request)).await?;
-            remove_mount_point(staging)?;
+            call("NodeUnstageVolume", self.driver(&own.driver)?.node_unstage_volume(request)).await?;
+            remove_volume_dir(staging)?;
         }
         self.records.set(uid, name, None)?;
         self.report_in_use().await
     }
 }
 
-fn text(path: &Path) -> String {
+/// Removes a mount point and the volume's own directory. Those above it stay: a driver's container may have them mounted.
+fn remove_volume_dir(mount_point: &Path) -> io::Result<()> {
+    remove_mount_point(mount_point)?;
+    let Some(dir) = mount_point.parent().filter(|dir| !dir.ends_with("volumeDevices/staging")) else { return Ok(()) };
+    remove_mount_point(&dir.join(VOLUME_DATA))?;
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none()) { fs::remove_dir(dir) } else { Ok(()) }
+}
+
+pub(super) fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
@@ -138,11 +186,54 @@ fn create_dir(path: &Path) -> io::Result<()> {
 }
 
 impl Volume<'_> {
-    fn has(&self, capability: i32) -> bool {
+    /// The target, and the rest of a new record.
+    fn paths(&self, dir: &Path) -> (PathBuf, CsiVolume) {
+        let Source { driver, handle, claim, .. } = self.source;
+        let plugin_dir = self.csi.dir.join("plugins/kubernetes.io/csi");
+        let (target, staging) = if self.source.is_block {
+            let below = |kind: &str| plugin_dir.join("volumeDevices").join(kind).join(self.request.dir_name());
+            (below("publish").join(&*path_component(pod::uid(self.pod))), below("staging"))
+        } else {
+            (dir.join("mount"), plugin_dir.join(&*path_component(driver)).join(digest(&[handle])).join("globalmount"))
+        };
+
+        // A volume is staged at one path for all its pods.
+        let shared =
+            self.csi.records.csi_volumes().into_iter().find(|other| other.driver == *driver && other.handle == *handle);
+        let staging = shared.and_then(|other| other.staging).unwrap_or(staging);
+        let own = CsiVolume {
+            driver: driver.clone(),
+            handle: handle.clone(),
+            staging: (claim.is_some() && self.has(capability::STAGE_UNSTAGE)).then_some(staging),
+            is_attachable: claim.is_some()
+                && self.driver.as_ref().is_none_or(|driver| driver.attach_required != Some(false)),
+            progress: Progress::None,
+        };
+        (target, own)
+    }
+
+    fn write_volume_data(&self, mount_point: &Path) -> io::Result<()> {
+        let Source { driver, handle, claim, is_block, .. } = self.source;
+        let path = mount_point.with_file_name(VOLUME_DATA);
+        if *is_block || path.exists() {
+            return Ok(());
+        }
+        let data = json!({
+            "attachmentID": attachment_name(driver, handle, &self.csi.node_name),
+            "driverName": driver,
+            "nodeName": self.csi.node_name,
+            "specVolID": self.request.dir_name(),
+            "volumeHandle": handle,
+            "volumeLifecycleMode": if claim.is_some() { "Persistent" } else { "Ephemeral" },
+        });
+        xebec_machine::files::write_atomically(&path, data.to_string(), 0o644)
+    }
+
+    pub(super) fn has(&self, capability: i32) -> bool {
         self.capabilities.contains(&capability)
     }
 
-    fn capability(&self) -> Option<rpc::VolumeCapability> {
+    pub(super) fn capability(&self) -> Option<rpc::VolumeCapability> {
         let group = pod::spec(self.pod).security_context.as_ref().and_then(|context| context.fs_group);
         let mount = volume_capability::MountVolume {
             fs_type: self.source.fs_type.clone(),
@@ -192,7 +283,11 @@ impl Volume<'_> {
 
     async fn stage(&self, own: &CsiVolume, publish_context: &Strings) -> io::Result<()> {
         let Some(staging) = &own.staging else { return Ok(()) };
-        create_dir(staging)?;
+        // Not `create_dir`, which would look into a mount that may hang.
+        if mount_table::options(staging)?.is_none() {
+            create_dir(staging)?;
+        }
+        self.write_volume_data(staging)?;
         let request = rpc::NodeStageVolumeRequest {
             volume_id: own.handle.clone(),
             publish_context: publish_context.clone(),
@@ -207,6 +302,7 @@ impl Volume<'_> {
     async fn publish(&self, own: &CsiVolume, target: &Path, publish_context: Strings) -> io::Result<()> {
         // The driver creates the target itself.
         target.parent().map(create_dir).transpose()?;
+        self.write_volume_data(target)?;
         let mut volume_context: Strings = self.source.attributes.clone().into_iter().collect();
         if self.driver.as_ref().is_some_and(|driver| driver.pod_info_on_mount == Some(true)) {
             volume_context.extend(csi::pod_info(self.pod, self.source.claim.is_none()));
@@ -229,35 +325,7 @@ impl Volume<'_> {
         call("NodePublishVolume", self.client.clone().node_publish_volume(request)).await.map(drop)
     }
 
-    async fn expand(&self, own: &CsiVolume, target: &Path) -> io::Result<()> {
-        let Some(name) =
-            self.source.claim.as_ref().filter(|_| self.has(capability::EXPAND_VOLUME) && !self.source.read_only)
-        else {
-            return Ok(());
-        };
-        let claims = Api::<PersistentVolumeClaim>::namespaced(self.csi.client.clone(), pod::namespace(self.pod));
-        let Some((required_bytes, patch)) = csi::pending_expansion(&claims.get(name).await.map_err(io::Error::other)?)
-        else {
-            return Ok(());
-        };
-        let request = rpc::NodeExpandVolumeRequest {
-            volume_id: own.handle.clone(),
-            volume_path: text(target),
-            capacity_range: Some(rpc::node_expand_volume_request::CapacityRange { required_bytes }),
-            staging_target_path: own.staging.as_deref().map(text).unwrap_or_default(),
-            volume_capability: self.capability(),
-            secrets: self.secret(self.source.expand_secret.as_ref()).await?,
-        };
-        call("NodeExpandVolume", self.client.clone().node_expand_volume(request)).await?;
-        tracing::info!(claim = name, bytes = required_bytes, "file system expanded");
-        claims
-            .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
-            .await
-            .map(drop)
-            .map_err(io::Error::other)
-    }
-
-    async fn secret(&self, reference: Option<&SecretReference>) -> io::Result<Strings> {
+    pub(super) async fn secret(&self, reference: Option<&SecretReference>) -> io::Result<Strings> {
         let Some(SecretReference { name: Some(name), namespace: Some(namespace) }) = reference else {
             return Ok(Strings::new());
         };

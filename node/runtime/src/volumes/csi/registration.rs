@@ -10,7 +10,7 @@ use std::{
 
 use k8s_openapi::api::{
     core::v1::Node,
-    storage::v1::{CSINode, CSINodeDriver, VolumeNodeResources},
+    storage::v1::{CSIDriver, CSINode, CSINodeDriver, VolumeNodeResources},
 };
 use kube::{
     Resource as _,
@@ -18,6 +18,7 @@ use kube::{
 };
 use serde_json::json;
 use tokio::time::Instant;
+use tonic::transport::Channel;
 use xebec_proto::{
     csi::v1::{Empty, NodeGetInfoResponse, node_client::NodeClient},
     pluginregistration::{InfoRequest, PluginInfo, RegistrationStatus, registration_client::RegistrationClient},
@@ -93,7 +94,7 @@ impl Csi {
         result.and(notified).map(|_| info.name)
     }
 
-    async fn add_driver(&self, info: &PluginInfo, socket: &Path) -> io::Result<()> {
+    pub(super) async fn add_driver(&self, info: &PluginInfo, socket: &Path) -> io::Result<()> {
         if info.r#type != "CSIPlugin"
             || !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1."))
         {
@@ -107,14 +108,60 @@ impl Csi {
         } else {
             info.endpoint.trim_start_matches("unix://").into()
         };
-        let mut driver = NodeClient::new(unix_channel(endpoint));
+        let driver = NodeClient::new(unix_channel(endpoint));
+        self.publish_driver(&info.name, driver.clone()).await?;
+        self.drivers.lock().insert(info.name.clone(), driver);
+        tracing::info!(driver = info.name, "CSI driver registered");
+        Ok(())
+    }
+
+    /// Asks drivers for their attach limit again, as often as their `nodeAllocatableUpdatePeriodSeconds` says.
+    pub(in crate::volumes) async fn update_attach_limits(&self) {
+        let mut due = HashMap::<String, Instant>::new();
+        loop {
+            tokio::time::sleep(SCAN_INTERVAL).await;
+            let drivers = self.drivers.lock().clone();
+            due.retain(|_, time| *time > Instant::now());
+            for (name, driver) in drivers {
+                if due.contains_key(&name) {
+                    continue;
+                }
+                let object = Api::<CSIDriver>::all(self.client.clone()).get(&name).await.ok();
+                let seconds =
+                    object.and_then(|object| u32::try_from(object.spec.node_allocatable_update_period_seconds?).ok());
+                if seconds.is_some()
+                    && let Err(error) = self.publish_driver(&name, driver).await
+                {
+                    tracing::warn!(driver = name, %error, "failed to update a CSI driver's attach limit");
+                }
+                due.insert(
+                    name,
+                    Instant::now() + seconds.map_or(RETRY_MAX, |seconds| Duration::from_secs(seconds.into())),
+                );
+            }
+        }
+    }
+
+    /// Writes a driver's ID, topology and attach limit to the Node and the CSINode.
+    async fn publish_driver(&self, name: &str, mut driver: NodeClient<Channel>) -> io::Result<()> {
         let NodeGetInfoResponse { node_id, max_volumes_per_node, accessible_topology } =
             call("NodeGetInfo", driver.node_get_info(Empty {})).await?;
         let labels: BTreeMap<String, String> =
             accessible_topology.into_iter().flat_map(|topology| topology.segments).collect();
+
+        // Volumes are bound by these labels, so a driver must not change them.
+        let node = Api::<Node>::all(self.client.clone()).get(&self.node_name).await.map_err(io::Error::other)?;
+        for (key, existing) in node.metadata.labels.iter().flatten() {
+            if let Some(value) = labels.get(key).filter(|value| *value != existing) {
+                return Err(io::Error::other(format!(
+                    "detected topology value collision: {key} is {existing:?} on the Node, not {value:?}"
+                )));
+            }
+        }
+
         let count = Some(i32::try_from(max_volumes_per_node).unwrap_or(i32::MAX)).filter(|count| *count > 0);
         let entry = CSINodeDriver {
-            name: info.name.clone(),
+            name: name.to_owned(),
             node_id,
             topology_keys: Some(labels.keys().cloned().collect()),
             allocatable: count.map(|count| VolumeNodeResources { count: Some(count) }),
@@ -128,16 +175,13 @@ impl Csi {
                     && (other.node_id != entry.node_id || !other.topology_keys.iter().flatten().eq(labels.keys()))
             };
             self.update_csi_node(|drivers| drivers.retain(|other| !is_outdated(other))).await?;
-            self.update_csi_node(|drivers| {
-                drivers.retain(|other| other.name != entry.name);
-                drivers.push(entry.clone());
+            self.update_csi_node(|drivers| match drivers.iter_mut().find(|other| other.name == entry.name) {
+                Some(known) => known.clone_from(&entry),
+                None => drivers.push(entry.clone()),
             })
             .await
         };
-        published.await.map_err(io::Error::other)?;
-        self.drivers.lock().insert(info.name.clone(), driver);
-        tracing::info!(driver = info.name, "CSI driver registered");
-        Ok(())
+        published.await.map_err(io::Error::other)
     }
 
     async fn update_csi_node(&self, change: impl FnOnce(&mut Vec<CSINodeDriver>)) -> Result<(), kube::Error> {

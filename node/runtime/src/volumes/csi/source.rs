@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{CSIVolumeSource, PersistentVolumeSpec, Pod, Sec
 use xebec_api::typed::csi;
 use xebec_node_core::pod;
 
+use crate::volumes::VolumeRequest;
+
 #[derive(Default)]
 pub(in crate::volumes) struct Source {
     pub(in crate::volumes) driver: String,
@@ -24,7 +26,19 @@ pub(in crate::volumes) struct Source {
 }
 
 impl Source {
-    pub(in crate::volumes) fn persistent(claim: &str, spec: &PersistentVolumeSpec, read_only: bool) -> Option<Self> {
+    pub(in crate::volumes) fn of(request: &VolumeRequest) -> Option<Self> {
+        let VolumeRequest { pod, volume, .. } = request;
+        match &volume.csi {
+            Some(inline) => Some(Self::inline(pod, &volume.name, inline)),
+            None => Self::persistent(
+                &pod::claim_name(pod, volume)?,
+                request.persistent_spec()?,
+                request.is_read_only_claim(),
+            ),
+        }
+    }
+
+    fn persistent(claim: &str, spec: &PersistentVolumeSpec, read_only: bool) -> Option<Self> {
         let csi = spec.csi.clone()?;
         Some(Self {
             driver: csi.driver,
@@ -42,7 +56,7 @@ impl Source {
         })
     }
 
-    pub(in crate::volumes) fn inline(pod: &Pod, name: &str, csi: &CSIVolumeSource) -> Self {
+    fn inline(pod: &Pod, name: &str, csi: &CSIVolumeSource) -> Self {
         let in_pods_namespace =
             |name: &String| SecretReference { name: Some(name.clone()), namespace: pod.metadata.namespace.clone() };
         Self {

@@ -3,11 +3,13 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures::{Stream, StreamExt, stream};
-use hyper_util::rt::TokioIo;
+use prost::Message as _;
 use serde_json::json;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Result, Status, transport};
+use xebec_h2_authority::frames::{self, DATA, END_HEADERS, HEADERS, frame};
 use xebec_node::{DevicePlugins, kubelet::Options};
 use xebec_proto::v1beta1::{
     self as api, Empty,
@@ -59,6 +61,21 @@ impl DevicePlugin for TwoDevices {
     }
 }
 
+/// A registration as grpc-go sends it after dialing a bare path, with that path as the authority.
+fn as_grpc_go(request: &api::RegisterRequest) -> Vec<u8> {
+    const END_STREAM: u8 = 1;
+    let with_length = |bytes: &[u8]| [&[u8::try_from(bytes.len()).unwrap()], bytes].concat();
+    // POST and http, then literals for the static table's `:path` and `:authority`.
+    let fields = [
+        vec![0x83, 0x86, 0x44],
+        with_length(b"/v1beta1.Registration/Register"),
+        vec![0x41],
+        with_length(b"%2Fvar%2Flib%2Fkubelet%2Fdevice-plugins%2Fkubelet.sock"),
+    ];
+    let message = [vec![0; 4], with_length(&request.encode_to_vec())].concat();
+    frames::connection(&[frame(HEADERS, END_HEADERS, 1, &fields.concat()), frame(DATA, END_STREAM, 1, &message)])
+}
+
 /// Starts a kubelet and then the plugin, and waits until its devices are allocatable.
 async fn start(machine: &Machine) -> Agent {
     let (dir, socket) = (machine.path("plugins"), machine.path("plugins/kubelet.sock"));
@@ -70,10 +87,7 @@ async fn start(machine: &Machine) -> Agent {
     tokio::spawn(
         transport::Server::builder().add_service(DevicePluginServer::new(TwoDevices)).serve_with_incoming(incoming),
     );
-    let dial =
-        tower::service_fn(move |_| futures::TryFutureExt::map_ok(UnixStream::connect(socket.clone()), TokioIo::new));
-    let mut kubelet =
-        RegistrationClient::new(transport::Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial));
+    let mut kubelet = RegistrationClient::new(machine.dial("plugins/kubelet.sock").await);
     let request = |resource: &str, endpoint: &str| api::RegisterRequest {
         version: "v1beta1".into(),
         endpoint: endpoint.into(),
@@ -83,7 +97,8 @@ async fn start(machine: &Machine) -> Agent {
     for invalid in [request("cpu", "gpu.sock"), request(RESOURCE, "../cri.sock")] {
         assert_eq!(kubelet.register(invalid).await.unwrap_err().code(), tonic::Code::InvalidArgument);
     }
-    kubelet.register(request(RESOURCE, "gpu.sock")).await.unwrap();
+    let mut connection = UnixStream::connect(socket).await.unwrap();
+    connection.write_all(&as_grpc_go(&request(RESOURCE, "gpu.sock"))).await.unwrap();
     let state = agent.kubelet.node_state();
     wait("the devices are listed", || state.borrow().devices.get(RESOURCE) == Some(&(2, 2))).await;
     agent

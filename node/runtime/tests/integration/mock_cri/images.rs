@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use xebec_node::{credentials::NodeCredentials, kubelet::Options};
+use xebec_node_core::eviction::{Policy, Signal, Threshold};
 
 use crate::mock_cri::{Machine, pod, wait};
 
@@ -58,4 +59,42 @@ async fn pulls_are_limited_in_number() {
     assert_eq!(machine.state.lock().waiting.len(), 1);
     machine.state.lock().stalled.clear();
     agent.expect("b", "/phase", "Running").await;
+}
+
+#[tokio::test]
+async fn the_status_says_why_an_image_is_missing() {
+    let machine = Machine::new();
+    machine.state.lock().passwords.insert("private:latest".into(), "secret".into());
+    let agent = machine.start(Options::default());
+    for (image, policy, reason) in [
+        ("Upper", "Always", "InvalidImageName"),
+        ("absent", "Never", "ErrImageNeverPull"),
+        ("private", "Always", "ImagePullBackOff"),
+    ] {
+        agent.send(&pod(image, json!({"containers": [{"image": image, "imagePullPolicy": policy}]})));
+        agent.expect(image, "/containerStatuses/0/state/waiting/reason", reason).await;
+    }
+
+    let message = "Back-off pulling image \"private\": ErrImagePull: 401 Unauthorized";
+    agent.expect("private", "/containerStatuses/0/state/waiting/message", message).await;
+    assert_eq!(agent.status("absent", "/containerStatuses/0/state/waiting/reason"), "ErrImageNeverPull");
+    assert!(machine.state.lock().pulls[0].sandbox_config.is_some());
+}
+
+#[tokio::test]
+async fn disk_pressure_frees_what_ended_pods_have_and_spares_the_images_of_pods_not_synced_yet() {
+    let machine = Machine::new();
+    machine.start(Options::default()).run(&pod("unsynced", json!({}))).await;
+    let agent = machine.start(Options::default());
+    agent.send(&pod(
+        "ended",
+        json!({"restartPolicy": "Never", "containers": [{"image": "job:1", "command": ["missing"]}]}),
+    ));
+    agent.expect("ended", "/phase", "Failed").await;
+
+    let policy = Policy { hard: [(Signal::NodeFsBytes, Threshold::Bytes(1e18))].into(), ..Policy::default() };
+    tokio::spawn(xebec_node::kubelet::evict_under_pressure(agent.kubelet.clone(), policy));
+    let removed = || machine.state.lock().sent::<xebec_proto::runtime::v1::RemoveImageRequest>("RemoveImage");
+    super::wait("an image is removed", || !removed().is_empty()).await;
+    assert_eq!(removed().remove(0).image.unwrap().image, "id-job:1");
 }

@@ -1,24 +1,28 @@
 //! The kubelet and its CRI client against a mock CRI server: no containers, no API server.
 
 mod device_plugin;
+mod features;
 mod images;
 mod lifecycle;
 mod node_duties;
+mod resources;
 mod runtime_config;
 mod server;
+mod volumes;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures::TryFutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_node::{
     cri::CriRuntime,
-    kubelet::{Kubelet, Options, Parts, PodUpdate, Settings, SystemClock},
+    kubelet::{AllocationStore, HostOptions, Kubelet, Options, Parts, PodUpdate, Settings, SystemClock},
     objects::{ObjectError, ObjectSource},
-    volumes::{HostVolumes, Tokens},
+    volumes::{HostVolumes, PodDirVolumes, Tokens},
 };
 use xebec_node_core::env::Objects;
 use xebec_proto::runtime::v1 as cri;
@@ -53,6 +57,8 @@ struct Machine {
     dir: tempfile::TempDir,
     state: Arc<Mutex<server::State>>,
     objects: Objects,
+    /// Whether the API server has the pods that the kubelet was not sent.
+    knows_other_pods: Option<bool>,
 }
 
 struct Agent {
@@ -65,7 +71,7 @@ impl Machine {
         let dir = tempfile::tempdir().unwrap();
         let state = Arc::new(Mutex::new(server::State { name: "mock".into(), ..Default::default() }));
         server::serve(&dir.path().join("cri.sock"), state.clone());
-        Self { dir, state, objects: Objects::default() }
+        Self { dir, state, objects: Objects::default(), knows_other_pods: None }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -76,7 +82,18 @@ impl Machine {
         CriRuntime::connect(self.path("cri.sock").to_str().unwrap()).unwrap()
     }
 
+    /// The layout of earlier releases.
+    fn host_volumes(&self) -> HostVolumes {
+        HostVolumes { pods_dir: self.path("data/pods"), memory_dir: self.path("memory"), cgroups: None }
+    }
+
     fn start(&self, options: Options) -> Agent {
+        self.start_on(options, HostOptions::default())
+    }
+
+    fn start_on(&self, options: Options, mut host: HostOptions) -> Agent {
+        host.kubelet_dir = Some(self.path("kubelet"));
+        host.allocations = AllocationStore::open(self.dir.path()).unwrap();
         let settings = Settings {
             node_name: "n".into(),
             node_ip: [127, 0, 0, 1].into(),
@@ -88,7 +105,7 @@ impl Machine {
             cpu_milli: 4000,
             memory_bytes: 4 << 30,
         };
-        let volumes = HostVolumes { pods_dir: self.path("data/pods"), memory_dir: self.path("memory"), cgroups: None };
+        let volumes = PodDirVolumes::new(&self.path("kubelet"), self.host_volumes());
         let parts = Parts {
             settings,
             runtime: Arc::new(self.runtime()),
@@ -101,9 +118,33 @@ impl Machine {
             services: None,
         };
         let stop = CancellationToken::new();
-        let kubelet = Kubelet::with_options(parts, options, stop.clone());
-        tokio::spawn(kubelet.clone().watch_runtime(|_| None));
+        let kubelet = Kubelet::with_host(parts, options, host, stop.clone());
+        let known = self.knows_other_pods;
+        tokio::spawn(kubelet.clone().watch_runtime(move |_| known));
         Agent { kubelet, _stop: stop.drop_guard() }
+    }
+
+    /// The configuration of the newest container that was created for a pod.
+    fn container(&self, pod: &str) -> cri::ContainerConfig {
+        let sent = self.state.lock().sent::<cri::CreateContainerRequest>("CreateContainer");
+        sent.into_iter().rfind(|request| request.pod_sandbox_id == pod).unwrap().config.unwrap()
+    }
+
+    fn exit(&self, id: &str) {
+        self.state.lock().containers.get_mut(id).unwrap().1 = cri::ContainerState::ContainerExited;
+    }
+
+    async fn stalls_in(&self, method: &str) {
+        wait(method, || self.state.lock().waiting.iter().any(|waiting| waiting == method)).await;
+    }
+
+    async fn dial(&self, socket: &str) -> tonic::transport::Channel {
+        let socket = self.path(socket);
+        wait("the kubelet listens", || socket.exists()).await;
+        let dial = tower::service_fn(move |_| {
+            tokio::net::UnixStream::connect(socket.clone()).map_ok(hyper_util::rt::TokioIo::new)
+        });
+        tonic::transport::Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial)
     }
 
     fn sandbox(&self, pod: &str) -> cri::PodSandboxConfig {
@@ -111,10 +152,14 @@ impl Machine {
     }
 }
 
-/// A pod whose UID is its name; it has one container unless `spec` lists others.
+/// A pod whose UID is its name; it has one container unless `spec` lists others. Containers get a name and an image.
 fn pod(name: &str, mut spec: Value) -> Pod {
     if spec["containers"].is_null() {
-        spec["containers"] = json!([{"name": "c", "image": "app:1"}]);
+        spec["containers"] = json!([{}]);
+    }
+    for container in spec["containers"].as_array_mut().unwrap().iter_mut().filter_map(Value::as_object_mut) {
+        container.entry("name").or_insert("c".into());
+        container.entry("image").or_insert("app:1".into());
     }
     serde_json::from_value(json!({"metadata": {"name": name, "namespace": "d", "uid": name}, "spec": spec})).unwrap()
 }

@@ -23,7 +23,7 @@ async fn pressure_evicts_by_priority_spares_critical_pods_and_rejects_new_ones()
     let always = Policy { hard: [(Signal::Memory, Threshold::Bytes(1e18))].into(), ..Policy::default() };
     tokio::spawn(evict_under_pressure(agent.kubelet.clone(), always));
     agent.expect("high", "/phase", "Failed").await;
-    assert_eq!(machine.state.lock().stops, [("low".to_owned(), 1), ("high".to_owned(), 1)]);
+    assert_eq!(machine.state.lock().stops, [("low".to_owned(), 2), ("high".to_owned(), 2)]);
     assert_eq!([agent.status("low", "/reason"), agent.status("critical", "/phase")], ["Evicted", "Running"]);
     assert!(agent.status("low", "/conditions").to_string().contains("TerminationByKubelet"));
     agent.send(&pod("new", json!({})));

@@ -10,6 +10,8 @@ use prost::Message;
 use tonic::Status;
 use xebec_proto::runtime::v1::{self as cri, ContainerState};
 
+use crate::proto::cri_additions as added;
+
 /// What the runtime holds, what it was asked, and how it behaves.
 #[derive(Default)]
 pub struct State {
@@ -34,6 +36,10 @@ pub struct State {
     pub stalled: Vec<&'static str>,
     pub waiting: Vec<String>,
     pub writable_layer_bytes: u64,
+    pub memory_usage_bytes: u64,
+    pub features: added::StatusResponse,
+    /// The method and the message of each request.
+    pub requests: Vec<(String, Bytes)>,
 }
 
 pub fn serve(socket: &Path, state: Arc<Mutex<State>>) {
@@ -82,7 +88,13 @@ macro_rules! reply {
 }
 
 impl State {
+    /// The requests of one method, in order.
+    pub fn sent<M: Message + Default>(&self, method: &str) -> Vec<M> {
+        self.requests.iter().filter(|(name, _)| name == method).map(|(_, body)| read(body.clone())).collect()
+    }
+
     fn call(&mut self, method: &str, body: Bytes) -> Result<Vec<u8>, Status> {
+        self.requests.push((method.to_owned(), body.clone()));
         match method {
             "Version" => reply!(VersionResponse { runtime_name: self.name.clone() }),
             "Status" => {
@@ -93,6 +105,7 @@ impl State {
                 };
                 let status = Some(cri::RuntimeStatus { conditions: self.conditions.iter().map(condition).collect() });
                 reply!(StatusResponse { status, info: [("config".to_owned(), self.verbose_config.clone())].into() })
+                    .map(|base| [base, self.features.encode_to_vec()].concat())
             }
             "RuntimeConfig" => {
                 let cgroup_driver = self.cgroup_driver.ok_or_else(|| Status::unimplemented(method))? as i32;
@@ -116,7 +129,11 @@ impl State {
                 self.images.push(name);
                 Ok(Vec::new())
             }
-            "ListImages" | "ImageFsInfo" => Ok(Vec::new()),
+            "ListImages" => {
+                let image = |name| cri::Image { id: format!("id-{name}"), ..Default::default() };
+                reply!(ListImagesResponse { images: self.images.iter().map(image).collect() })
+            }
+            "ImageFsInfo" | "RemoveImage" | "ReopenContainerLog" | "UpdateContainerResources" => Ok(Vec::new()),
             _ if method.contains("Sandbox") => self.sandbox_call(method, body),
             _ => self.container_call(method, body),
         }
@@ -167,6 +184,7 @@ impl State {
                 let wanted = read::<cri::ListContainersRequest>(body).filter.unwrap().label_selector;
                 let all = self.containers.iter().map(|(id, (request, state, _))| cri::Container {
                     id: id.clone(),
+                    image_ref: request.config.clone().unwrap().image.unwrap().user_specified_image,
                     pod_sandbox_id: request.pod_sandbox_id.clone(),
                     state: *state as i32,
                     labels: request.config.clone().unwrap().labels,
@@ -184,7 +202,11 @@ impl State {
                         ..Default::default()
                     }),
                     cpu: Some(cri::CpuUsage { usage_core_nano_seconds: value(1_500_000_000), ..Default::default() }),
-                    memory: Some(cri::MemoryUsage { working_set_bytes: value(4096), ..Default::default() }),
+                    memory: Some(cri::MemoryUsage {
+                        working_set_bytes: value(4096),
+                        usage_bytes: value(self.memory_usage_bytes),
+                        ..Default::default()
+                    }),
                     writable_layer: Some(cri::FilesystemUsage {
                         used_bytes: value(self.writable_layer_bytes),
                         ..Default::default()

@@ -1,0 +1,9 @@
+//! Compiles the protocols that only this crate speaks. They stay private, so that they can follow upstream without changing an
+//! exported type.
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed=proto");
+    let descriptors = protox::compile(["cri_additions.proto", "pod_resources.proto"], ["proto"])?;
+    tonic_prost_build::configure().include_file("packages.rs").compile_fds(descriptors)?;
+    Ok(())
+}

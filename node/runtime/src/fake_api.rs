@@ -1,0 +1,57 @@
+//! An API server for unit tests: objects by path, and watches that send what the test gives them.
+
+use std::{collections::HashMap, convert::Infallible, sync::Arc};
+
+use axum::body::Body;
+use http::{Method, Request, Response};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+#[derive(Default)]
+pub(crate) struct FakeApi {
+    pub(crate) objects: HashMap<String, Value>,
+    /// The bodies of all patches. They are not applied.
+    pub(crate) patches: Vec<Value>,
+    pub(crate) watches: Vec<mpsc::UnboundedSender<Result<String, Infallible>>>,
+}
+
+impl FakeApi {
+    pub(crate) fn start() -> (Arc<Mutex<Self>>, kube::Client) {
+        let api = Arc::<Mutex<Self>>::default();
+        let shared = api.clone();
+        let service = tower::service_fn(move |request: Request<kube::client::Body>| {
+            let api = shared.clone();
+            async move {
+                let (parts, body) = request.into_parts();
+                let body = body.collect_bytes().await.unwrap();
+                if parts.method == Method::PATCH {
+                    api.lock().patches.push(serde_json::from_slice(&body).unwrap());
+                }
+                Ok::<_, Infallible>(api.lock().respond(&parts.uri))
+            }
+        });
+        (api, kube::Client::new(service, "default"))
+    }
+
+    fn respond(&mut self, uri: &http::Uri) -> Response<Body> {
+        let query = uri.query().unwrap_or_default();
+        if query.contains("watch=") {
+            let (events, stream) = mpsc::unbounded_channel();
+            self.watches.push(events);
+            return Response::new(Body::from_stream(UnboundedReceiverStream::new(stream)));
+        }
+
+        let path = uri.path().trim_end_matches("/status");
+        let below = self.objects.iter().filter(|(own, _)| own.starts_with(path)).map(|(_, object)| object.clone());
+        let (code, body) = match self.objects.get(path) {
+            Some(object) => (200, object.clone()),
+            None if query.contains("fieldSelector") => {
+                (200, json!({"metadata": {"resourceVersion": "1"}, "items": Value::from_iter(below)}))
+            }
+            None => (404, json!({"status": "Failure", "reason": "NotFound", "code": 404})),
+        };
+        Response::builder().status(code).body(body.to_string().into()).unwrap()
+    }
+}

@@ -1,0 +1,88 @@
+//! Collects what a container's environment refers to.
+
+use std::io;
+
+use k8s_openapi::api::core::v1::{Container, EnvVar, FileKeySelector, Pod, Service};
+use xebec_node_core::{
+    byte_budget::{BuildError, ByteBudget},
+    env, env_file, pod,
+};
+
+use super::{Kubelet, pod_volumes::ReadyVolumes};
+use crate::{objects::ObjectError, volumes::sub_path};
+
+/// The largest file that `fileKeyRef` reads.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EnvironmentError {
+    #[error(transparent)]
+    Objects(#[from] ObjectError),
+    #[error(transparent)]
+    Build(#[from] BuildError<env::Error>),
+    #[error("couldn't parse env file {0:?}: {1}")]
+    File(String, io::Error),
+    #[error("environment variable key {:?} not found in file {:?}", .0.key, .0.path)]
+    Key(FileKeySelector),
+}
+
+impl Kubelet {
+    pub(super) async fn environment(
+        &self,
+        pod: &Pod,
+        spec: &Container,
+        pod_ips: &[String],
+        volumes: &ReadyVolumes,
+    ) -> Result<Vec<(String, String)>, EnvironmentError> {
+        // No process would read it, and a hollow node has no objects.
+        if !self.parts.runtime.is_real() {
+            return Ok(Vec::new());
+        }
+        let objects = self.parts.objects.for_container(pod, spec).await?;
+        let services = self.parts.services.as_ref().map(xebec_client::Cache::list).unwrap_or_default();
+        let services: Vec<&Service> = services.iter().map(AsRef::as_ref).collect();
+
+        let pod = env::with_default_limits(pod, &self.allocatable());
+        let mut spec = pod::container(&pod, &spec.name).unwrap_or(spec).clone();
+        let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
+        for variable in spec.env.take().unwrap_or_default() {
+            let Some(resolved) = self.resolve_on_node(variable, volumes)? else { continue };
+            budget.charge(resolved.value.as_ref().map_or(0, String::len)).map_err(BuildError::from)?;
+            spec.env.get_or_insert_default().push(resolved);
+        }
+        Ok(env::environment_within(
+            &pod,
+            &spec,
+            &objects,
+            &services,
+            &self.downward_values(pod_ips.to_vec()),
+            &mut budget,
+        )?)
+    }
+
+    /// Turns a variable whose source is on this node into a literal; `None` if it is optional and absent.
+    fn resolve_on_node(&self, variable: EnvVar, volumes: &ReadyVolumes) -> Result<Option<EnvVar>, EnvironmentError> {
+        let source = variable.value_from.clone().unwrap_or_default();
+        let value = if let Some(file) = source.file_key_ref {
+            match read_key(&file, volumes).map_err(|error| EnvironmentError::File(file.path.clone(), error))? {
+                Some(value) => value,
+                None if file.optional == Some(true) => return Ok(None),
+                None => return Err(EnvironmentError::Key(file)),
+            }
+        } else if source.field_ref.is_some_and(|field| field.field_path == "status.hostIPs") {
+            self.host_ips().join(",")
+        } else {
+            return Ok(Some(variable));
+        };
+        Ok(Some(EnvVar { name: variable.name, value: Some(value.replace('$', "$$")), value_from: None }))
+    }
+}
+
+fn read_key(file: &FileKeySelector, volumes: &ReadyVolumes) -> io::Result<Option<String>> {
+    let volume =
+        volumes.get(&file.volume_name).ok_or_else(|| io::Error::other(format!("no volume {:?}", file.volume_name)))?;
+    match sub_path::read(&volume.mounted.path, file.path.trim_start_matches('/'), FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && file.optional == Some(true) => Ok(None),
+        content => env_file::lookup(&String::from_utf8_lossy(&content?), &file.key).map_err(io::Error::other),
+    }
+}

@@ -1,0 +1,219 @@
+//! A pod's resources over time: granting resizes, and applying what is allocated to its cgroup and its containers.
+
+use std::{collections::HashMap, io, sync::Arc};
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use xebec_node_core::{
+    actual::{Actual, State},
+    cgroup::Limits,
+    cpu_set::CpuSet,
+    plan::Intent,
+    pod,
+    resize::{self, Refusal},
+    resources,
+};
+use xebec_proto::runtime::v1 as cri;
+
+use super::{
+    Kubelet, config,
+    worker::{Step, Worker},
+};
+use crate::{cgroups::PodCgroup, runtime::RuntimeError};
+
+/// A worker's state about resources.
+pub(super) struct Resources {
+    pub(super) changes: watch::Receiver<()>,
+    /// The UIDs of the pods that still have this one's host ports or resources.
+    pub(super) predecessors: Vec<String>,
+    /// The CPUs that each running container was last given, by its ID.
+    cpus: HashMap<String, CpuSet>,
+}
+
+impl Resources {
+    pub(super) fn new(kubelet: &Kubelet) -> Self {
+        Self { changes: kubelet.resources_changed.subscribe(), predecessors: Vec::new(), cpus: HashMap::new() }
+    }
+}
+
+impl Kubelet {
+    /// The pod with its allocated resources.
+    pub(super) fn allocated(&self, pod: Arc<Pod>) -> Arc<Pod> {
+        self.host.allocations.read().allocated(&pod).map_or(pod, Arc::new)
+    }
+
+    /// The CPUs that a container may run on: its own, or those that no container has. `None` without the static policy.
+    pub(super) fn cpus(&self, pod: &Pod, container: &str) -> Option<CpuSet> {
+        let all = self.host.cpu_policy.as_ref()?.all();
+        let allocations = self.host.allocations.read();
+        Some(
+            allocations
+                .exclusive_cpus(pod::uid(pod), container)
+                .cloned()
+                .unwrap_or_else(|| all.without(&allocations.assigned_cpus())),
+        )
+    }
+
+    /// Grants the resources of the `desired` pod, or says why it keeps the `allocated` ones.
+    fn resize(&self, desired: &Pod, allocated: &Pod) -> io::Result<Option<Refusal>> {
+        let cpu_limits = |pod| pod::containers(pod).map(|each| resources::own_limit(&each.resources, "cpu"));
+        let is_pinned = self.host.cpu_policy.is_some() && pod::qos_class(desired) == "Guaranteed";
+
+        // Admission must not hand out the same resources meanwhile.
+        let admitted = self.admitted.lock();
+        let refusal = if is_pinned && cpu_limits(desired).ne(cpu_limits(allocated)) {
+            let message = "Resize is infeasible for Guaranteed Pods alongside CPU Manager policy \"static\"";
+            Some(Refusal { reason: "Infeasible", message: message.into() })
+        } else {
+            let node = self.allocatable();
+            resize::refusal(
+                desired,
+                self.neighbors(desired, &admitted).present.iter().map(AsRef::as_ref),
+                [node["cpu"], node["memory"]],
+            )
+        };
+        self.host.allocations.update(|all| all.set_resources(if refusal.is_none() { desired } else { allocated }))?;
+        Ok(refusal)
+    }
+}
+
+impl Worker {
+    pub(super) fn restore_allocation(&self, pod: &Pod, actual: &Actual) -> io::Result<()> {
+        let store = &self.kubelet.host.allocations;
+        store.update(|all| all.restore(pod, actual))?;
+
+        // An earlier release recorded a resize in place only in the status.
+        let running = pod::container_statuses(pod)
+            .filter(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()));
+        let reported = running.filter_map(|status| {
+            let (_, id) = status.container_id.as_ref()?.split_once("://")?;
+            Some((id.to_owned(), json!(status.resources.as_ref()?).to_string()))
+        });
+        let saved = store.read().resized(&self.uid);
+        self.knowledge.lock().resized = reported.chain(saved).collect();
+        Ok(())
+    }
+
+    /// Whether the worker must look again when another pod's resources change.
+    pub(super) fn depends_on_other_pods(&self) -> bool {
+        self.details.lock().resize_pending.is_some()
+            || !self.resources.predecessors.is_empty()
+            || !self.resources.cpus.is_empty()
+    }
+
+    /// Decides on a resize, if the spec asks for one, and returns the pod with its allocated resources.
+    pub(super) fn allocate(&mut self, desired: Pod, intent: Intent) -> io::Result<Pod> {
+        self.resources.predecessors.retain(|uid| !self.kubelet.has_stopped(uid));
+        let previous = self.details.lock().resize_pending.take();
+        let Some(allocated) = self.kubelet.host.allocations.read().allocated(&desired) else { return Ok(desired) };
+        if intent != Intent::Run {
+            self.details.lock().resize_pending = previous;
+            return Ok(allocated);
+        }
+
+        let Some(refusal) = self.kubelet.resize(&desired, &allocated)? else {
+            self.kubelet.resources_changed.send_replace(());
+            self.resize_event(&desired, "Started", None);
+            return Ok(desired);
+        };
+        if previous.as_ref() != Some(&refusal) {
+            self.resize_event(&desired, refusal.reason, Some(&refusal.message));
+        }
+        self.details.lock().resize_pending = Some(refusal);
+        Ok(allocated)
+    }
+
+    pub(super) fn resize_event(&self, pod: &Pod, stage: &str, error: Option<&str>) {
+        let containers: Value = pod::long_running_containers(pod)
+            .map(|each| json!({"name": each.name, "resources": each.resources}))
+            .collect();
+        let mut summary = json!({"containers": containers, "generation": pod.metadata.generation});
+        if let Some(error) = error {
+            summary["error"] = error.into();
+        }
+        let message = format!("Pod resize {}: {summary}", stage.to_lowercase());
+        self.kubelet.event(pod, None, error.is_some(), &format!("Resize{stage}"), message);
+    }
+
+    /// Brings the pod's CPUs and its cgroup in line with its allocation.
+    pub(super) async fn enforce_allocation(&mut self, step: &Step) -> Result<(), RuntimeError> {
+        let assigned = self.assign_cpus(&step.pod);
+        self.pin_containers(step).await?;
+        self.limit_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))
+    }
+
+    fn assign_cpus(&self, pod: &Pod) -> io::Result<()> {
+        let host = &self.kubelet.host;
+        let Some(policy) = &host.cpu_policy else { return Ok(()) };
+        let had_cpus = host.allocations.read().has_exclusive_cpus(&self.uid);
+        host.allocations.update(|all| all.assign_cpus(pod, policy))?.map_err(io::Error::other)?;
+        if !had_cpus && host.allocations.read().has_exclusive_cpus(&self.uid) {
+            self.kubelet.resources_changed.send_replace(());
+        }
+        Ok(())
+    }
+
+    async fn pin_containers(&mut self, step: &Step) -> Result<(), RuntimeError> {
+        let applied = std::mem::take(&mut self.resources.cpus);
+        for container in step.actual.containers.iter().filter(|container| container.state == State::Running) {
+            let Some(cpus) = self.kubelet.cpus(&step.pod, &container.name) else { break };
+            if applied.get(&container.id) != Some(&cpus) {
+                let update = cri::LinuxContainerResources { cpuset_cpus: cpus.to_string(), ..Default::default() };
+                self.kubelet.parts.runtime.update_container(&container.id, update).await?;
+            }
+            self.resources.cpus.insert(container.id.clone(), cpus);
+        }
+        Ok(())
+    }
+
+    /// The pod's cgroup grows before its containers do, and shrinks after them.
+    async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
+        let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
+        let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
+        let mut limits = of(&resize::as_running(pod, actual, &self.knowledge.lock())).widened(of(pod));
+        if self.kubelet.host.allocations.read().has_exclusive_cpus(&self.uid) {
+            limits.cpu_quota_micros = None;
+        }
+        cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await?;
+        cgroups.limit_huge_pages(pod)
+    }
+
+    /// Gives a running container its allocated resources, and returns whether it took them.
+    pub(super) async fn resize_container(&self, step: &Step, spec: &Container, id: String) -> io::Result<bool> {
+        if let Err(error) = self.update_container(step, spec, &id).await {
+            let error = error.to_string();
+            if self.details.lock().resize_error.replace(error.clone()).is_none() {
+                self.resize_event(&step.pod, "Error", Some(&error));
+                self.wake.notify_one();
+            }
+            return Ok(false);
+        }
+
+        self.knowledge.lock().resized.insert(id, resize::text(spec));
+        let resized = self.knowledge.lock().resized.clone();
+        self.kubelet.host.allocations.update(|all| all.set_resized(&self.uid, resized))?;
+        Ok(true)
+    }
+
+    async fn update_container(&self, step: &Step, spec: &Container, id: &str) -> Result<(), RuntimeError> {
+        let runtime = &self.kubelet.parts.runtime;
+        let wanted = config::limits(&self.kubelet, &step.pod, spec);
+        let current = step.actual.newest(&spec.name).and_then(|found| resize::current(found, &self.knowledge.lock()));
+
+        // On cgroup v2, a limit below the usage kills the container.
+        let limit = wanted.memory_limit_in_bytes;
+        if limit > 0
+            && resources::own_limit(&current, "memory").is_none_or(|current| limit < resources::whole_value(current))
+        {
+            let stats = runtime.container_stats(Some(&self.uid)).await?;
+            if stats.iter().any(|each| each.id == id && each.memory_usage_bytes >= limit.unsigned_abs()) {
+                let name = &spec.name;
+                return Err(RuntimeError::Failed(format!(
+                    "cannot decrease memory limits: attempting to set container {name:?} memory limit ({limit}) below current usage"
+                )));
+            }
+        }
+        runtime.update_container(id, wanted).await
+    }
+}

@@ -1,0 +1,111 @@
+//! One watch for each ConfigMap or Secret that a pod of this node uses; a node may read no others.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use k8s_openapi::NamespaceResourceScope;
+use kube::Api;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::{Cache, ObjectKey, cache::Cached};
+
+use super::{
+    ObjectError,
+    api::{REQUEST_TIMEOUT, bounded},
+};
+
+/// Watches of one kind. Those of both kinds leave streams of their connection for requests. Further objects are read at each use.
+const WATCHES_MAX: usize = 450;
+/// Time for a read that has a cached copy to fall back on.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+struct Reader {
+    changes: watch::Sender<()>,
+    /// Whether the cache has been as new as the API server since this pod arrived.
+    trusts_cache: bool,
+}
+
+struct Watch<K> {
+    cache: Cache<K>,
+    /// By pod UID.
+    readers: Arc<Mutex<HashMap<String, Reader>>>,
+    _stop: DropGuard,
+}
+
+pub(super) struct Watches<K> {
+    client: kube::Client,
+    by_key: Mutex<HashMap<ObjectKey, Arc<Watch<K>>>>,
+}
+
+impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
+    pub(super) fn new(client: kube::Client) -> Self {
+        Self { client, by_key: Mutex::default() }
+    }
+
+    /// The object, if it exists. A pod's first read goes to the API server, so that it sees every write that preceded the pod,
+    /// however far the watch lags. Later reads need no master.
+    pub(super) async fn get(
+        &self,
+        key: &ObjectKey,
+        pod_uid: &str,
+        changes: watch::Sender<()>,
+    ) -> Result<Option<Arc<K>>, ObjectError> {
+        let watch = self.register(key, pod_uid, changes);
+        let Some(watch) = watch.filter(|watch| watch.cache.is_synced()) else {
+            return self.fetch(key, REQUEST_TIMEOUT).await;
+        };
+
+        let trusts_cache = watch.readers.lock().get(pod_uid).is_some_and(|reader| reader.trusts_cache);
+        if !trusts_cache && let Ok(fetched) = self.fetch(key, CONFIRM_TIMEOUT).await {
+            let version =
+                |object: &Option<Arc<K>>| object.as_ref().map(|object| object.meta().resource_version.clone());
+            if version(&fetched) != version(&watch.cache.get(key)) {
+                return Ok(fetched);
+            }
+            watch.readers.lock().entry(pod_uid.to_owned()).and_modify(|reader| reader.trusts_cache = true);
+        }
+        Ok(watch.cache.get(key))
+    }
+
+    async fn fetch(&self, key: &ObjectKey, limit: Duration) -> Result<Option<Arc<K>>, ObjectError> {
+        let what = format!("{} {key}", K::kind(&()).to_lowercase());
+        let api = Api::<K>::namespaced(self.client.clone(), &key.namespace);
+        Ok(bounded(&what, limit, api.get_opt(&key.name)).await?.map(Arc::new))
+    }
+
+    fn register(&self, key: &ObjectKey, pod_uid: &str, changes: watch::Sender<()>) -> Option<Arc<Watch<K>>> {
+        let mut by_key = self.by_key.lock();
+        let is_new = !by_key.contains_key(key);
+        if is_new && by_key.len() >= WATCHES_MAX {
+            return None;
+        }
+
+        let watch = by_key.entry(key.clone()).or_insert_with(|| Arc::new(self.start(key)));
+        watch.readers.lock().entry(pod_uid.to_owned()).or_insert(Reader { changes, trusts_cache: is_new });
+        Some(watch.clone())
+    }
+
+    fn start(&self, key: &ObjectKey) -> Watch<K> {
+        let stop = CancellationToken::new();
+        let api = Api::<K>::namespaced(self.client.clone(), &key.namespace);
+        let cache = Cache::builder(api).fields(&format!("metadata.name={}", key.name)).start(stop.clone());
+
+        let watch = Watch { cache, readers: Arc::default(), _stop: stop.drop_guard() };
+        let readers = watch.readers.clone();
+        watch.cache.on_change(move |_| {
+            for reader in readers.lock().values() {
+                reader.changes.send_replace(());
+            }
+        });
+        watch
+    }
+
+    /// Ends the watches that only this pod needed.
+    pub(super) fn release(&self, pod_uid: &str) {
+        self.by_key.lock().retain(|_, watch| {
+            let mut readers = watch.readers.lock();
+            readers.remove(pod_uid);
+            !readers.is_empty()
+        });
+    }
+}

@@ -1,0 +1,100 @@
+//! The PodResources API (KEP-606), from which monitoring agents and network plugins learn each container's devices and CPUs.
+
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
+
+use k8s_openapi::api::core::v1::Pod;
+use tokio::net::UnixListener;
+use tonic::{Request, Response, Status, service::Routes};
+use xebec_node_core::{
+    cpu_policy::StaticPolicy,
+    cpu_set::CpuSet,
+    devices::{DeviceIds, Inventory},
+    pod,
+};
+
+use crate::{
+    grpc_socket,
+    kubelet::Kubelet,
+    proto::v1::{
+        self as api,
+        pod_resources_lister_server::{PodResourcesLister, PodResourcesListerServer},
+    },
+};
+
+/// Serves the API below the kubelet's directory until the kubelet stops.
+pub(crate) async fn serve(kubelet: Arc<Kubelet>, kubelet_dir: PathBuf) -> io::Result<()> {
+    let socket = kubelet_dir.join("pod-resources/kubelet.sock");
+    grpc_socket::vacate(&socket).await?;
+
+    let routes = Routes::new(PodResourcesListerServer::new(Lister(kubelet.clone())));
+    kubelet.stop.run_until_cancelled(grpc_socket::serve(UnixListener::bind(socket)?, routes)).await;
+    Ok(())
+}
+
+struct Lister(Arc<Kubelet>);
+
+impl Lister {
+    fn inventory(&self) -> Inventory {
+        self.0.options.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default()
+    }
+
+    fn describe(&self, pod: &Pod, inventory: &Inventory) -> api::PodResources {
+        let uid = pod::uid(pod);
+        let running = pod::containers(pod).filter(|container| !pod::runs_to_completion(pod, container));
+        let containers = running.map(|container| api::ContainerResources {
+            name: container.name.clone(),
+            devices: devices(&inventory.assigned(uid, &container.name)),
+            cpu_ids: cpu_ids(self.0.host.allocations.read().exclusive_cpus(uid, &container.name)),
+        });
+        api::PodResources {
+            name: pod::name(pod).into(),
+            namespace: pod::namespace(pod).into(),
+            containers: containers.collect(),
+        }
+    }
+}
+
+fn devices(by_resource: &BTreeMap<String, DeviceIds>) -> Vec<api::ContainerDevices> {
+    let entries = by_resource.iter().flat_map(|(resource, ids)| {
+        ids.iter().map(|id| api::ContainerDevices { resource_name: resource.clone(), device_ids: vec![id.clone()] })
+    });
+    entries.collect()
+}
+
+fn cpu_ids(cpus: Option<&CpuSet>) -> Vec<i64> {
+    cpus.into_iter().flat_map(CpuSet::iter).map(i64::from).collect()
+}
+
+#[tonic::async_trait]
+impl PodResourcesLister for Lister {
+    async fn list(
+        &self,
+        _: Request<api::ListPodResourcesRequest>,
+    ) -> tonic::Result<Response<api::ListPodResourcesResponse>> {
+        let inventory = self.inventory();
+        let active = self.0.pods().into_iter().filter(|pod| !pod::has_ended(pod));
+        let pod_resources = active.map(|pod| self.describe(&pod, &inventory)).collect();
+        Ok(Response::new(api::ListPodResourcesResponse { pod_resources }))
+    }
+
+    async fn get_allocatable_resources(
+        &self,
+        _: Request<api::AllocatableResourcesRequest>,
+    ) -> tonic::Result<Response<api::AllocatableResourcesResponse>> {
+        Ok(Response::new(api::AllocatableResourcesResponse {
+            devices: devices(self.inventory().allocatable()),
+            cpu_ids: cpu_ids(self.0.host.cpu_policy.as_ref().map(StaticPolicy::allocatable).as_ref()),
+        }))
+    }
+
+    async fn get(
+        &self,
+        request: Request<api::GetPodResourcesRequest>,
+    ) -> tonic::Result<Response<api::GetPodResourcesResponse>> {
+        let api::GetPodResourcesRequest { pod_name, pod_namespace } = request.into_inner();
+        let Some(pod) = self.0.pod(&pod_namespace, &pod_name) else {
+            return Err(Status::not_found(format!("pod {pod_name} in namespace {pod_namespace} not found")));
+        };
+        Ok(Response::new(api::GetPodResourcesResponse { pod_resources: Some(self.describe(&pod, &self.inventory())) }))
+    }
+}

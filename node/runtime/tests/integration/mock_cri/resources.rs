@@ -1,0 +1,124 @@
+//! Resizes, exclusive CPUs, huge pages and swap.
+
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+use xebec_node::kubelet::{HostOptions, Options};
+use xebec_node_core::{cpu_policy::StaticPolicy, huge_pages::PageSize};
+use xebec_proto::runtime::v1 as cri;
+
+use crate::{
+    mock_cri::{Machine, pod, wait},
+    proto::v1::{ListPodResourcesRequest, pod_resources_lister_client::PodResourcesListerClient},
+};
+
+const MEMORY: &str = "/containerStatuses/0/resources/limits/memory";
+
+fn sized(name: &str, cpu: &str, memory: &str) -> Pod {
+    let amounts = json!({"cpu": cpu, "memory": memory});
+    pod(name, json!({"containers": [{"resources": {"requests": amounts, "limits": amounts}}]}))
+}
+
+fn limits(machine: &Machine, pod: &str) -> cri::LinuxContainerResources {
+    machine.container(pod).linux.unwrap().resources.unwrap()
+}
+
+fn on_node() -> Options {
+    let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"memory": "4Gi"}}});
+    Options { nodes: Some(xebec_client::Cache::fixed([serde_json::from_value(node).unwrap()])), ..Options::default() }
+}
+
+#[tokio::test]
+async fn an_infeasible_resize_takes_no_room_and_no_restart_applies_it() {
+    let machine = Machine::new();
+    let first = machine.start(on_node());
+    first.run(&sized("p", "1", "1Gi")).await;
+    first.send(&sized("p", "1", "2Gi"));
+    first.expect("p", MEMORY, "2Gi").await;
+    drop(first);
+
+    let second = machine.start(on_node());
+    second.send(&sized("p", "1", "9000Gi"));
+    second.expect("p", "/conditions/0/reason", "Infeasible").await;
+    assert_eq!(second.status("p", MEMORY), "2Gi");
+    second.run(&sized("neighbor", "1", "2Gi")).await;
+
+    machine.exit("c1");
+    second.send(&sized("p", "1", "9000Gi"));
+    second.expect("p", "/containerStatuses/0/restartCount", 1).await;
+    assert_eq!(limits(&machine, "p").memory_limit_in_bytes, 2 << 30);
+}
+
+#[tokio::test]
+async fn a_resize_waits_for_room_and_for_the_usage_to_fall() {
+    let machine = Machine::new();
+    let agent = machine.start(Options::default());
+    agent.run(&sized("neighbor", "1", "2Gi")).await;
+    agent.run(&sized("p", "1", "1Gi")).await;
+
+    agent.send(&sized("p", "1", "3Gi"));
+    agent.expect("p", "/conditions/0/reason", "Deferred").await;
+    agent.delete(&sized("neighbor", "1", "2Gi")).await;
+    agent.expect("p", MEMORY, "3Gi").await;
+    assert!(!agent.status("p", "/conditions").to_string().contains("Resize"));
+
+    machine.state.lock().memory_usage_bytes = 2 << 30;
+    agent.send(&sized("p", "1", "1Gi"));
+    agent.expect("p", "/conditions/0/reason", "Error").await;
+    assert_eq!(agent.status("p", MEMORY), "3Gi");
+}
+
+#[tokio::test]
+async fn exclusive_cpus_leave_the_shared_pool_until_their_pod_ends() {
+    let machine = Machine::new();
+    let mut host = HostOptions::default();
+    let cores = ["0,2", "1,3"].map(|core| core.parse().unwrap());
+    host.cpu_policy = Some(StaticPolicy::new(cores.into(), [].into(), "0".parse().unwrap()));
+    let agent = machine.start_on(Options::default(), host);
+    let shared_pool = || {
+        let updates = machine.state.lock().sent::<cri::UpdateContainerResourcesRequest>("UpdateContainerResources");
+        updates
+            .into_iter()
+            .rfind(|update| update.container_id == "c1")
+            .and_then(|update| update.linux)
+            .unwrap_or_default()
+            .cpuset_cpus
+    };
+
+    agent.run(&sized("shared", "500m", "1Gi")).await;
+    agent.run(&sized("pinned", "2", "1Gi")).await;
+    let pinned = limits(&machine, "pinned");
+    assert_eq!((&*pinned.cpuset_cpus, pinned.cpu_quota), ("1,3", -1));
+    wait("the pool shrinks", || shared_pool() == "0,2").await;
+
+    let mut api = PodResourcesListerClient::new(machine.dial("kubelet/pod-resources/kubelet.sock").await);
+    let listed = api.list(ListPodResourcesRequest {}).await.unwrap().into_inner().pod_resources;
+    assert_eq!(listed.iter().find(|pod| pod.name == "pinned").unwrap().containers[0].cpu_ids, [1, 3]);
+
+    agent.send(&sized("pinned", "1", "1Gi"));
+    agent.expect("pinned", "/conditions/0/reason", "Infeasible").await;
+    agent.delete(&sized("pinned", "1", "1Gi")).await;
+    wait("the pool grows", || shared_pool() == "0-3").await;
+}
+
+#[tokio::test]
+async fn huge_pages_swap_and_the_oom_group_reach_the_runtime() {
+    let machine = Machine::new();
+    let mut host = HostOptions::default();
+    host.huge_page_sizes = [2 << 10, 1 << 20].map(PageSize::from_kibibytes).into();
+    host.is_cgroup_v2 = true;
+    host.swap_bytes = Some(4096);
+    let pages = json!({"hugepages-2Mi": "4Mi"});
+    let spec = json!({"containers": [{"resources": {"requests": {"memory": "1Gi"}, "limits": pages}}]});
+    machine.start_on(Options::default(), host).run(&pod("p", spec)).await;
+
+    let limits = limits(&machine, "p");
+    assert_eq!(json!(limits.unified), json!({"memory.oom.group": "1", "memory.swap.max": "1024"}));
+    assert_eq!(
+        limits.hugepage_limits.iter().map(|each| (&*each.page_size, each.limit)).collect::<Vec<_>>(),
+        [("2MB", 4 << 20), ("1GB", 0)]
+    );
+
+    let without_pages = machine.start(on_node());
+    without_pages.send(&pod("q", json!({"containers": [{"resources": {"requests": pages}}]})));
+    without_pages.expect("q", "/reason", "OutOfhugepages-2Mi").await;
+}
