@@ -5,6 +5,7 @@ mod features;
 mod images;
 mod lifecycle;
 mod node_duties;
+mod pod_fields;
 mod resources;
 mod runtime_config;
 mod server;
