@@ -28,8 +28,11 @@ pub fn run(master: &Master, guest: &Guest) -> Result<()> {
     let of_kernel = of_kernel().map(|feature| (feature, true));
     let of_runtime = of_runtime().map(|feature| (feature, !is_runtime_old));
 
+    let features: Vec<_> = of_kernel.into_iter().chain(of_runtime).collect();
+    features.iter().try_for_each(|(feature, _)| feature.start(master))?;
+
     let mut failed = Vec::new();
-    for (feature, is_supported) in of_kernel.into_iter().chain(of_runtime) {
+    for (feature, is_supported) in features {
         match feature.check(master, is_supported) {
             Ok(seen) => println!("{}: {seen}", feature.name),
             Err(error) => {
@@ -48,11 +51,13 @@ pub fn run(master: &Master, guest: &Guest) -> Result<()> {
 }
 
 impl Feature {
-    fn check(&self, master: &Master, is_supported: bool) -> Result<String> {
+    fn start(&self, master: &Master) -> Result<()> {
         let mut spec = self.spec.clone();
         spec["restartPolicy"] = json!("Never");
-        master.create_pod(self.name, spec, self.container.clone(), self.script)?;
+        master.create_pod(self.name, spec, self.container.clone(), self.script)
+    }
 
+    fn check(&self, master: &Master, is_supported: bool) -> Result<String> {
         let status = master.wait_ended(self.name)?;
         if !is_supported {
             ensure!(status["message"].is_string(), "the runtime lacks it, and the pod was not rejected: {status}");

@@ -17,6 +17,9 @@ use crate::{
 pub const SHELL_PORT: &str = "2222";
 /// Emulation on a busy machine is slow.
 const BOOT_MAX: Duration = Duration::from_secs(600);
+/// Without the hardening that is slow to emulate.
+const KERNEL_ARGUMENTS: &str =
+    "root=/dev/vda rw console=ttyS0 mitigations=off init_on_alloc=0 norandmaps audit=0 lsm=capability,apparmor";
 const TAP: &str = "xebec-vm";
 /// The last line of a script's output if it succeeded.
 const SUCCESS: &str = "script succeeded";
@@ -46,7 +49,7 @@ impl Guest {
         let cpu = if accel == "tcg" { "Westmere" } else { "max" };
         qemu.args(["-accel", accel, "-cpu", cpu, "-smp", "2", "-m", "2048", "-nodefaults", "-display", "none"]);
         qemu.arg("-kernel").arg(boot_file(root, "vmlinuz-")?).arg("-initrd").arg(boot_file(root, "initrd.img-")?);
-        qemu.args(["-append", "root=/dev/vda rw console=ttyS0 mitigations=off", "-device", "virtio-rng-pci"]);
+        qemu.args(["-append", KERNEL_ARGUMENTS, "-device", "virtio-rng-pci"]);
         qemu.args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", image.display())]);
         qemu.args(["-nic", &format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci")]);
         qemu.args(["-serial", &format!("file:{}", console.display())]);

@@ -23,7 +23,7 @@ ip link set $(ip route show default | cut -d' ' -f5) mtu 1400";
 /// Of the machine's 2 GiB.
 const EVICTION: &str = "eviction-hard=memory.available<900Mi";
 const HOG: &str = "for i in $(seq 24); do dd if=/dev/zero of=/v/$i bs=1M count=48; sleep 1; done; sleep 86400";
-const SERVER: &str = "echo started >>/v/index.html; exec httpd -f -p 80 -h /v";
+const SERVER: &str = "echo started >>/v/index.html; trap exit TERM; httpd -f -p 80 -h /v & wait";
 
 pub fn run(master: &Master, guest: &Guest) -> Result<()> {
     joins(master, guest)?;
