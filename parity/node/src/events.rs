@@ -123,7 +123,8 @@ impl Event {
                 api.patch(&format!("{pod}/resize"), &container_patch(container, "resources", resources)).await
             }
             Self::AddEphemeralContainer { target } => {
-                let command = ["sh", "-c", "trap 'exit 0' TERM; sleep 86400 & wait"];
+                // SIGTERM races with the SIGKILL that the target's exit causes, so both give one code.
+                let command = ["sh", "-c", "trap 'exit 137' TERM; sleep 86400 & wait"];
                 let container =
                     json!({"name": "debug", "image": BUSYBOX_IMAGE, "command": command, "targetContainerName": target});
                 api.patch(&format!("{pod}/ephemeralcontainers"), &json!({"spec": {"ephemeralContainers": [container]}}))

@@ -31,6 +31,14 @@ const KNOWN: &[Known] = &[
             (path.contains(".alias-") && ours == NO_NAME) || (path.starts_with("dns[alias-") && stock == NO_DATA)
         },
     },
+    Known {
+        row: "A container keeps its `lastState`",
+        matches: |path, _, stock| path.contains("].lastState.terminated.") && stock.is_empty(),
+    },
+    Known {
+        row: "A pod that has ended keeps its `podIP`",
+        matches: |path, _, stock| path.starts_with("status.podIP") && stock.is_empty(),
+    },
 ];
 
 pub(crate) fn explain(difference: &Difference) -> Option<&'static str> {

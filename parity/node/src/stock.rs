@@ -111,7 +111,7 @@ fn configuration(host: &Host, cgroup_root: &str) -> Value {
         "failSwapOn": false,
         "oomScoreAdj": 0,
         "imageGCHighThresholdPercent": 100,
-        "evictionHard": {"nodefs.available": "1Gi"},
+        "evictionHard": {"nodefs.available": "1Gi", "memory.available": "100Mi"},
     })
 }
 
