@@ -12,6 +12,7 @@ use xebec_store_rng::SeededRng;
 use crate::{
     api::{self, Api, items, text},
     events::Event,
+    known,
     node::Node,
     observe,
     report::{self, Report},
@@ -37,6 +38,8 @@ struct Pair {
     /// Whether the stock node's snapshot has changed since the last event.
     has_reacted: bool,
     is_compared: bool,
+    /// For a known reason.
+    has_diverged: bool,
     reported: Vec<Difference>,
 }
 
@@ -124,6 +127,7 @@ impl Pair {
             seen_since: Instant::now(),
             has_reacted: false,
             is_compared: false,
+            has_diverged: false,
             reported: Vec::new(),
         }
     }
@@ -132,7 +136,7 @@ impl Pair {
         self.events.push(event);
         self.seen_since = Instant::now();
         self.has_reacted = false;
-        self.is_compared = false;
+        self.is_compared = self.has_diverged;
     }
 
     async fn poll(
@@ -169,12 +173,25 @@ impl Pair {
             false => DIFFERENCE_MIN,
         };
         if is_overdue || self.seen_since.elapsed() >= quiet_min {
-            let details = json!({"ours": pods[0], "stock": pods[1]});
-            report.add(&format!("seed-{}", self.seed), &format!("{:?}", self.events), &differences, &details)?;
-            report.values += self.seen[1].len();
-            self.reported.extend(differences);
-            self.is_compared = true;
+            self.conclude(pods, differences, report)?;
         }
+        Ok(())
+    }
+
+    fn conclude(&mut self, pods: [&Value; 2], differences: Vec<Difference>, report: &mut Report) -> Result<()> {
+        let case = format!("seed-{}", self.seed);
+        self.is_compared = true;
+        if !differences.iter().all(report::is_known)
+            && let Some(explanation) = self.events.last().and_then(|event| known::explain_event(event, pods[1]))
+        {
+            report.add_known(&case, explanation);
+            self.has_diverged = true;
+            return Ok(());
+        }
+
+        report.add(&case, &format!("{:?}", self.events), &differences, &json!({"ours": pods[0], "stock": pods[1]}))?;
+        report.values += self.seen[1].len();
+        self.reported.extend(differences);
         Ok(())
     }
 

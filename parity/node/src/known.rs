@@ -1,6 +1,8 @@
 //! The differences that `docs/kubernetes-compatibility.md` explains.
 
-use crate::snapshot::Difference;
+use serde_json::Value;
+
+use crate::{api::items, events::Event, node::SANDBOX, snapshot::Difference};
 
 const NO_DATA: &str = "NoError [] [soa] []";
 const NO_NAME: &str = "NXDomain [] [soa] []";
@@ -32,14 +34,32 @@ const KNOWN: &[Known] = &[
         },
     },
     Known {
-        row: "A container keeps its `lastState`",
-        matches: |path, _, stock| path.contains("].lastState.terminated.") && stock.is_empty(),
+        row: "A container keeps its `lastState` and `restartCount`",
+        matches: |path, ours, stock| {
+            let is_init_count = path.starts_with("status.initContainerStatuses") && path.ends_with(".restartCount");
+            (path.contains("].lastState.terminated.") && stock.is_empty()) || (is_init_count && stock < ours)
+        },
     },
     Known {
         row: "A pod that has ended keeps its `podIP`",
         matches: |path, _, stock| path.starts_with("status.podIP") && stock.is_empty(),
     },
+    Known {
+        row: "A downward API volume shows the allocated resources",
+        matches: |path, _, stock| path.contains("/downward/request].content") && stock == "500000",
+    },
 ];
+
+const NEW_SANDBOX: &str = "A new sandbox follows each container's restart policy";
+
+/// The row that explains why the two pods' lives may part at `event`. If they do, they are not compared further.
+pub(crate) fn explain_event(event: &Event, pod: &Value) -> Option<&'static str> {
+    let spec = &pod["spec"];
+    let kills_sandbox = matches!(event, Event::Signal { container, .. } if container == SANDBOX);
+    let has_own_policy = items(&spec["containers"]).iter().any(|container| container["restartPolicy"].is_string());
+    let may_succeed = spec["restartPolicy"] == "OnFailure" && spec["initContainers"].is_array();
+    (kills_sandbox && (has_own_policy || may_succeed)).then_some(NEW_SANDBOX)
+}
 
 pub(crate) fn explain(difference: &Difference) -> Option<&'static str> {
     let [ours, stock] = [&difference.ours, &difference.stock].map(|value| value.as_deref().unwrap_or_default());
@@ -53,8 +73,8 @@ mod tests {
     #[test]
     fn the_compatibility_page_has_each_known_difference() {
         let page = include_str!("../../../docs/kubernetes-compatibility.md");
-        for known in KNOWN {
-            assert!(page.contains(&format!("| {}", known.row)), "{}", known.row);
+        for row in KNOWN.iter().map(|known| known.row).chain([NEW_SANDBOX]) {
+            assert!(page.contains(&format!("| {row}")), "{row}");
         }
     }
 }

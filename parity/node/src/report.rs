@@ -36,7 +36,7 @@ impl Report {
         let mut text = String::new();
         for difference @ Difference { path, ours, stock } in differences {
             if let Some(explanation) = known::explain(difference) {
-                self.explained.entry(explanation).or_default().insert(case.to_owned());
+                self.add_known(case, explanation);
                 continue;
             }
 
@@ -56,6 +56,10 @@ impl Report {
             writeln!(file, "after {history}\n{text}{details}")?;
         }
         Ok(())
+    }
+
+    pub(crate) fn add_known(&mut self, case: &str, explanation: &'static str) {
+        self.explained.entry(explanation).or_default().insert(case.to_owned());
     }
 
     /// Fails if a difference is unexplained.
