@@ -15,7 +15,7 @@ use xebec_machine::files::write_atomically;
 use xebec_node_core::devices::Inventory;
 use xebec_proto::v1beta1::{DevicePluginOptions, device_plugin_client::DevicePluginClient};
 
-pub(crate) use registration::serve;
+pub(crate) use registration::{add_discovered, serve};
 
 /// The file in the data directory that keeps the inventory.
 const CHECKPOINT: &str = "devices.json";

@@ -1,12 +1,13 @@
 //! The `Registration` service, and the stream of devices from each plugin.
 
-use std::{fs, io, os::unix::fs::FileTypeExt, sync::Arc, time::Duration};
+use std::{fs, io, os::unix::fs::FileTypeExt, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::net::UnixListener;
 use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::devices::{self, Inventory};
+use xebec_proto::pluginregistration::PluginInfo;
 use xebec_proto::v1beta1::{
-    Empty, RegisterRequest,
+    DevicePluginOptions, Empty, RegisterRequest,
     device_plugin_client::DevicePluginClient,
     registration_server::{Registration, RegistrationServer},
 };
@@ -56,15 +57,32 @@ impl Registration for Registry {
                 "requested API version {version:?} is not supported; use {API_VERSION}"
             )));
         }
-        if !devices::is_extended_resource(&resource_name) {
-            return Err(Status::invalid_argument(format!("the ResourceName {resource_name:?} is invalid")));
-        }
         if endpoint.is_empty() || endpoint.contains('/') {
             return Err(Status::invalid_argument(format!("the endpoint {endpoint:?} is not a file name")));
         }
+        self.add(resource_name, self.devices.dir.join(endpoint), options.unwrap_or_default())?;
+        Ok(Response::new(Empty {}))
+    }
+}
+
+/// Takes a plugin that has put its socket into `plugins_registry`, as the SR-IOV plugin does wherever that directory exists.
+pub(crate) fn add_discovered(kubelet: &Arc<Kubelet>, info: &PluginInfo, socket: PathBuf) -> io::Result<()> {
+    let devices = kubelet.options.device_plugins.clone().ok_or(io::ErrorKind::Unsupported)?;
+    if !info.supported_versions.iter().any(|version| version == API_VERSION) {
+        return Err(io::Error::other(format!("a device plugin must support {API_VERSION}")));
+    }
+    let registry = Registry { kubelet: kubelet.clone(), devices };
+    registry.add(info.name.clone(), socket, DevicePluginOptions::default()).map_err(io::Error::other)
+}
+
+impl Registry {
+    fn add(&self, resource_name: String, socket: PathBuf, options: DevicePluginOptions) -> Result<(), Status> {
+        if !devices::is_extended_resource(&resource_name) {
+            return Err(Status::invalid_argument(format!("the ResourceName {resource_name:?} is invalid")));
+        }
         let plugin = Plugin {
-            client: DevicePluginClient::new(unix_channel(self.devices.dir.join(endpoint))),
-            options: options.unwrap_or_default(),
+            client: DevicePluginClient::new(unix_channel(socket)),
+            options,
             replaced: self.kubelet.stop.child_token(),
         };
         let mut plugins = self.devices.plugins.lock();
@@ -76,11 +94,9 @@ impl Registration for Registry {
         }
         tracing::info!(resource = resource_name, "device plugin registered");
         tokio::spawn(self.clone().follow(resource_name, plugin));
-        Ok(Response::new(Empty {}))
+        Ok(())
     }
-}
 
-impl Registry {
     async fn follow(self, resource: String, plugin: Plugin) {
         let Some(result) = plugin.replaced.run_until_cancelled(self.list_and_watch(&resource, &plugin)).await else {
             return;

@@ -1,8 +1,9 @@
 //! Node admission: rejects a pod that cannot run here, once, before anything is created for it.
 
-use std::{collections::HashSet, io, sync::Arc};
+use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use xebec_node_core::{
     actual::Actual,
     admit, eviction, pod,
@@ -14,6 +15,27 @@ use xebec_node_core::{
 use super::{Kubelet, worker::Worker};
 
 const PREFIX: &str = "Pod was rejected: ";
+/// The longest wait for the pod before, whose worker may be failing.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A pod's place in the order of arrival, in which pods are admitted. Dropping it lets the next pod go on.
+pub(super) struct Turn {
+    previous: Option<CancellationToken>,
+    _own: DropGuard,
+}
+
+impl Turn {
+    pub(super) fn take(kubelet: &Kubelet) -> Self {
+        let own = CancellationToken::new();
+        Self { previous: kubelet.last_admission.lock().replace(own.clone()), _own: own.drop_guard() }
+    }
+
+    pub(super) async fn wait(&self) {
+        if let Some(previous) = &self.previous {
+            tokio::time::timeout(TURN_WAIT_MAX, previous.cancelled()).await.ok();
+        }
+    }
+}
 
 /// A [`Rejection`] whose reason may name any resource.
 struct Denial {
@@ -36,7 +58,7 @@ pub(super) struct Neighbors {
 }
 
 /// A pod with a start time was admitted before the agent restarted.
-fn has_started(pod: &Pod) -> bool {
+pub(super) fn has_started(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
 }
 

@@ -46,7 +46,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Cache, Recorder};
+use xebec_client::{Cache, ObjectKey, Recorder};
 use xebec_node_core::{
     env::DownwardValues, labels, pod, resolv::Resolv, security::HostSecurity, static_pod, validate::path_component,
 };
@@ -184,6 +184,8 @@ pub struct Kubelet {
     workers: Mutex<HashMap<String, Handle>>,
     /// UIDs of the pods that may run here.
     admitted: Mutex<HashSet<String>>,
+    /// Cancelled when the newest worker has decided on its pod.
+    last_admission: Mutex<Option<CancellationToken>>,
     /// Where each pod can be dialed, by UID, as of its last observation.
     addresses: Mutex<HashMap<String, Vec<IpAddr>>>,
     pub(crate) volume_meters: VolumeMeters,
@@ -226,6 +228,7 @@ impl Kubelet {
             node_state: Default::default(),
             counters: Counters::default(),
             workers: Mutex::default(),
+            last_admission: Mutex::default(),
             admitted: Mutex::default(),
             addresses: Mutex::default(),
             stop,
@@ -255,6 +258,13 @@ impl Kubelet {
 
     /// Follows the changes of `cache`; a pod whose object was deleted is stopped.
     pub fn follow(self: &Arc<Self>, cache: &Cache<Pod>) {
+        // Of the pods that arrived while the agent was away, the oldest is admitted first.
+        let mut present = cache.list();
+        present.sort_by_key(|pod| (!admit::has_started(pod), pod.metadata.creation_timestamp.clone()));
+        for pod in &present {
+            self.update(PodUpdate { pod: pod.clone(), gone: false });
+        }
+
         let kubelet = self.clone();
         cache.on_change(move |change| match (&change.old, &change.new) {
             (Some(old), Some(new)) if pod::uid(old) != pod::uid(new) => {
@@ -265,6 +275,13 @@ impl Kubelet {
             (Some(old), None) => kubelet.update(PodUpdate::force_deleted(old)),
             (None, None) => {}
         });
+
+        // The handler has not heard of a deletion since the list.
+        for listed in present {
+            if cache.get(&ObjectKey::of(&*listed)).is_none_or(|current| pod::uid(&current) != pod::uid(&listed)) {
+                self.update(PodUpdate::force_deleted(&listed));
+            }
+        }
     }
 
     /// Watches the runtime, the static pod manifests and the device plugins until stopped. `known` says whether the API

@@ -24,8 +24,8 @@ use xebec_node_core::{
 };
 
 use super::{
-    Handle, Kubelet, PodUpdate, pod_volumes::PodVolumes, probes::Probes, report::Reporter, resize::Resources,
-    start::Starts, stop::Stops,
+    Handle, Kubelet, PodUpdate, admit::Turn, pod_volumes::PodVolumes, probes::Probes, report::Reporter,
+    resize::Resources, start::Starts, stop::Stops,
 };
 use crate::{metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
 
@@ -91,8 +91,8 @@ pub(super) struct Worker {
     /// When the pod's local storage is measured next.
     storage_due: Instant,
     failures: u32,
-    /// Whether it was decided that the pod may run here, or not.
-    admission_done: bool,
+    /// Held until it is decided whether the pod may run here.
+    admission: Option<Turn>,
     /// True once its containers have stopped and its volumes are gone.
     finished: watch::Sender<bool>,
     /// The last step stopped a container in order to replace it.
@@ -139,7 +139,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         published: handle.status.clone(),
         storage_due: Instant::now(),
         failures: 0,
-        admission_done: false,
+        admission: Some(Turn::take(&kubelet)),
         finished,
         replacing: false,
         knowledge,
@@ -270,11 +270,12 @@ impl Worker {
         if pod.spec.is_none() {
             pod.spec = Some(self.kubelet.orphan_spec(&actual).await?);
         }
-        if !self.admission_done {
+        if let Some(turn) = &self.admission {
             self.features = self.kubelet.parts.runtime.features().await?;
+            turn.wait().await;
             self.admit(&mut pod, &actual).await?;
             // Only now: a panic in admission must not admit the pod.
-            self.admission_done = true;
+            self.admission = None;
         }
         self.update_details(&pod, &actual).await;
 

@@ -218,7 +218,7 @@ impl NodeVolumes {
                 pause = if error.is_some() { MAINTENANCE_RETRY } else { MAINTENANCE_INTERVAL };
             }
         };
-        tokio::join!(self.csi.register_drivers(), self.csi.update_attach_limits(), cleanup);
+        tokio::join!(self.csi.register_drivers(&kubelet), self.csi.update_attach_limits(), cleanup);
     }
 
     fn adopt_orphans(&self, kubelet: &Arc<Kubelet>, pods: &Cache<Pod>) {

@@ -1,10 +1,12 @@
-//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode.
+//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode. Device plugins may
+//! register there too.
 
 use std::{
     collections::{BTreeMap, HashMap},
     fs, io,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -25,7 +27,7 @@ use xebec_proto::{
 };
 
 use super::{Csi, call};
-use crate::cri::unix_channel;
+use crate::{cri::unix_channel, device_plugins, kubelet::Kubelet};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// First and longest pause after a registration has failed.
@@ -43,7 +45,7 @@ enum Plugin {
 }
 
 impl Csi {
-    pub(in crate::volumes) async fn register_drivers(&self) {
+    pub(in crate::volumes) async fn register_drivers(&self, kubelet: &Arc<Kubelet>) {
         let dir = self.dir.join("plugins_registry");
         for dir in [&dir, &self.dir.join("plugins"), &self.dir.join("pods")] {
             if let Err(error) = fs::create_dir_all(dir) {
@@ -60,7 +62,7 @@ impl Csi {
                     Some(Plugin::Failed(due, pause)) if *due <= Instant::now() => (*pause * 2).min(RETRY_MAX),
                     Some(_) => continue,
                 };
-                let plugin = self.register(&socket.0).await.map_or_else(
+                let plugin = self.register(kubelet, &socket.0).await.map_or_else(
                     |error| {
                         tracing::warn!(socket = %socket.0.display(), %error, "failed to register a plugin; retrying");
                         Plugin::Failed(Instant::now() + pause, pause)
@@ -84,10 +86,13 @@ impl Csi {
     }
 
     /// Returns the driver's name.
-    async fn register(&self, socket: &Path) -> io::Result<String> {
+    async fn register(&self, kubelet: &Arc<Kubelet>, socket: &Path) -> io::Result<String> {
         let mut plugin = RegistrationClient::new(unix_channel(socket.to_owned()));
         let info = call("GetInfo", plugin.get_info(InfoRequest {})).await?;
-        let result = self.add_driver(&info, socket).await;
+        let result = match info.r#type.as_str() {
+            "DevicePlugin" => device_plugins::add_discovered(kubelet, &info, endpoint(&info, socket)),
+            _ => self.add_driver(&info, socket).await,
+        };
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let status = RegistrationStatus { plugin_registered: result.is_ok(), error };
         let notified = call("NotifyRegistrationStatus", plugin.notify_registration_status(status)).await;
@@ -103,12 +108,7 @@ impl Csi {
                 info.r#type, info.supported_versions
             )));
         }
-        let endpoint = if info.endpoint.is_empty() {
-            socket.to_owned()
-        } else {
-            info.endpoint.trim_start_matches("unix://").into()
-        };
-        let driver = NodeClient::new(unix_channel(endpoint));
+        let driver = NodeClient::new(unix_channel(endpoint(info, socket)));
         self.publish_driver(&info.name, driver.clone()).await?;
         self.drivers.lock().insert(info.name.clone(), driver);
         tracing::info!(driver = info.name, "CSI driver registered");
@@ -204,6 +204,11 @@ impl Csi {
         }
         Ok(())
     }
+}
+
+/// Where a plugin serves its own API.
+fn endpoint(info: &PluginInfo, socket: &Path) -> PathBuf {
+    if info.endpoint.is_empty() { socket.to_owned() } else { info.endpoint.trim_start_matches("unix://").into() }
 }
 
 fn sockets(dir: &Path) -> Vec<Socket> {

@@ -1,7 +1,7 @@
 //! No field of PodSpec is silently ignored: without it, a pod of `pod_fields.yaml` has another effect; or admission rejects it by
 //! name; or it is listed here. A field that a new API version adds fails this test.
 
-use std::{collections::BTreeSet, fs, sync::Arc};
+use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -252,11 +252,16 @@ async fn every_field_has_an_effect_or_is_rejected_by_name() {
         let whole = bench.effect(&sample).await;
         assert_eq!(bench.effect(&sample).await, whole, "an effect that varies would make every field look effective");
 
-        for (id, pointer, name) in set_fields(pod_spec, &sample, "") {
+        // Inner fields first, since one that has an effect proves those around it.
+        let fields = set_fields(pod_spec, &sample, "");
+        for (id, pointer, name) in fields.iter().rev().cloned() {
             let mut reduced = sample.clone();
             reduced.pointer_mut(&pointer).unwrap().as_object_mut().unwrap().remove(name);
             if !effective.contains(&id) && bench.effect(&reduced).await != whole {
-                effective.insert(id);
+                let around = fields
+                    .iter()
+                    .filter(|(_, parent, outer)| Path::new(&pointer).starts_with(format!("{parent}/{outer}")));
+                effective.extend(around.map(|(outer, ..)| outer.clone()).chain([id]));
             }
         }
     }

@@ -122,3 +122,18 @@ async fn huge_pages_swap_and_the_oom_group_reach_the_runtime() {
     without_pages.send(&pod("q", json!({"containers": [{"resources": {"requests": pages}}]})));
     without_pages.expect("q", "/reason", "OutOfhugepages-2Mi").await;
 }
+
+#[tokio::test]
+async fn of_the_pods_that_arrive_together_the_oldest_is_admitted() {
+    let machine = Machine::new();
+    let agent = machine.start(on_node());
+    let pods = [("a", 2003), ("b", 2001), ("c", 2002)].map(|(name, year)| {
+        let mut pod = sized(name, "1", "3Gi");
+        pod.metadata.creation_timestamp = serde_json::from_value(json!(format!("{year}-01-01T00:00:00Z"))).unwrap();
+        pod
+    });
+    agent.kubelet.follow(&xebec_client::Cache::fixed(pods));
+
+    agent.expect("b", "/phase", "Running").await;
+    agent.expect("a", "/reason", "OutOfmemory").await;
+}
