@@ -147,6 +147,8 @@ impl KillReason {
     pub fn restarts(&self, pod: &Pod, spec: &Spec) -> bool {
         match self {
             Self::PodEnds => false,
+            // As upstream, which decides only after the new initialization, and then by the exit code.
+            Self::SandboxGone if !pod::init_containers(pod).is_empty() => false,
             Self::SandboxGone | Self::Probe(_) => pod::container_restart_policy(pod, spec) != RestartPolicy::Never,
             Self::SpecChanged | Self::Resized => true,
         }

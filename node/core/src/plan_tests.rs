@@ -278,3 +278,11 @@ fn new_resources_end_the_back_off() {
     let killed = Container { resources: "{}".into(), ..container("a", 0, 1, State::Exited, 137) };
     check_knowing(&pod, &[sandbox(0, true)], &[killed], &knowledge, &["start a2"]);
 }
+
+#[test]
+fn a_lost_sandbox_forces_a_restart_only_without_init_containers() {
+    for (inits, expected) in [(json!([]), true), (json!([{"name": "i"}]), false)] {
+        let pod = pod(json!({"restartPolicy": "OnFailure", "initContainers": inits}));
+        assert_eq!(KillReason::SandboxGone.restarts(&pod, &Spec::default()), expected);
+    }
+}

@@ -44,7 +44,7 @@ pub(super) fn all(
         containers,
         Condition::plain("PodScheduled", true),
     ]);
-    merge(&wanted, old, inputs)
+    merge(&wanted, old, inputs, details)
 }
 
 /// These two are absent unless they hold.
@@ -125,7 +125,7 @@ fn pod_ready(pod: &Pod, old: &PodStatus, containers: &Condition) -> Condition {
     Condition { name: "Ready", ..containers.clone() }
 }
 
-fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodCondition> {
+fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>, details: &Details) -> Vec<PodCondition> {
     let old = old.conditions.as_deref().unwrap_or_default();
     let mut merged: Vec<PodCondition> = wanted
         .iter()
@@ -135,6 +135,7 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodC
             let since =
                 before.filter(|found| found.status == status).and_then(|found| found.last_transition_time.clone());
             let since = since.unwrap_or(Time(inputs.now));
+            let asked_in = if condition.name == RESIZE_PENDING { details.resize_generation } else { None };
             PodCondition {
                 type_: condition.name.to_owned(),
                 status: status.to_owned(),
@@ -142,7 +143,7 @@ fn merge(wanted: &[Condition], old: &PodStatus, inputs: &Inputs<'_>) -> Vec<PodC
                 message: condition.message.clone(),
                 last_probe_time: [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&condition.name).then(|| since.clone()),
                 last_transition_time: Some(since),
-                observed_generation: inputs.pod.metadata.generation,
+                observed_generation: asked_in.or(inputs.pod.metadata.generation),
             }
         })
         .collect();

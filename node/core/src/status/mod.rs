@@ -65,6 +65,8 @@ pub struct Details {
     pub handler: HandlerFeatures,
     /// Why the spec's resources are not the allocated ones.
     pub resize_pending: Option<resize::Refusal>,
+    /// The generation of the pod that asked for those.
+    pub resize_generation: Option<i64>,
     /// Why a container has not taken its allocated resources.
     pub resize_error: Option<String>,
     /// The node's address of the other family.

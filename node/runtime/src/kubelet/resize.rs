@@ -27,13 +27,20 @@ pub(super) struct Resources {
     pub(super) changes: watch::Receiver<()>,
     /// The UIDs of the pods that still have this one's host ports or resources.
     pub(super) predecessors: Vec<String>,
+    /// The resources of the resize that was last refused, as text.
+    refused: String,
     /// The CPUs that each running container was last given, by its ID.
     cpus: HashMap<String, CpuSet>,
 }
 
 impl Resources {
     pub(super) fn new(kubelet: &Kubelet) -> Self {
-        Self { changes: kubelet.resources_changed.subscribe(), predecessors: Vec::new(), cpus: HashMap::new() }
+        Self {
+            changes: kubelet.resources_changed.subscribe(),
+            predecessors: Vec::new(),
+            refused: String::new(),
+            cpus: HashMap::new(),
+        }
     }
 }
 
@@ -117,7 +124,10 @@ impl Worker {
             self.resize_event(&desired, "Started", None);
             return Ok(desired);
         };
-        if previous.as_ref() != Some(&refusal) {
+        let wanted: String = pod::containers(&desired).map(resize::text).collect();
+        if previous.as_ref() != Some(&refusal) || wanted != self.resources.refused {
+            self.resources.refused = wanted;
+            self.details.lock().resize_generation = desired.metadata.generation;
             self.resize_event(&desired, refusal.reason, Some(&refusal.message));
         }
         self.details.lock().resize_pending = Some(refusal);

@@ -37,8 +37,14 @@ async fn an_infeasible_resize_takes_no_room_and_no_restart_applies_it() {
     drop(first);
 
     let second = machine.start(on_node());
-    second.send(&sized("p", "1", "9000Gi"));
-    second.expect("p", "/conditions/0/reason", "Infeasible").await;
+    for generation in [2, 3] {
+        let mut huge = sized("p", "1", "9000Gi");
+        huge.metadata.generation = Some(generation);
+        second.send(&huge);
+        second.expect("p", "/observedGeneration", generation).await;
+        assert_eq!(second.status("p", "/conditions/0/observedGeneration"), 2, "that of the resize");
+    }
+    assert_eq!(second.status("p", "/conditions/0/reason"), "Infeasible");
     assert_eq!(second.status("p", MEMORY), "2Gi");
     second.run(&sized("neighbor", "1", "2Gi")).await;
 
