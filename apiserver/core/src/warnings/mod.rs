@@ -1,8 +1,7 @@
 //! Warnings about objects that are valid, but probably do not do what their writer wants (the `WarningsOnCreate` and
-//! `WarningsOnUpdate` of upstream's strategies), and about settings that Xebec does not enforce.
+//! `WarningsOnUpdate` of upstream's strategies).
 
 mod pod;
-mod unenforced;
 
 use std::collections::HashSet;
 
@@ -59,7 +58,6 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     let is_due = old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template")));
     if let Some((template, path)) = pod_template(new).filter(|_| is_due) {
         pod::check(template, &Path::new(path), &mut warnings);
-        unenforced::of_pod(template, &Path::new(path), &mut warnings);
     }
     if old.is_none() {
         hostname(new, &mut warnings);
@@ -248,13 +246,6 @@ mod tests {
             ]
         );
         assert_eq!(of_object(&deployment, Some(&deployment)), [""; 0]);
-    }
-
-    #[test]
-    fn what_is_not_enforced_is_said() {
-        let warnings =
-            of_object(&json!({"kind": "Pod", "metadata": {"name": "p"}, "spec": {"hostUsers": false}}), None);
-        assert!(matches!(&warnings[..], [one] if one.starts_with("spec.hostUsers: ")), "{warnings:?}");
     }
 
     #[test]
