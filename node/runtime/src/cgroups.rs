@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::Mutex;
 use xebec_node_core::{
     cgroup::{Driver, Limits, Name, QOS_CLASSES, Version},
-    huge_pages, pod,
+    huge_pages::{self, PageSize},
+    pod,
 };
 
 use crate::process;
@@ -73,13 +74,28 @@ impl Cgroups {
         self.dir(&self.hierarchy(controller), &self.root)
     }
 
-    /// Limits a pod's huge pages, where its cgroup has that controller. systemd has no property for them.
-    pub(crate) fn limit_huge_pages(&self, pod: &Pod) -> io::Result<()> {
-        let suffix = if self.version == Version::V2 { "max" } else { "limit_in_bytes" };
-        for (size, bytes) in huge_pages::pod_limits(pod) {
-            let file = self.pod_dir("hugetlb", pod).join(format!("hugetlb.{}.{suffix}", size.cgroup_name()));
-            if file.exists() {
-                fs::write(file, bytes.to_string())?;
+    /// Limits a pod's huge pages of these sizes, to none unless it asks for some. By default containerd ignores a container's
+    /// limit, and systemd has no property for it.
+    pub(crate) fn limit_huge_pages(&self, pod: &Pod, sizes: &[PageSize]) -> io::Result<()> {
+        let listed = || fs::read_to_string(self.options.mount.join("cgroup.controllers")).unwrap_or_default();
+        let (has_controller, suffix) = match self.version {
+            Version::V1 => (self.hierarchy("hugetlb").exists(), "limit_in_bytes"),
+            Version::V2 => (listed().contains("hugetlb"), "max"),
+        };
+        if sizes.is_empty() || !has_controller {
+            return Ok(());
+        }
+
+        let dir = self.pod_dir("hugetlb", pod);
+        self.create(&dir, "hugetlb")?;
+        let limits = huge_pages::pod_limits(pod);
+        for size in sizes {
+            let bytes = limits.get(size).unwrap_or(&0).to_string();
+            fs::write(dir.join(format!("hugetlb.{}.{suffix}", size.cgroup_name())), &bytes)?;
+            // Since Linux 5.7. With it `mmap` fails, where the other limit alone kills the process at its first access.
+            let reservations = dir.join(format!("hugetlb.{}.rsvd.{suffix}", size.cgroup_name()));
+            if reservations.exists() {
+                fs::write(reservations, bytes)?;
             }
         }
         Ok(())
@@ -201,7 +217,7 @@ mod tests {
     use super::*;
 
     fn cgroups(dir: &Path, driver: Driver) -> Cgroups {
-        fs::write(dir.join("cgroup.controllers"), "cpu memory pids").unwrap();
+        fs::write(dir.join("cgroup.controllers"), "cpu memory pids hugetlb").unwrap();
         let options = CgroupOptions {
             mount: dir.to_owned(),
             systemd_root: Some("/kubepods".into()),
@@ -215,6 +231,21 @@ mod tests {
 
     fn burstable(uid: &str) -> PodCgroup<'_> {
         PodCgroup { uid, qos_class: "Burstable", limits: Limits { pids: Some(9), ..Limits::weighted(1000) } }
+    }
+
+    #[test]
+    fn a_pod_has_only_the_huge_pages_that_it_asks_for() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroups = cgroups(dir.path(), Driver::Cgroupfs);
+        let spec = serde_json::json!({"spec": {"containers": [{"resources": {"limits": {"hugepages-2Mi": "4Mi"}}}]}});
+        let pod = serde_json::from_value(spec).unwrap();
+        cgroups.limit_huge_pages(&pod, &[2 << 10, 1 << 20].map(PageSize::from_kibibytes)).unwrap();
+
+        let read = |file| fs::read_to_string(cgroups.pod_dir("hugetlb", &pod).join(file)).unwrap();
+        assert_eq!(
+            ["hugetlb.2MB.max", "hugetlb.1GB.max", "../cgroup.subtree_control"].map(read),
+            ["4194304", "0", "+hugetlb"]
+        );
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ use xebec_node_core::{
     actual::{Actual, State},
     cgroup::Limits,
     cpu_set::CpuSet,
+    huge_pages::PageSize,
     plan::Intent,
     pod,
     resize::{self, Refusal},
@@ -186,7 +187,13 @@ impl Worker {
             limits.cpu_quota_micros = None;
         }
         cgroups.apply(PodCgroup { uid: &self.uid, qos_class: pod::qos_class(pod), limits }).await?;
-        cgroups.limit_huge_pages(pod)
+
+        // Huge pages cannot be resized, and a running process must not lose those that it has mapped.
+        if actual.sandbox().is_some() {
+            return Ok(());
+        }
+        let offered = self.kubelet.host.allocatable.iter().filter(|(_, amount)| **amount > 0);
+        cgroups.limit_huge_pages(pod, &offered.filter_map(|(name, _)| PageSize::of_resource(name)).collect::<Vec<_>>())
     }
 
     /// Gives a running container its allocated resources, and returns whether it took them.

@@ -58,6 +58,8 @@ struct Machine {
     dir: tempfile::TempDir,
     state: Arc<Mutex<server::State>>,
     objects: Objects,
+    /// In place of `objects`.
+    source: Option<Arc<dyn ObjectSource>>,
     /// Whether the API server has the pods that the kubelet was not sent.
     knows_other_pods: Option<bool>,
 }
@@ -72,7 +74,7 @@ impl Machine {
         let dir = tempfile::tempdir().unwrap();
         let state = Arc::new(Mutex::new(server::State { name: "mock".into(), ..Default::default() }));
         server::serve(&dir.path().join("cri.sock"), state.clone());
-        Self { dir, state, objects: Objects::default(), knows_other_pods: None }
+        Self { dir, state, objects: Objects::default(), source: None, knows_other_pods: None }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -111,7 +113,7 @@ impl Machine {
             settings,
             runtime: Arc::new(self.runtime()),
             volumes: Arc::new(volumes),
-            objects: Arc::new(FixedObjects(self.objects.clone())),
+            objects: self.source.clone().unwrap_or_else(|| Arc::new(FixedObjects(self.objects.clone()))),
             clock: Arc::new(SystemClock),
             client: None,
             importer: None,

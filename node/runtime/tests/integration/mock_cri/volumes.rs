@@ -1,9 +1,24 @@
 //! Where volumes are, and what containers read from them.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+};
 
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
-use xebec_node::kubelet::Options;
+use tokio::sync::watch;
+use xebec_node::{
+    kubelet::{Options, PodUpdate},
+    objects::{NoObjects, ObjectError, ObjectSource},
+    volumes::Tokens,
+};
+use xebec_node_core::env::Objects;
 
 use crate::mock_cri::{Machine, pod, wait};
 
@@ -87,4 +102,47 @@ async fn a_sub_path_with_an_empty_variable_does_not_mount_the_whole_volume() {
     let agent = machine.start(Options::default());
     agent.send(&pod("p", json!({"volumes": [{"name": "v", "emptyDir": {}}], "containers": [container]})));
     agent.expect("p", MESSAGE, "missing value for A, B").await;
+}
+
+/// Issues a new token for each request, and lets the test trigger a refresh.
+#[derive(Default)]
+struct Issuer {
+    issued: AtomicU32,
+    refresh: watch::Sender<()>,
+}
+
+#[async_trait::async_trait]
+impl ObjectSource for Issuer {
+    async fn objects(&self, _: &Pod) -> Result<Objects, ObjectError> {
+        Ok(Objects::default())
+    }
+
+    async fn tokens(&self, pod: &Pod) -> Result<Tokens, ObjectError> {
+        let serial = self.issued.fetch_add(1, Ordering::Relaxed);
+        Ok(NoObjects.tokens(pod).await?.into_keys().map(|asked| (asked, serial.to_string())).collect())
+    }
+
+    fn changes(&self, _: &str) -> watch::Receiver<()> {
+        self.refresh.subscribe()
+    }
+}
+
+#[tokio::test]
+async fn a_token_is_renewed_during_the_grace_period() {
+    let issuer = Arc::<Issuer>::default();
+    let machine = Machine { source: Some(issuer.clone()), ..Machine::new() };
+    // In the earlier layout, which needs no mount.
+    let dir = machine.path("memory/p/volumes/api/v");
+    fs::create_dir_all(&dir).unwrap();
+    let volume = json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}});
+    let pod = pod("p", json!({"volumes": [volume], "containers": [{"volumeMounts": mounts(&["v"])}]}));
+    let agent = machine.start(Options::default());
+    agent.run(&pod).await;
+
+    machine.state.lock().stalled.push("StopContainer");
+    agent.kubelet.update(PodUpdate { pod: pod.into(), gone: true });
+    machine.stalls_in("StopContainer").await;
+    let before = fs::read(dir.join("token")).unwrap();
+    issuer.refresh.send_replace(());
+    wait("a new token", || fs::read(dir.join("token")).is_ok_and(|token| token != before)).await;
 }
