@@ -81,8 +81,9 @@ fn of_kernel() -> [Feature; 3] {
             name: "huge-pages",
             spec: json!({"volumes": [{"name": "v", "emptyDir": {"medium": "HugePages"}}]}),
             container: json!({"resources": {"limits": {"hugepages-2Mi": "4Mi", "memory": "64Mi"}}, "volumeMounts": mounts()}),
-            script: "grep -o '/v hugetlbfs' /proc/mounts; cat /sys/fs/cgroup/hugetlb.2MB.max",
-            expected: "/v hugetlbfs 4194304",
+            // By default containerd sets no such limit; the pod's cgroup has it.
+            script: "grep -o '/v hugetlbfs' /proc/mounts; for i in 1 2 3; do fallocate -l 2097152 /v/$i 2>/dev/null && echo $i; done",
+            expected: "/v hugetlbfs 1 2",
         },
         Feature {
             name: "swap-and-oom-group",
