@@ -74,8 +74,6 @@ fn encode(message: &Message, limit: usize) -> Option<Vec<u8>> {
     let with_answers = |count: usize| {
         let mut shorter = message.truncate();
         shorter.answers = message.answers[..count].to_vec();
-        // Additional records may be left out without notice (RFC 2181, section 9).
-        shorter.metadata.truncation = message.metadata.truncation || count < message.answers.len();
         shorter.to_vec().ok()
     };
     let counts: Vec<usize> = (1..=message.answers.len().min(limit / RECORD_BYTES_MIN)).collect();
