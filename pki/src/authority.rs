@@ -186,8 +186,7 @@ impl Authority {
     }
 
     /// Signs a PEM certificate request: its subject and alternative names are kept, its usages and validity are ours.
-    /// Whether the subject may have such a certificate is the caller's decision. The result is the certificate, followed
-    /// by the intermediate CAs if there are any, and never by a root.
+    /// Whether the subject may have such a certificate is the caller's decision.
     ///
     /// # Errors
     /// [`Error::Parse`] for a request that does not parse or whose own signature is wrong.
@@ -196,9 +195,7 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         grant(&mut params, &options.usages);
         set_validity(&mut params, options.validity, self.clock_skew);
-
-        let certificate = crate::csr::sign(request_pem, params, &self.signer)?;
-        Ok(format!("{certificate}{}", crate::csr::intermediates(&self.certificate_pem)?))
+        Ok(format!("{}{}", crate::csr::sign(request_pem, params, &self.signer)?, self.certificate_pem))
     }
 }
 

@@ -6,17 +6,11 @@ use anyhow::Result;
 
 use crate::{
     build::{Need, install_missing, run_visibly},
-    failpoints, parity,
+    failpoints,
 };
 
 /// Runs the simulator with these arguments.
 pub fn run(arguments: &[String]) -> Result<()> {
-    if let [first, rest @ ..] = arguments
-        && first == "loops"
-    {
-        return parity::loops::simulate(rest);
-    }
-
     install_missing(Need::Build)?;
     run_visibly(Command::new(failpoints::simulator()?).args(arguments))
 }

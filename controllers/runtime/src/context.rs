@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     autoscaler::ScaleHistory,
-    csr, job,
+    csr,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
 };
 
@@ -54,9 +54,6 @@ pub(crate) struct Term {
     pub(crate) attaching: HashMap<String, (String, Instant)>,
     /// By node and VolumeAttachment: since when no pod has needed it.
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
-    /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
-    pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
-    pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
 impl Term {
@@ -69,8 +66,6 @@ impl Term {
             without_node: HashMap::new(),
             attaching: HashMap::new(),
             unneeded: HashMap::new(),
-            eviction_deadlines: HashMap::new(),
-            job_backoffs: HashMap::new(),
         }
     }
 }

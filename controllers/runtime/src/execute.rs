@@ -2,16 +2,14 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{Method, Request};
+use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Client;
 use serde_json::{Value, json};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
-use crate::{
-    accounts::{self, Delegation},
-    write_events,
-};
+use crate::accounts::{self, Delegation};
 
 /// Writes of one key in flight at once.
 const WRITES_AT_ONCE_MAX: usize = 16;
@@ -92,12 +90,7 @@ impl Executor {
 
     /// Carries out `actions` in order until one fails.
     pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
-        let wakes = actions.iter().filter_map(|action| match action {
-            Action::Wake { after } => Some(*after),
-            _ => None,
-        });
-        let mut done = Execution { written: Vec::new(), wake: wakes.min(), result: Ok(()) };
-
+        let mut done = Execution { written: Vec::new(), wake: None, result: Ok(()) };
         let mut rest = actions.into_iter().peekable();
         while let Some(action) = rest.next() {
             let mut batch = vec![action];
@@ -123,18 +116,13 @@ impl Executor {
             if part.is_empty() {
                 return Ok(());
             }
-
-            let events: Vec<_> =
-                part.iter().map(|action| matches!(action, Action::Event { .. }).then(|| action.clone())).collect();
+            for action in &part {
+                if let Action::Wake { after } = action {
+                    done.wake = Some(done.wake.map_or(*after, |earlier| earlier.min(*after)));
+                }
+            }
             let results: Vec<Result<Option<PendingWrite>, Error>> =
                 stream::iter(part).map(|action| self.one(action)).buffered(WRITES_AT_ONCE_MAX).collect().await;
-
-            // An Event follows the deletion that it reports.
-            let previous_errors = [None].into_iter().chain(results.iter().map(|result| result.as_ref().err()));
-            for (event, error) in events.into_iter().zip(previous_errors) {
-                self.record(event.and_then(|event| write_events::after_deletion(event, error)));
-            }
-
             for result in results.iter().flatten() {
                 done.written.extend(result.clone());
             }
@@ -143,18 +131,16 @@ impl Executor {
         }
     }
 
-    fn record(&self, event: Option<Action>) {
-        if let Some(Action::Event { involved, warning, reason, message }) = event {
-            let kind = if warning { EventType::Warning } else { EventType::Normal };
-            self.recorder.event_on(*involved, kind, reason, message);
-        }
-    }
-
     async fn one(&self, action: Action) -> Result<Option<PendingWrite>, Error> {
         let name = action.to_string();
         tracing::debug!(action = name, "executing action");
         match action {
-            Action::Wake { .. } | Action::Event { .. } => Ok(None),
+            Action::Wake { .. } => Ok(None),
+            Action::Event { involved, warning, reason, message } => {
+                let kind = if warning { EventType::Warning } else { EventType::Normal };
+                self.recorder.event_on(*involved, kind, reason, message);
+                Ok(None)
+            }
             Action::Verify { target, uid } => self.verify(&name, target, &uid).await,
             Action::Create { target, body } => self.create(&name, target, body).await,
             Action::Update { target, subresource, body } => {
@@ -221,9 +207,15 @@ impl Executor {
     }
 
     async fn create(&self, action: &str, target: Target, body: Value) -> Result<Option<PendingWrite>, Error> {
+        let owner = controller(&body);
         match self.send(Method::POST, &target, None, &body).await {
             Ok(object) => {
-                self.record(write_events::of_creation(&target.resource.kind, &object, None));
+                let what = target.resource.kind.to_lowercase();
+                if let (Some(owner), "pod" | "job") = (owner, what.as_str()) {
+                    let made = object["metadata"]["name"].as_str().unwrap_or_default();
+                    let message = format!("Created {what}: {made}");
+                    self.recorder.event_on(owner, EventType::Normal, "SuccessfulCreate", message);
+                }
                 Ok(Some(written(&target, &object, false)))
             }
             // What a namespace that ends does not take will never be missed.
@@ -233,7 +225,10 @@ impl Executor {
             }
             Err(error) => {
                 let message = plain(&error);
-                self.record(write_events::of_creation(&target.resource.kind, &body, Some(&message)));
+                if let Some(owner) = owner {
+                    let text = format!("Error creating: {message}");
+                    self.recorder.event_on(owner, EventType::Warning, "FailedCreate", text);
+                }
                 Err(refused(action, Some(Failure { reason: "FailedCreate", message }), error))
             }
         }
@@ -402,9 +397,23 @@ fn refused(action: &str, failure: Option<Failure>, error: kube::Error) -> Error 
 }
 
 /// The API server's own words.
-pub(crate) fn plain(error: &kube::Error) -> String {
+fn plain(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
     }
+}
+
+/// The controller named in an object about to be created.
+fn controller(body: &Value) -> Option<ObjectReference> {
+    let meta: ObjectMeta = serde_json::from_value(body["metadata"].clone()).ok()?;
+    let owner = xebec_controllers_core::meta::controller_of(&meta)?;
+    Some(ObjectReference {
+        api_version: Some(owner.api_version.clone()),
+        kind: Some(owner.kind.clone()),
+        name: Some(owner.name.clone()),
+        uid: Some(owner.uid.clone()),
+        namespace: meta.namespace.clone(),
+        ..ObjectReference::default()
+    })
 }

@@ -1,6 +1,5 @@
 //! `cargo xtask parity`: the same seeded operations for a component of ours and for its stock counterpart.
 
-pub mod loops;
 mod node;
 
 use anyhow::Result;
@@ -10,9 +9,6 @@ use crate::Forwarded;
 
 #[derive(Subcommand)]
 pub enum Component {
-    /// The controllers and the scheduler
-    #[command(after_help = "--seeds N --seed S --families NAMES --stock-twice --no-shrink; all of them: -- --help")]
-    Loops(Forwarded),
     /// The node agent, beside a kubelet and CoreDNS; needs root
     #[command(after_help = "--pods N --seed S --batch N")]
     Node(Forwarded),
@@ -20,7 +16,6 @@ pub enum Component {
 
 pub fn run(component: &Component) -> Result<()> {
     match component {
-        Component::Loops(Forwarded { words }) => loops::compare(words),
         Component::Node(Forwarded { words }) => node::compare(words),
     }
 }

@@ -3,7 +3,6 @@
 mod hints;
 mod legacy;
 mod mirror;
-mod repack;
 mod slice;
 
 use std::{collections::BTreeMap, net::IpAddr};

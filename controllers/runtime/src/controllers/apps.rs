@@ -17,8 +17,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     indexes::CONTROLLER,
-    informer::Informer,
-    informers::{Informers, owner_key},
+    informers::{Informer, Informers, owner_key},
     work_queue::WorkQueue,
 };
 
