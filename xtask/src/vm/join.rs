@@ -1,4 +1,4 @@
-//! `xebec join` on a machine that nobody has prepared for it, and what only a whole machine shows.
+//! `xebec join` on an unprepared machine, and what only a whole machine shows.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;

@@ -132,7 +132,9 @@ pub fn pod_status_with(inputs: &Inputs<'_>, details: &Details) -> PodStatus {
 
 /// What upstream's event says of a container in back-off (`doBackOff`, `pkg/kubelet/kuberuntime`).
 pub fn back_off_event(pod: &Pod, container: &str) -> String {
-    let (name, namespace, uid) = (pod::name(pod), pod::namespace(pod), pod::uid(pod));
+    let name = pod::name(pod);
+    let namespace = pod::namespace(pod);
+    let uid = pod::uid(pod);
     format!("Back-off restarting failed container {container} in pod {name}_{namespace}({uid})")
 }
 
@@ -140,7 +142,9 @@ pub fn back_off_event(pod: &Pod, container: &str) -> String {
 pub fn back_off_message(pod: &Pod, container: &str, delay: jiff::SignedDuration) -> String {
     let delay = delay.as_secs();
     let delay = if delay >= 60 { format!("{}m{}s", delay / 60, delay % 60) } else { format!("{delay}s") };
-    let (name, namespace, uid) = (pod::name(pod), pod::namespace(pod), pod::uid(pod));
+    let name = pod::name(pod);
+    let namespace = pod::namespace(pod);
+    let uid = pod::uid(pod);
     format!("back-off {delay} restarting failed container={container} pod={name}_{namespace}({uid})")
 }
 
