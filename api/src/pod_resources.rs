@@ -24,7 +24,7 @@ pub fn add(sum: &mut Amounts, other: &Amounts) {
     }
 }
 
-fn raise(most: &mut Amounts, other: &Amounts) {
+pub(crate) fn raise(most: &mut Amounts, other: &Amounts) {
     for (name, amount) in other {
         let entry = most.entry(name.clone()).or_insert(*amount);
         *entry = (*entry).max(*amount);
@@ -35,7 +35,38 @@ fn raise(most: &mut Amounts, other: &Amounts) {
 /// containers one after the other beside those that restart always. What the pod says of itself as a whole counts
 /// instead; its overhead is added, to limits only where there is one.
 pub fn of_pod(pod: &Value, list: &str) -> Amounts {
-    let own = |container: &Value| amounts(meta::get(container, &["resources", list]));
+    total(pod, list, |container| amounts(meta::get(container, &["resources", list])))
+}
+
+/// Like [`of_pod`], during a resize: a container holds the larger of its old and new amounts, and only the old ones if
+/// the resize is infeasible.
+pub(crate) fn held_by_pod(pod: &Value, list: &str) -> Amounts {
+    let statuses: BTreeMap<&str, &Value> = ["containerStatuses", "initContainerStatuses"]
+        .into_iter()
+        .flat_map(|field| meta::list_at(pod, &["status", field]))
+        .filter(|status| status["resources"].is_object())
+        .map(|status| (meta::str_at(status, &["name"]), status))
+        .collect();
+    let is_infeasible = meta::list_at(pod, &["status", "conditions"])
+        .iter()
+        .any(|condition| condition["type"] == "PodResizePending" && condition["reason"] == "Infeasible");
+
+    total(pod, list, |container| {
+        let desired = amounts(meta::get(container, &["resources", list]));
+        let Some(&status) = statuses.get(meta::str_at(container, &["name"])) else { return desired };
+
+        let mut held = amounts(meta::get(status, &["resources", list]));
+        if list == "requests" {
+            raise(&mut held, &amounts(status.get("allocatedResources")));
+        }
+        if !is_infeasible {
+            raise(&mut held, &desired);
+        }
+        held
+    })
+}
+
+fn total(pod: &Value, list: &str, own: impl Fn(&Value) -> Amounts) -> Amounts {
     let mut sum = Amounts::new();
     for container in meta::list_at(pod, &["spec", "containers"]) {
         add(&mut sum, &own(container));

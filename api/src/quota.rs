@@ -4,7 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use crate::pod_resources::{Amounts, add, amounts, of_pod, qos_class};
+use crate::pod_resources::{Amounts, add, amounts, held_by_pod, qos_class, raise};
 use crate::{GroupResource, Quantity, meta, quantity::Format, time};
 
 /// Resources of the core group whose objects are also counted under their bare name.
@@ -24,6 +24,10 @@ const OF_PODS: [&str; 9] = [
 ];
 /// Between a StorageClass and what is limited of it.
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+/// The suffix after the name of a DeviceClass.
+const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+/// Devices in one allocation. A request for all devices is charged this many.
+const ALLOCATED_DEVICES_MAX: i64 = 32;
 
 /// `count/deployments.apps`: the name under which objects of every resource are counted.
 pub fn count_name(resource: &GroupResource) -> String {
@@ -37,7 +41,7 @@ pub fn limits(name: &str, resource: &GroupResource) -> bool {
     }
     let plural = resource.resource.as_str();
     if !resource.group.is_empty() {
-        return false;
+        return is_resource_claims(resource) && name.ends_with(DEVICES);
     }
     let special = match plural {
         "pods" => {
@@ -50,6 +54,10 @@ pub fn limits(name: &str, resource: &GroupResource) -> bool {
         _ => false,
     };
     special || name == plural && COUNTED_BARE.contains(&plural)
+}
+
+fn is_resource_claims(resource: &GroupResource) -> bool {
+    resource.group == "resource.k8s.io" && resource.resource == "resourceclaims"
 }
 
 /// `requests.nvidia.com/gpu`: of resources that are not Kubernetes' own, only requests are limited.
@@ -89,7 +97,14 @@ fn holds(scope: &str, operator: &str, values: &[Value], resource: &GroupResource
         ("", "pods", "PriorityClass") => by_value(meta::str_at(object, &["spec", "priorityClassName"])),
         ("", "pods", "CrossNamespacePodAffinity") => looks_into_other_namespaces(object),
         ("", "persistentvolumeclaims", "VolumeAttributesClass") => {
-            by_value(meta::str_at(object, &["spec", "volumeAttributesClassName"]))
+            // While its volume is modified, a claim counts for the old class and the new one.
+            let mut classes = vec![
+                meta::str_at(object, &["spec", "volumeAttributesClassName"]),
+                meta::str_at(object, &["status", "currentVolumeAttributesClassName"]),
+                meta::str_at(object, &["status", "modifyVolumeStatus", "targetVolumeAttributesClassName"]),
+            ];
+            classes.retain(|class| !class.is_empty());
+            if classes.is_empty() { by_value("") } else { classes.into_iter().any(by_value) }
         }
         _ => false,
     }
@@ -115,6 +130,9 @@ fn number(value: usize) -> Quantity {
 /// What one object uses.
 pub fn usage(resource: &GroupResource, object: &Value, now: Timestamp) -> Amounts {
     let mut used = Amounts::from([(count_name(resource), number(1))]);
+    if is_resource_claims(resource) {
+        used.extend(of_resource_claim(object));
+    }
     let plural = resource.resource.as_str();
     if !resource.group.is_empty() || !COUNTED_BARE.contains(&plural) {
         return used;
@@ -124,7 +142,7 @@ pub fn usage(resource: &GroupResource, object: &Value, now: Timestamp) -> Amount
         if ends_using(object).is_some_and(|end| end <= now) {
             return used;
         }
-        used.extend(of_containers(&of_pod(object, "requests"), &of_pod(object, "limits")));
+        used.extend(of_containers(&held_by_pod(object, "requests"), &held_by_pod(object, "limits")));
     }
     used.insert(plural.to_owned(), number(1));
     match plural {
@@ -182,11 +200,27 @@ fn of_service(service: &Value) -> Amounts {
     ])
 }
 
+/// Devices by class. Of a request's alternatives, the largest of each class counts.
+fn of_resource_claim(claim: &Value) -> Amounts {
+    let mut used = Amounts::new();
+    for request in meta::list_at(claim, &["spec", "devices", "requests"]) {
+        let mut largest = Amounts::new();
+        for choice in meta::list_at(request, &["firstAvailable"]).iter().chain(request.get("exactly")) {
+            let count = match meta::str_at(choice, &["allocationMode"]) {
+                "All" => ALLOCATED_DEVICES_MAX,
+                _ => meta::i64_at(choice, &["count"]).unwrap_or(1),
+            };
+            let name = format!("{}{DEVICES}", meta::str_at(choice, &["deviceClassName"]));
+            raise(&mut largest, &Amounts::from([(name, Quantity::from_i64(count, Format::DecimalSi))]));
+        }
+        add(&mut used, &largest);
+    }
+    used
+}
+
 fn of_claim(claim: &Value) -> Amounts {
-    let class = match meta::str_at(claim, &["spec", "storageClassName"]) {
-        "" => meta::annotation(claim, "volume.beta.kubernetes.io/storage-class").unwrap_or_default(),
-        class => class,
-    };
+    let class = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class")
+        .unwrap_or_else(|| meta::str_at(claim, &["spec", "storageClassName"]));
     let storage = |path: &[&str]| amounts(meta::get(claim, path)).get("storage").copied();
     // While a volume grows, the larger of what is asked for and what is being made counts.
     let size = storage(&["spec", "resources", "requests"]).max(storage(&["status", "allocatedResources"]));
@@ -195,6 +229,7 @@ fn of_claim(claim: &Value) -> Amounts {
         used.insert(format!("{class}{OF_CLASS}persistentvolumeclaims"), number(1));
     }
     if let Some(size) = size {
+        let size = if size.is_whole() { size } else { Quantity::from_i64(size.value(), size.format()) };
         used.insert("requests.storage".to_owned(), size);
         if !class.is_empty() {
             used.insert(format!("{class}{OF_CLASS}requests.storage"), size);
@@ -290,5 +325,54 @@ mod tests {
         let sum = sum(&quota, &pods, [&high, &job, &low], NOW);
         assert_eq!(sum, Amounts::from([("pods".into(), number(1)), ("cpu".into(), Quantity::default())]));
         assert!(!in_scope(&quota, &GroupResource::new("", "secrets"), &json!({})));
+    }
+
+    #[test]
+    fn devices_are_counted_by_class() {
+        let claims = GroupResource::new("resource.k8s.io", "resourceclaims");
+        let name = "gold.deviceclass.resource.k8s.io/devices";
+        let quota = json!({"spec": {"hard": {name: "1"}}});
+        let gold = |count: i32| json!({"deviceClassName": "gold", "count": count});
+        for (requests, devices) in [
+            (json!([]), 0),
+            (json!([{"exactly": gold(1)}, {"exactly": gold(2)}]), 3),
+            (json!([{"firstAvailable": [gold(1), gold(2)]}]), 2),
+            (json!([{"exactly": {"deviceClassName": "gold", "allocationMode": "All"}}]), 32),
+        ] {
+            let claim = json!({"spec": {"devices": {"requests": requests}}});
+            assert_eq!(sum(&quota, &claims, [&claim], NOW)[name], number(devices), "{requests}");
+        }
+    }
+
+    #[test]
+    fn a_claim_is_in_the_scope_of_each_attributes_class_that_it_names() {
+        let claims = GroupResource::new("", "persistentvolumeclaims");
+        for (status, operator, matches) in [
+            (json!({"currentVolumeAttributesClassName": "gold"}), "In", true),
+            (json!({"currentVolumeAttributesClassName": "gold"}), "NotIn", false),
+            (json!({"modifyVolumeStatus": {"targetVolumeAttributesClassName": "gold"}}), "In", true),
+            (json!({}), "DoesNotExist", true),
+        ] {
+            let claim = json!({"status": status});
+            assert_eq!(holds("VolumeAttributesClass", operator, &[json!("gold")], &claims, &claim), matches, "{claim}");
+        }
+    }
+
+    #[test]
+    fn a_claim_is_charged_whole_bytes_of_the_class_in_its_annotation() {
+        let claim = json!({"metadata": {"annotations": {"volume.beta.kubernetes.io/storage-class": "gold"}},
+            "spec": {"storageClassName": "tin", "resources": {"requests": {"storage": "1500m"}}}});
+        assert_eq!(of_claim(&claim)["gold.storageclass.storage.k8s.io/requests.storage"], number(2));
+    }
+
+    #[test]
+    fn a_resizing_pod_is_charged_what_it_holds() {
+        let containers = |cpu: &str| json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
+        for (desired, reason, charged) in [("1", "", 2), ("3", "Deferred", 3), ("3", "Infeasible", 2)] {
+            let conditions = json!([{"type": "PodResizePending", "reason": reason}]);
+            let status = json!({"containerStatuses": containers("2"), "conditions": conditions});
+            let pod = json!({"spec": {"containers": containers(desired)}, "status": status});
+            assert_eq!(usage(&GroupResource::new("", "pods"), &pod, NOW)["cpu"], number(charged), "{pod}");
+        }
     }
 }

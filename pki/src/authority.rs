@@ -186,7 +186,8 @@ impl Authority {
     }
 
     /// Signs a PEM certificate request: its subject and alternative names are kept, its usages and validity are ours.
-    /// Whether the subject may have such a certificate is the caller's decision.
+    /// Whether the subject may have such a certificate is the caller's decision. The result is the certificate, followed
+    /// by the intermediate CAs if there are any, and never by a root.
     ///
     /// # Errors
     /// [`Error::Parse`] for a request that does not parse or whose own signature is wrong.
@@ -195,7 +196,9 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         grant(&mut params, &options.usages);
         set_validity(&mut params, options.validity, self.clock_skew);
-        Ok(format!("{}{}", crate::csr::sign(request_pem, params, &self.signer)?, self.certificate_pem))
+
+        let certificate = crate::csr::sign(request_pem, params, &self.signer)?;
+        Ok(format!("{certificate}{}", crate::csr::intermediates(&self.certificate_pem)?))
     }
 }
 

@@ -1,13 +1,14 @@
 //! Signing of certificate requests, with the requested subject kept byte for byte.
 
 use rcgen::{CertificateParams, SanType, SubjectPublicKeyInfo};
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{
     certification_request::X509CertificationRequest,
     extensions::{GeneralName, ParsedExtension},
-    prelude::FromDer as _,
+    prelude::{FromDer as _, X509Certificate},
 };
 
-use crate::{Error, signer::Signer};
+use crate::{Error, certificate_pem, signer::Signer};
 
 pub(crate) fn parse_error(error: impl ToString) -> Error {
     Error::Parse(error.to_string())
@@ -31,6 +32,19 @@ pub(crate) fn sign(request_pem: &str, mut params: CertificateParams, signer: &Si
     signer.sign(params, &key, Some(info.subject.as_raw()))
 }
 
+/// The certificates of a PEM bundle that are not roots. A peer that trusts only the root needs them in the chain.
+pub(crate) fn intermediates(bundle: &str) -> Result<String, Error> {
+    let mut chain = String::new();
+    for der in CertificateDer::pem_slice_iter(bundle.as_bytes()) {
+        let der = der.map_err(parse_error)?;
+        let (_, certificate) = X509Certificate::from_der(&der).map_err(parse_error)?;
+        if certificate.subject().as_raw() != certificate.issuer().as_raw() {
+            chain.push_str(&certificate_pem(&der));
+        }
+    }
+    Ok(chain)
+}
+
 fn alternative_name(name: &GeneralName<'_>) -> Result<SanType, Error> {
     Ok(match *name {
         GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
@@ -49,7 +63,6 @@ mod tests {
     use std::time::Duration;
 
     use rcgen::{DnType, KeyPair};
-    use x509_parser::prelude::X509Certificate;
 
     use super::*;
     use crate::{Authority, Identity, SignOptions, Usage};
@@ -73,5 +86,19 @@ mod tests {
         certificate.verify_signature(Some(ca.public_key())).unwrap();
         let names = certificate.subject_alternative_name().unwrap().unwrap();
         assert_eq!(names.value.general_names, [GeneralName::DNSName("a.example")]);
+    }
+
+    #[test]
+    fn a_signed_request_is_followed_by_intermediates_but_not_by_the_root() {
+        let root = Authority::create("root").unwrap();
+        let (next, cross_signed) = root.create_successor("next").unwrap();
+        let intermediate = Authority::from_pem(&(cross_signed + root.certificate_pem()), &next.key_pem()).unwrap();
+        let request = crate::KeyAndRequest::generate("eve", None, &[], &[]).unwrap().request_pem;
+        let options = SignOptions { usages: vec![Usage::Client], validity: Duration::from_secs(600) };
+
+        for (authority, certificates) in [(root, 1), (intermediate, 2)] {
+            let chain = authority.sign_csr(&request, &options).unwrap();
+            assert_eq!(chain.matches("BEGIN CERTIFICATE").count(), certificates);
+        }
     }
 }

@@ -84,8 +84,9 @@ enum Command {
         #[command(subcommand)]
         component: parity::Component,
     },
-    /// Simulate clusters of the store from seeds: deterministic, with network, disk and clock faults
-    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose")]
+    /// Simulate the store, or with `loops` the controllers and the scheduler, from seeds: deterministic, with faults
+    #[command(after_help = "--seeds N --seed S --members 3|5 --steps MILLISECONDS --failpoint BUG --verbose\n\
+                      loops --seeds N --seed S --families NAMES --failpoint BUG --verbose")]
     Sim(Forwarded),
     /// Fuzz the decoders and interpreters of untrusted input, guided by coverage
     #[command(after_help = "--target NAMES --seconds N --seed S | list | replay [--target NAME FILES]")]

@@ -6,11 +6,17 @@ use anyhow::Result;
 
 use crate::{
     build::{Need, install_missing, run_visibly},
-    failpoints,
+    failpoints, parity,
 };
 
 /// Runs the simulator with these arguments.
 pub fn run(arguments: &[String]) -> Result<()> {
+    if let [first, rest @ ..] = arguments
+        && first == "loops"
+    {
+        return parity::loops::simulate(rest);
+    }
+
     install_missing(Need::Build)?;
     run_visibly(Command::new(failpoints::simulator()?).args(arguments))
 }

@@ -74,6 +74,8 @@ pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opt
         Some("requested PV is too small")
     } else if beta_class.map_or(text(&has.storage_class_name), String::as_str) != class_of(claim) {
         Some("storageClassName does not match")
+    } else if text(&has.volume_attributes_class_name) != text(&wants.volume_attributes_class_name) {
+        Some("volumeAttributesClassName does not match")
     } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
         Some("incompatible volumeMode")
     } else if !wants.access_modes.iter().flatten().all(|wanted| modes.contains(wanted)) {

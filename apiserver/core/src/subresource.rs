@@ -105,6 +105,7 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
     }
     let mut updated = pod.clone();
     meta::set(&mut updated, &["spec", "nodeName"], node.into());
+    meta::remove(&mut updated, &["status", "nominatedNodeName"]);
     for (key, value) in meta::annotations(binding).into_iter().flatten() {
         meta::set_annotation(&mut updated, key, value.as_str().unwrap_or(""));
     }

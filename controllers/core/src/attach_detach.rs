@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 use serde_json::json;
 use xebec_api::typed::csi;
 
-use crate::{action::Action, meta};
+use crate::{action::Action, meta, pods};
 
 /// Time for which a node that is not ready may keep a volume that no pod needs there (upstream's `maxWaitForUnmountDuration`).
 const UNMOUNT_WAIT_MAX: Duration = Duration::from_secs(6 * 60);
@@ -57,6 +57,18 @@ pub fn is_managed(node: &Node) -> bool {
     meta::annotation(node, "volumes.kubernetes.io/controller-managed-attach-detach") == Some("true")
 }
 
+/// Whether a pod runs or may yet run containers (upstream's `IsPodTerminated` for volumes, negated).
+#[must_use]
+pub fn needs_volumes(pod: &Pod) -> bool {
+    let lists = pod.status.iter().flat_map(|status| {
+        [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
+    });
+    let may_be_running = lists.flatten().flatten().any(|container| {
+        container.state.as_ref().is_none_or(|state| state.terminated.is_none() && state.waiting.is_none())
+    });
+    !pods::is_terminated(pod) && (may_be_running || !meta::is_deleting(pod))
+}
+
 /// The name of the volume's attachment to a node, if it is a CSI volume.
 #[must_use]
 pub fn attachment_name(volume: &PersistentVolume, node: &str) -> Option<String> {
@@ -93,13 +105,21 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         }
         if let Some(message) = status.attach_error.and_then(|error| error.message) {
             let message = |needed: &Needed| {
-                format!("AttachVolume.Attach failed for volume {:?}: {message}", meta::name(&*needed.volume))
+                format!("AttachVolume.Attach failed for volume {:?} : {message}", meta::name(&*needed.volume))
             };
             actions.extend(
                 users.iter().map(|needed| Action::event(&*needed.pod, true, "FailedAttachVolume", message(needed))),
             );
         }
         let name = attached.volume.as_deref().and_then(unique_name).filter(|_| status.attached);
+        if let (Some(node), Some(name)) = (&observed.node, &name)
+            && !is_reported(node, name)
+        {
+            for needed in &users {
+                let message = format!("AttachVolume.Attach succeeded for volume {:?} ", meta::name(&*needed.volume));
+                actions.push(Action::event(&*needed.pod, false, "SuccessfulAttachVolume", message));
+            }
+        }
         reported.extend(name.map(|name| AttachedVolume { name, device_path: String::new() }));
     }
     let mut known: Vec<String> =
@@ -120,6 +140,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         .into_iter()
         .chain(actions)
         .collect()
+}
+
+fn is_reported(node: &Node, name: &str) -> bool {
+    node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).any(|volume| volume.name == name)
 }
 
 /// `None` if a volume that no pod needs may be detached now; otherwise when to look again.
@@ -172,6 +196,26 @@ mod tests {
         let actions =
             reconcile(&Observed { name: "n".into(), node: serde_json::from_value(node).unwrap(), needed, attached });
         actions.iter().map(|action| action.to_string().split(' ').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn a_deleted_pod_needs_its_volumes_while_a_container_runs() {
+        for (state, is_needed) in [("running", true), ("waiting", false), ("terminated", false)] {
+            let status = json!({"containerStatuses": [{"state": {state: {}}}]});
+            let pod = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "status": status});
+            assert_eq!(needs_volumes(&serde_json::from_value(pod).unwrap()), is_needed);
+        }
+    }
+
+    #[test]
+    fn a_new_attachment_is_announced_once() {
+        for (reported, events) in [(json!([]), 1), (json!([{"name": "kubernetes.io/csi/d^h"}]), 0)] {
+            let needed = Needed { pod: Arc::default(), volume: volume(), is_attached_elsewhere: false };
+            let attachment = attachment(&csi::attachment_name("d", "h", "n"));
+            let attached = Attached { attachment, volume: Some(volume()), unneeded_for: Duration::ZERO };
+            let node = json!({"status": {"volumesAttached": reported}});
+            assert_eq!(verbs(node, vec![needed], vec![attached]), vec!["event"; events]);
+        }
     }
 
     #[test]

@@ -64,6 +64,7 @@ where
     K::Scope: 'static,
 {
     let mut owners = object.metadata().owner_references.clone().unwrap_or_default();
+    owners.retain(|reference| reference.uid != meta::uid(owner));
     owners.push(meta::controller_reference(owner));
     Action::patch(
         object,

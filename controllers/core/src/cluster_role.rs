@@ -7,21 +7,21 @@ use serde_json::json;
 
 use crate::{action::Action, meta, selector};
 
-/// Gives an aggregated role the rules of every role its selectors select, each once, in the order of their names.
+/// Gives an aggregated role the rules of every role its selectors select, each once, ordered by selector, then name.
 #[must_use]
 pub fn reconcile(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Vec<Action> {
     let Some(aggregation) = &role.aggregation_rule else { return Vec::new() };
-    let mut parts: Vec<&Arc<ClusterRole>> = all
-        .iter()
-        .filter(|part| meta::name(&***part) != meta::name(role))
-        .filter(|part| {
-            let mut selectors = aggregation.cluster_role_selectors.iter().flatten();
-            selectors.any(|wanted| selector::matches(wanted, part.metadata.labels.as_ref()))
-        })
-        .collect();
-    parts.sort_by_key(|part| meta::name(&***part));
+    let mut parts: Vec<(usize, &ClusterRole)> = Vec::new();
+    for part in all.iter().filter(|part| meta::name(&***part) != meta::name(role)) {
+        let mut selectors = aggregation.cluster_role_selectors.iter().flatten();
+        if let Some(position) = selectors.position(|wanted| selector::matches(wanted, part.metadata.labels.as_ref())) {
+            parts.push((position, part.as_ref()));
+        }
+    }
+    parts.sort_by_key(|&(position, part)| (position, meta::name(part)));
+
     let mut rules = Vec::new();
-    for rule in parts.iter().flat_map(|part| part.rules.iter().flatten()) {
+    for rule in parts.iter().flat_map(|(_, part)| part.rules.iter().flatten()) {
         if !rules.contains(rule) {
             rules.push(rule.clone());
         }
@@ -54,5 +54,17 @@ mod tests {
         let actions = reconcile(&whole, &all);
         let [Action::Patch { body, .. }] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(body["rules"], json!([rule]));
+    }
+
+    #[test]
+    fn rules_follow_the_order_of_the_selectors() {
+        let part = |name: &str| {
+            role(json!({ "metadata": { "name": name, "labels": { "is": name } }, "rules": [{ "verbs": [name] }] }))
+        };
+        let selectors = ["b", "a"].map(|name| json!({ "matchLabels": { "is": name } }));
+        let whole = role(json!({ "aggregationRule": { "clusterRoleSelectors": selectors } }));
+
+        let actions = reconcile(&whole, &["a", "b"].map(part));
+        assert_eq!(crate::testing::written(&actions)["rules"], json!([{ "verbs": ["b"] }, { "verbs": ["a"] }]));
     }
 }

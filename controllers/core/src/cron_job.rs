@@ -3,7 +3,7 @@
 //! What was started is read off the Jobs: each has a name and an annotation of the time that it is for. A Job's creation and
 //! the time in the status therefore need not be one write, and a new leader goes on where the last one stopped.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{sync::Arc, time::Duration};
 
 use jiff::{Timestamp, tz::TimeZone};
 use k8s_openapi::{
@@ -38,8 +38,18 @@ pub struct Observed {
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let cron_job = &*observed.cron_job;
     let Some(spec) = &cron_job.spec else { return Vec::new() };
-    let mut actions = surplus(observed, spec);
+    let mut actions = Vec::new();
     let mut status = status(observed, &mut actions);
+
+    // A finished Job is recorded first: the history limit may delete it, and a failed write ends the reconcile. The
+    // status's watch event brings the key back.
+    let last_success = cron_job.status.as_ref().and_then(|status| status.last_successful_time.as_ref());
+    if !actions.is_empty() || status.last_successful_time.as_ref() != last_success {
+        actions.insert(0, Action::update_status(&CronJob { status: Some(status), ..cron_job.clone() }));
+        return actions;
+    }
+
+    actions.extend(surplus(observed, spec));
     if !meta::is_deleting(cron_job) && spec.suspend != Some(true) {
         match plan(spec) {
             Ok((schedule, zone)) => {
@@ -58,6 +68,20 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         actions.insert(at, Action::update_status(&copy));
     }
     actions
+}
+
+/// The time until the first run of an edited schedule; `None` if it is unchanged or has none. A reconcile before then
+/// would start a Job for a time that passed under the old schedule.
+#[must_use]
+pub fn delay_after_edit(old: &CronJob, new: &CronJob, now: Timestamp) -> Option<Duration> {
+    let old = old.spec.as_ref()?;
+    let new = new.spec.as_ref()?;
+    if old.schedule == new.schedule && old.time_zone == new.time_zone {
+        return None;
+    }
+
+    let (schedule, zone) = plan(new).ok()?;
+    meta::until(now, schedule.next(now, &zone)?)
 }
 
 fn plan(spec: &CronJobSpec) -> Result<(Schedule, TimeZone), (&'static str, String)> {
@@ -87,7 +111,9 @@ fn active_jobs(observed: &Observed) -> impl Iterator<Item = &Arc<Job>> {
         let mut active = observed.cron_job.status.iter().flat_map(|status| status.active.iter().flatten());
         active.any(|reference| reference.uid == job.metadata.uid)
     };
-    observed.jobs.iter().filter(move |job| job::ended(job).is_none() && (scheduled(job).is_some() || is_listed(job)))
+    // A replaced Job may be held by a finalizer.
+    let is_started = |job: &Job| scheduled(job).is_some() && !meta::is_deleting(job);
+    observed.jobs.iter().filter(move |job| job::ended(job).is_none() && (is_started(job) || is_listed(job)))
 }
 
 /// Which Jobs run, when the last one was due, and when one succeeded last.
@@ -134,18 +160,22 @@ fn reference(job: &Job) -> ObjectReference {
 
 /// Deletes the oldest ended Jobs beyond the histories' limits.
 fn surplus(observed: &Observed, spec: &CronJobSpec) -> Vec<Action> {
-    let ended = |kind: &str, limit: Option<i32>| {
-        let has = |job: &&Arc<Job>| {
-            !meta::is_deleting(&***job) && job::ended(job).is_some_and(|condition| condition.type_ == kind)
-        };
-        let mut jobs: Vec<_> = observed.jobs.iter().filter(has).collect();
-        let started = |job: &Job| job.status.as_ref().and_then(|status| status.start_time.clone());
-        jobs.sort_by_key(|job| Reverse((started(job), meta::name(&***job).to_owned())));
-        let kept = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(0));
-        jobs.into_iter().skip(kept).cloned().collect::<Vec<_>>()
+    let started = |job: &Job| {
+        job.status.as_ref().and_then(|status| status.start_time.as_ref()).map_or(Timestamp::MAX, |time| time.0)
     };
-    let all = ended("Complete", spec.successful_jobs_history_limit).into_iter();
-    all.chain(ended("Failed", spec.failed_jobs_history_limit)).flat_map(|job| delete(observed, &job)).collect()
+
+    let mut actions = Vec::new();
+    for (kind, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)]
+    {
+        let Some(limit) = limit else { continue };
+        let mut jobs: Vec<&Job> = observed.jobs.iter().map(|job| &**job).collect();
+        jobs.retain(|job| job::ended(job).is_some_and(|end| end.type_ == kind));
+        jobs.sort_by_cached_key(|job| (started(job), job.metadata.name.clone()));
+
+        jobs.truncate(jobs.len().saturating_sub(usize::try_from(limit).unwrap_or(0)));
+        actions.extend(jobs.into_iter().filter(|job| !meta::is_deleting(*job)).flat_map(|job| delete(observed, job)));
+    }
+    actions
 }
 
 fn delete(observed: &Observed, job: &Job) -> [Action; 2] {
@@ -173,10 +203,8 @@ fn start(
     }
     let passed = std::iter::successors(schedule.next(since, zone), |time| schedule.next(*time, zone));
     if deadline.is_none() && passed.take_while(|time| *time <= now).take(MISSED_MAX + 1).count() > MISSED_MAX {
-        let message = format!(
-            "too many missed start times (> {MISSED_MAX}). Set or decrease .spec.startingDeadlineSeconds or check clock skew"
-        );
-        actions.push(Action::event(cron_job, true, "TooManyMissedTimes", message));
+        let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
+        actions.push(Action::event(cron_job, true, "TooManyMissedTimes", message.to_owned()));
     }
     let running = || active_jobs(observed).filter(|job| !meta::is_deleting(&***job));
     match spec.concurrency_policy.as_deref() {
@@ -186,7 +214,10 @@ fn start(
             actions.push(Action::event(cron_job, false, "JobAlreadyActive", message));
             return;
         }
-        Some("Replace") => actions.extend(running().flat_map(|job| delete(observed, job))),
+        Some("Replace") => {
+            actions.extend(running().flat_map(|job| delete(observed, job)));
+            status.active = None;
+        }
         _ => {}
     }
     actions.push(Action::create(&make(cron_job, spec, due, zone)));
@@ -219,6 +250,7 @@ fn make(cron_job: &CronJob, spec: &CronJobSpec, due: Timestamp, zone: &TimeZone)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{parse, written};
     use serde_json::{Value, json};
 
     /// A CronJob of 00:00 with Jobs for these minutes, of which some have ended; what is done at a time.
@@ -298,7 +330,7 @@ mod tests {
             &[],
             "2026-01-02T00:00:00Z",
             &[
-                "event TooManyMissedTimes: too many missed start times (> 100)",
+                "event TooManyMissedTimes: too many missed start times",
                 "create jobs.batch a/c-29455200",
                 STATUS,
                 "wake after 300s",
@@ -341,6 +373,31 @@ mod tests {
             let (schedule, zone) =
                 plan(&CronJobSpec { schedule: schedule.to_owned(), ..CronJobSpec::default() }).unwrap();
             assert_eq!(schedule.next(Timestamp::UNIX_EPOCH, &zone).unwrap().to_string(), "1970-01-01T15:00:00Z");
+        }
+    }
+
+    #[test]
+    fn an_edited_schedule_waits_for_its_next_time() {
+        let cron_job = |schedule: &str| parse::<CronJob>(json!({ "spec": { "schedule": schedule } }));
+        for (schedule, seconds) in [("@daily", None), ("@hourly", Some(3600)), ("never", None)] {
+            let delay = delay_after_edit(&cron_job("@daily"), &cron_job(schedule), Timestamp::UNIX_EPOCH);
+            assert_eq!(delay, seconds.map(Duration::from_secs), "{schedule}");
+        }
+    }
+
+    #[test]
+    fn a_success_is_recorded_before_its_job_is_deleted_and_a_replaced_job_is_not_active() {
+        let time = "1970-01-01T00:00:00Z";
+        let complete = json!({ "completionTime": time, "conditions": [{ "type": "Complete", "status": "True" }] });
+        let replaced = json!({ "deletionTimestamp": time, "annotations": { SCHEDULED: time } });
+        for (job, status) in [
+            (json!({ "status": complete }), json!({ "lastSuccessfulTime": time })),
+            (json!({ "metadata": replaced }), json!({ "lastScheduleTime": time })),
+        ] {
+            let cron_job = parse(json!({ "spec": { "suspend": true, "successfulJobsHistoryLimit": 0 } }));
+            let actions = reconcile(&Observed { cron_job, jobs: vec![parse(job)], now: Timestamp::UNIX_EPOCH });
+            assert_eq!(actions.len(), 1);
+            assert_eq!(written(&actions)["status"], status);
         }
     }
 }

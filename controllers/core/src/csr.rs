@@ -1,6 +1,7 @@
 //! CertificateSigningRequests: which are approved, which are signed, which are cleared away.
 
 mod serving;
+mod validation;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -30,11 +31,11 @@ const NODES: &str = "system:nodes";
 const MASTERS: &str = "system:masters";
 /// Shortest validity that can be requested, in seconds.
 const SECONDS_MIN: u64 = 600;
-/// How long an approved or denied request is kept.
+/// How long an issued, denied or failed request is kept.
 const KEPT_DECIDED_SECONDS: i64 = 3600;
 /// Shortest pause before a request that the access review denied is reviewed again; it grows with the request's age.
 const REVIEW_PAUSE_MIN: Duration = Duration::from_secs(5);
-/// How long an undecided request is kept.
+/// How long a request may wait for its approval, and then for its certificate.
 const KEPT_PENDING_SECONDS: i64 = 24 * 3600;
 
 /// A parsed certificate request.
@@ -98,6 +99,10 @@ fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
     conditions.any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
+fn is_issued(request: &CertificateSigningRequest) -> bool {
+    request.status.as_ref().and_then(|status| status.certificate.as_ref()).is_some_and(|pem| !pem.0.is_empty())
+}
+
 /// Whether the request has been neither approved nor denied.
 #[must_use]
 pub fn is_pending(request: &CertificateSigningRequest) -> bool {
@@ -126,12 +131,8 @@ pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
     if let Some(done) = delete_expired(observed) {
         return done;
     }
-    let issued = request.status.as_ref().and_then(|s| s.certificate.as_ref());
     let mut actions = Vec::new();
-    if !has_condition(request, "Denied")
-        && !has_condition(request, "Failed")
-        && issued.is_none_or(|pem| pem.0.is_empty())
-    {
+    if !has_condition(request, "Denied") && !has_condition(request, "Failed") && !is_issued(request) {
         actions.extend(if has_condition(request, "Approved") { sign(observed) } else { approve(observed, approval) });
     }
     actions.extend(expiry(observed).and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
@@ -141,45 +142,25 @@ pub fn reconcile_with(observed: &Observed, approval: &Approval) -> Vec<Action> {
 fn expiry(observed: &Observed) -> Option<Timestamp> {
     let request = &*observed.request;
     let conditions = request.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    let decided = conditions
-        .filter(|c| matches!(c.type_.as_str(), "Approved" | "Denied" | "Failed"))
-        .filter_map(|c| c.last_update_time.as_ref())
-        .map(|time| time.0)
-        .max();
+    let deadlines = conditions.filter_map(|condition| {
+        let kept_seconds = match condition.type_.as_str() {
+            "Approved" if !is_issued(request) => KEPT_PENDING_SECONDS,
+            "Approved" | "Denied" | "Failed" => KEPT_DECIDED_SECONDS,
+            _ => return None,
+        };
+        Some(meta::after_seconds(condition.last_update_time.as_ref()?.0, kept_seconds))
+    });
+
     let created = request.metadata.creation_timestamp.as_ref()?.0;
-    Some(decided.map_or_else(
-        || meta::after_seconds(created, KEPT_PENDING_SECONDS),
-        |at| meta::after_seconds(at, KEPT_DECIDED_SECONDS),
-    ))
+    Some(deadlines.min().unwrap_or_else(|| meta::after_seconds(created, KEPT_PENDING_SECONDS)))
 }
 
 fn delete_expired(observed: &Observed) -> Option<Vec<Action>> {
     (expiry(observed)? <= observed.now).then(|| vec![Action::delete(&*observed.request)])
 }
 
-/// Whether the signer allows all requested usages.
-fn usages_within(spec: &CertificateSigningRequestSpec, must: &str, may: &[&str]) -> bool {
-    let mut asked = spec.usages.iter().flatten();
-    asked.clone().any(|usage| usage == must) && asked.all(|usage| usage == must || may.contains(&usage.as_str()))
-}
-
-const KEY_USAGES: [&str; 2] = ["digital signature", "key encipherment"];
-
-/// Whether the request is what its signer accepts (`pkg/apis/certificates`, `ValidateKubelet*CSR`).
 fn is_well_formed(spec: &CertificateSigningRequestSpec, parsed: &Parsed) -> bool {
-    let names_node = parsed.common_name.strip_prefix(NODE_PREFIX).is_some_and(|node| !node.is_empty());
-    let is_node = names_node && parsed.organizations == [NODES] && parsed.other_names == 0;
-    let no_names = parsed.dns_names.is_empty() && parsed.addresses.is_empty();
-    parsed.proven
-        && match spec.signer_name.as_str() {
-            KUBELET_CLIENT => is_node && no_names && usages_within(spec, "client auth", &KEY_USAGES),
-            KUBELET_SERVING => is_node && !no_names && usages_within(spec, "server auth", &KEY_USAGES),
-            CLIENT => {
-                !parsed.organizations.iter().any(|group| group == MASTERS)
-                    && usages_within(spec, "client auth", &KEY_USAGES)
-            }
-            _ => false,
-        }
+    validation::problem(spec, parsed).is_none()
 }
 
 fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
@@ -236,22 +217,17 @@ fn decide(observed: &Observed, subresource: &'static str, kind: &str, reason: &s
 
 fn sign(observed: &Observed) -> Option<Action> {
     let spec = &observed.request.spec;
-    if !matches!(spec.signer_name.as_str(), CLIENT | KUBELET_CLIENT | KUBELET_SERVING) {
+    if !observed.signs || !matches!(spec.signer_name.as_str(), CLIENT | KUBELET_CLIENT | KUBELET_SERVING) {
         return None;
     }
     let problem = match &observed.parsed {
         Err(problem) => Some(problem.clone()),
-        Ok(parsed) if !is_well_formed(spec, parsed) => {
-            Some(format!("the request is not one that signer {} accepts", spec.signer_name))
-        }
-        Ok(_) => None,
+        Ok(parsed) => validation::problem(spec, parsed),
     };
     if let Some(problem) = problem {
         return Some(decide(observed, "status", "Failed", "SignerValidationFailure", &problem));
     }
-    if !observed.signs {
-        return None;
-    }
+
     let asked = spec.expiration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
     let validity = asked.map_or(observed.validity_max, |seconds| {
         Duration::from_secs(seconds.max(SECONDS_MIN)).min(observed.validity_max)
@@ -377,5 +353,18 @@ mod tests {
         request.status =
             serde_json::from_value(json!({ "conditions": [{ "type": "Approved", "status": "True" }] })).unwrap();
         assert!(actions(&request).starts_with("sign"));
+    }
+
+    #[test]
+    fn an_approved_request_waits_a_day_for_its_signer() {
+        for (kind, certificate, is_deleted) in
+            [("Approved", "", false), ("Approved", "eA==", true), ("Denied", "", true)]
+        {
+            let condition = json!({ "type": kind, "status": "True", "lastUpdateTime": "2025-12-31T22:00:00Z" });
+            let mut request = request("example.com/slow", "x", &[], "client auth");
+            request.status =
+                serde_json::from_value(json!({ "conditions": [condition], "certificate": certificate })).unwrap();
+            assert_eq!(check(request, Parsed::default()).concat().starts_with("delete"), is_deleted, "{kind}");
+        }
     }
 }

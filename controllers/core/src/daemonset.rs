@@ -1,5 +1,9 @@
 //! DaemonSets: one pod on every node that takes it.
 
+mod rolling;
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -7,7 +11,7 @@ use std::{
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
-    apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, RollingUpdateDaemonSet},
+    apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus},
     core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration},
 };
 
@@ -16,16 +20,16 @@ use crate::{
     action::Action,
     batch::Batch,
     claim::claim,
-    deployment::resolve_percent,
     meta, node,
     pods::{self, Availability},
-    replicaset::count,
     selector,
     set_revision::{self, REVISION_LABEL},
 };
 
 /// The annotation in which the API server counts the changes of the template.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+/// The label with that count on a pod.
+const GENERATION_LABEL: &str = "pod-template-generation";
 /// Taints every daemon pod tolerates (`daemon/util`, `AddOrUpdateDaemonPodTolerations`).
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
@@ -53,8 +57,26 @@ pub struct Observed {
     pub now: Timestamp,
 }
 
-/// Pods of one node, oldest first.
-type ByNode = BTreeMap<String, Vec<Arc<Pod>>>;
+struct Plan<'a> {
+    observed: &'a Observed,
+    spec: &'a DaemonSetSpec,
+    /// Pods by node: the bound ones first, and of those the oldest.
+    by_node: BTreeMap<&'a str, Vec<&'a Pod>>,
+    /// Hash of the present template.
+    hash: &'a str,
+    /// Hashes of the revisions that have another template and another generation.
+    superseded: BTreeSet<&'a str>,
+}
+
+/// What one step does to the pods.
+#[derive(Default)]
+struct Changes<'a> {
+    /// The nodes that get a pod.
+    creates: Vec<&'a str>,
+    deletes: Vec<&'a Pod>,
+    /// Events and requeues.
+    notes: Vec<Action>,
+}
 
 /// Creates missing pods, removes those that are out of place, and replaces old ones within `maxUnavailable`.
 #[must_use]
@@ -79,43 +101,73 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let revisions = set_revision::settle(set, &spec.template, labels, &history.owned, limit, in_use);
     actions.extend(revisions.actions);
 
-    let mut by_node = ByNode::new();
-    for pod in &claimed.owned {
-        by_node.entry(node_of(pod).to_owned()).or_default().push(Arc::clone(pod));
-    }
-    for pods in by_node.values_mut() {
-        pods.sort_by_key(|pod| (meta::created(&**pod), meta::name(&**pod).to_owned()));
-    }
-    let (status, wake) = status(observed, spec, &by_node, &revisions.hash);
+    let plan = Plan {
+        observed,
+        spec,
+        by_node: by_node(&claimed.owned),
+        hash: &revisions.hash,
+        superseded: superseded(set, spec, &history.owned),
+    };
+    let (status, wake) = plan.status();
     if Some(&status) != set.status.as_ref() {
         let mut copy = set.clone();
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
-    let (creates, deletes) = place(observed, spec, &by_node, &revisions.hash);
-    let settled = creates.is_empty() && deletes.is_empty();
-    actions.extend(deletes);
-    actions.extend(Batch::first_of(creates.into_iter().map(|node| make(observed, spec, node, &revisions.hash))));
-    if settled {
-        actions.extend(replace(observed, spec, &by_node, &revisions.hash));
+
+    let mut changes = plan.place();
+    if changes.creates.is_empty() && changes.deletes.is_empty() {
+        plan.roll(&mut changes);
     }
+    actions.extend(changes.notes);
+    for pod in changes.deletes {
+        actions.push(Action::delete(pod));
+        actions.push(Action::event(set, false, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod))));
+    }
+    actions.extend(Batch::first_of(changes.creates.into_iter().map(|node| make(observed, spec, node, plan.hash))));
     actions.extend(wake.and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
     actions
 }
 
+fn by_node(owned: &[Arc<Pod>]) -> BTreeMap<&str, Vec<&Pod>> {
+    let mut by_node: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
+    for pod in owned {
+        // A deleted pod that has terminated uses nothing on its node, however long a finalizer keeps it.
+        let is_gone = pods::is_terminated(pod) && meta::is_deleting(&**pod);
+        if !is_gone && let Some(node) = node_of(pod) {
+            by_node.entry(node).or_default().push(pod);
+        }
+    }
+
+    for here in by_node.values_mut() {
+        here.sort_by_key(|&pod| (pods::node_name(pod).is_empty(), meta::created(pod), meta::name(pod)));
+    }
+    by_node
+}
+
 /// The node a pod is on, or is meant for while it waits for the scheduler.
-fn node_of(pod: &Pod) -> &str {
+fn node_of(pod: &Pod) -> Option<&str> {
     let bound = pods::node_name(pod);
     if !bound.is_empty() {
-        return bound;
+        return Some(bound);
     }
-    let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
-    affinity
-        .and_then(|affinity| affinity.node_affinity.as_ref())
-        .and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref())
-        .and_then(|selector| selector.node_selector_terms.first())
-        .and_then(|term| term.match_fields.as_ref()?.first()?.values.as_ref()?.first())
-        .map_or("", String::as_str)
+
+    let affinity = pod.spec.as_ref()?.affinity.as_ref()?.node_affinity.as_ref()?;
+    let required = affinity.required_during_scheduling_ignored_during_execution.as_ref()?;
+    let mut fields = required.node_selector_terms.iter().flat_map(|term| term.match_fields.iter().flatten());
+    fields.find(|field| field.operator == "In")?.values.as_ref()?.first().map(String::as_str)
+}
+
+fn superseded<'a>(set: &DaemonSet, spec: &DaemonSetSpec, history: &'a [Arc<ControllerRevision>]) -> BTreeSet<&'a str> {
+    let mut hashes = BTreeSet::new();
+    for revision in history {
+        if meta::annotation(&**revision, TEMPLATE_GENERATION) != meta::annotation(set, TEMPLATE_GENERATION)
+            && set_revision::template_of(revision).as_ref() != Some(&spec.template)
+        {
+            hashes.extend(meta::label(&**revision, REVISION_LABEL));
+        }
+    }
+    hashes
 }
 
 /// Whether the node should run a pod of the set, and whether a running one may stay.
@@ -147,9 +199,8 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     let mut pod = pods::from_template(&spec.template, &*observed.set);
     let labels = pod.metadata.labels.get_or_insert_default();
     labels.insert(REVISION_LABEL.to_owned(), hash.to_owned());
-    // Upstream's controller falls back on this label after it takes over.
     if let Some(generation) = meta::annotation(&*observed.set, TEMPLATE_GENERATION) {
-        labels.insert("pod-template-generation".to_owned(), generation.to_owned());
+        labels.insert(GENERATION_LABEL.to_owned(), generation.to_owned());
     }
     let body = pod.spec.get_or_insert_default();
     let own = daemon_tolerations(body.host_network == Some(true));
@@ -175,161 +226,135 @@ fn make(observed: &Observed, spec: &DaemonSetSpec, node: &str, hash: &str) -> Ac
     Action::create(&pod)
 }
 
-/// The nodes that lack a pod, and the deletions that leave one live pod on every node that wants one.
-fn place<'a>(
-    observed: &'a Observed,
-    spec: &DaemonSetSpec,
-    by_node: &ByNode,
-    hash: &str,
-) -> (Vec<&'a str>, Vec<Action>) {
-    let (mut creates, mut deletes) = (Vec::new(), Vec::new());
-    let none = Vec::new();
-    for node in &observed.nodes {
-        let name = meta::name(&**node);
-        let (run, stay) = wants(spec, node);
-        let here = by_node.get(name).unwrap_or(&none);
-        let (ended, live): (Vec<_>, Vec<_>) = here.iter().partition(|pod| pods::is_terminated(pod));
-        if !stay {
-            deletes.extend(here.iter().filter(|p| !meta::is_deleting(&***p)).map(|p| Action::delete(&**p)));
-            continue;
+impl<'a> Plan<'a> {
+    fn pods_on(&self, node: &str) -> &[&'a Pod] {
+        self.by_node.get(node).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The node's pods that are not being deleted.
+    fn staying_on(&self, node: &str) -> Vec<&'a Pod> {
+        self.pods_on(node).iter().copied().filter(|pod| !meta::is_deleting(*pod)).collect()
+    }
+
+    fn availability(&self, pod: &Pod) -> Availability {
+        pods::availability(pod, self.spec.min_ready_seconds.unwrap_or(0), self.observed.now)
+    }
+
+    fn is_available(&self, pod: &Pod) -> bool {
+        self.availability(pod) == Availability::Available
+    }
+
+    /// Whether the pod has the present template. Its generation counts too, because a template's hash changes with the
+    /// controller's version; but not against its revision, because older releases put another number into that label.
+    fn is_updated(&self, pod: &Pod) -> bool {
+        let hash = meta::label(pod, REVISION_LABEL);
+        let generation = meta::annotation(&*self.observed.set, TEMPLATE_GENERATION);
+        let has_generation = generation.is_some() && meta::label(pod, GENERATION_LABEL) == generation;
+        hash == Some(self.hash) || (has_generation && hash.is_none_or(|hash| !self.superseded.contains(hash)))
+    }
+
+    /// The changes that leave one live pod on every node that wants one.
+    fn place(&self) -> Changes<'a> {
+        let mut changes = Changes::default();
+        for node in &self.observed.nodes {
+            self.place_on(node, &mut changes);
         }
-        for pod in ended.iter().filter(|pod| !meta::is_deleting(&****pod)) {
-            if let Some(after) = pods::stays_for(pod, observed.now) {
-                deletes.push(Action::Wake { after });
+
+        // Pods that are bound to a deleted node are left to the pod garbage collector.
+        let names: BTreeSet<&str> = self.observed.nodes.iter().map(|node| meta::name(&**node)).collect();
+        for node in self.by_node.keys().filter(|node| !names.contains(**node)) {
+            changes.deletes.extend(self.staying_on(node).into_iter().filter(|pod| pods::node_name(pod).is_empty()));
+        }
+        changes
+    }
+
+    fn place_on(&self, node: &'a Node, changes: &mut Changes<'a>) {
+        let name = meta::name(node);
+        let staying = self.staying_on(name);
+        let (run, stay) = wants(self.spec, node);
+        if !stay {
+            changes.deletes.extend(staying);
+            return;
+        }
+
+        // Without a surge, a terminating pod is not replaced yet: both would use the node's host ports.
+        let surges = self.max_surge(1) > 0;
+        let is_vacant = if surges { staying.is_empty() } else { self.pods_on(name).is_empty() };
+        if run && is_vacant {
+            changes.creates.push(name);
+        }
+
+        // The first pod stays; while surging, the first updated one and the first of the others.
+        let mut old: Option<&'a Pod> = None;
+        let mut new: Option<&'a Pod> = None;
+        for pod in staying {
+            let kept = if surges && self.is_updated(pod) { &mut new } else { &mut old };
+            if pods::is_terminated(pod) {
+                self.remove_terminated(pod, name, changes);
+            } else if kept.is_some() {
+                changes.deletes.push(pod);
+            } else {
+                *kept = Some(pod);
+            }
+        }
+        if let (Some(old), Some(new)) = (old, new)
+            && (!pods::is_ready(old) || self.is_available(new))
+        {
+            changes.deletes.push(old);
+        }
+    }
+
+    fn remove_terminated(&self, pod: &'a Pod, node: &str, changes: &mut Changes<'a>) {
+        if let Some(after) = pods::stays_for(pod, self.observed.now) {
+            changes.notes.push(Action::Wake { after });
+            return;
+        }
+
+        let set = &*self.observed.set;
+        let which = format!("daemon pod {}/{} on node {node}", meta::namespace(pod), meta::name(pod));
+        changes.notes.push(if pods::phase(pod) == "Failed" {
+            Action::event(set, true, "FailedDaemonPod", format!("Found failed {which}, will try to kill it"))
+        } else {
+            Action::event(set, false, "SucceededDaemonPod", format!("Found succeeded {which}, will try to delete it"))
+        });
+        changes.deletes.push(pod);
+    }
+
+    fn status(&self) -> (DaemonSetStatus, Option<Timestamp>) {
+        let before = self.observed.set.status.clone().unwrap_or_default();
+        let mut status = DaemonSetStatus {
+            observed_generation: self.observed.set.metadata.generation,
+            collision_count: before.collision_count,
+            conditions: before.conditions,
+            ..DaemonSetStatus::default()
+        };
+
+        let mut available = 0;
+        let mut updated = 0;
+        for node in &self.observed.nodes {
+            let first = self.pods_on(meta::name(&**node)).first();
+            if !wants(self.spec, node).0 {
+                status.number_misscheduled += i32::from(first.is_some());
                 continue;
             }
-            deletes.push(Action::event(
-                &*observed.set,
-                true,
-                "FailedDaemonPod",
-                format!("Found failed daemon pod {} on node {name}, will try to kill it", meta::name(&***pod)),
-            ));
-            deletes.push(Action::delete(&***pod));
+            status.desired_number_scheduled += 1;
+            let Some(pod) = first else { continue };
+            status.current_number_scheduled += 1;
+            status.number_ready += i32::from(pods::is_ready(pod));
+            available += i32::from(self.is_available(pod));
+            updated += i32::from(self.is_updated(pod));
         }
-        // A terminating pod is not replaced yet: both would use the node's host ports.
-        if run && live.is_empty() && ended.is_empty() {
-            creates.push(name);
-        }
-        // The oldest pod stays; while surging, the oldest of the current revision and the oldest of the others.
-        let mut kept = BTreeSet::new();
-        for pod in live.iter().filter(|pod| !meta::is_deleting(&****pod)) {
-            if !kept.insert(surges(spec) && meta::label(&***pod, REVISION_LABEL) == Some(hash)) {
-                deletes.push(Action::delete(&***pod));
-            }
-        }
-    }
-    let names: BTreeSet<&str> = observed.nodes.iter().map(|node| meta::name(&**node)).collect();
-    for (_, strays) in by_node.iter().filter(|(name, _)| !names.contains(name.as_str())) {
-        // Pods on deleted nodes are left to the pod garbage collector.
-        let waiting = strays.iter().filter(|pod| pods::node_name(pod).is_empty());
-        deletes.extend(waiting.filter(|p| !meta::is_deleting(&***p)).map(|p| Action::delete(&**p)));
-    }
-    (creates, deletes)
-}
 
-fn rolling(spec: &DaemonSetSpec) -> Option<&RollingUpdateDaemonSet> {
-    spec.update_strategy.as_ref()?.rolling_update.as_ref()
-}
+        let positive = |n: i32| Some(n).filter(|n| *n > 0);
+        status.number_available = positive(available);
+        status.number_unavailable = positive(status.desired_number_scheduled - available);
+        status.updated_number_scheduled = positive(updated);
 
-fn surges(spec: &DaemonSetSpec) -> bool {
-    let surge = rolling(spec).and_then(|rolling| rolling.max_surge.as_ref());
-    surge.is_some_and(|surge| resolve_percent(surge, 100, true) > 0)
-}
-
-/// Replaces pods of older templates, within `maxUnavailable` and `maxSurge`.
-fn replace(observed: &Observed, spec: &DaemonSetSpec, by_node: &ByNode, hash: &str) -> Vec<Action> {
-    let strategy = spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
-    if strategy == Some("OnDelete") {
-        return Vec::new();
+        // Of all pods: the rollout waits for a surge pod, which the status does not count.
+        let times = self.by_node.values().flatten().filter_map(|pod| match self.availability(pod) {
+            Availability::At(at) => Some(at),
+            Availability::Available | Availability::NotReady => None,
+        });
+        (status, times.min())
     }
-    let (nodes, unwanted): (Vec<_>, Vec<_>) = observed.nodes.iter().partition(|node| wants(spec, node).0);
-    let total = count(nodes.len());
-    let allowed = rolling(spec)
-        .and_then(|rolling| rolling.max_unavailable.as_ref())
-        .map_or(1, |value| resolve_percent(value, total, true))
-        .max(i32::from(!surges(spec)));
-    let min_ready = spec.min_ready_seconds.unwrap_or(0);
-    let is_available = |pod: &Arc<Pod>| {
-        !meta::is_deleting(&**pod) && pods::availability(pod, min_ready, observed.now) == Availability::Available
-    };
-    let is_new = |pod: &Arc<Pod>| meta::label(&**pod, REVISION_LABEL) == Some(hash);
-    let none = Vec::new();
-    let (mut unavailable, mut actions, mut candidates) = (0, Vec::new(), Vec::new());
-    let (mut surging, mut surge_candidates) = (0, Vec::new());
-    if surges(spec) {
-        // No new pod will come to a node that the new template does not tolerate.
-        let stranded = unwanted.iter().filter_map(|node| by_node.get(meta::name(&***node))).flatten();
-        actions.extend(stranded.filter(|pod| !is_new(pod) && pods::is_active(pod)).map(|pod| Action::delete(&**pod)));
-    }
-    let mut surge_now = Vec::new();
-    for node in nodes {
-        let here = by_node.get(meta::name(&**node)).unwrap_or(&none);
-        let old = here.iter().find(|pod| !is_new(pod) && !meta::is_deleting(&***pod));
-        let new = here.iter().find(|pod| is_new(pod) && !meta::is_deleting(&***pod));
-        match (old, new) {
-            // A surge pod: the node's old pod is deleted once this one is available.
-            (Some(old), Some(new)) if is_available(new) => actions.push(Action::delete(&**old)),
-            (Some(_), Some(_)) => surging += 1,
-            (Some(old), None) if surges(spec) && is_available(old) => surge_candidates.push(meta::name(&**node)),
-            // A node whose old pod is unavailable gets its new one whatever `maxSurge` says, as upstream.
-            (Some(_), None) if surges(spec) => surge_now.push(meta::name(&**node)),
-            (Some(old), None) if is_available(old) => candidates.push(old),
-            // An old pod that does not serve costs nothing to replace.
-            (Some(old), None) => {
-                unavailable += 1;
-                actions.push(Action::delete(&**old));
-            }
-            (None, new) => unavailable += i32::from(!new.is_some_and(is_available)),
-        }
-    }
-    let room = usize::try_from(allowed - unavailable).unwrap_or(0);
-    actions.extend(candidates.into_iter().take(room).map(|pod| Action::delete(&**pod)));
-    let max_surge = rolling(spec).and_then(|rolling| rolling.max_surge.as_ref());
-    let max_surge = max_surge.map_or(0, |value| resolve_percent(value, total, true));
-    let room = usize::try_from(max_surge - surging).unwrap_or(0);
-    surge_now.extend(surge_candidates.into_iter().take(room));
-    actions.extend(Batch::first_of(surge_now.into_iter().map(|node| make(observed, spec, node, hash))));
-    actions
-}
-
-fn status(
-    observed: &Observed,
-    spec: &DaemonSetSpec,
-    by_node: &ByNode,
-    hash: &str,
-) -> (DaemonSetStatus, Option<Timestamp>) {
-    let before = observed.set.status.clone().unwrap_or_default();
-    let mut status = DaemonSetStatus {
-        observed_generation: observed.set.metadata.generation,
-        collision_count: before.collision_count,
-        conditions: before.conditions,
-        ..DaemonSetStatus::default()
-    };
-    let (mut available, mut updated) = (0, 0);
-    let mut wake: Option<Timestamp> = None;
-    for node in &observed.nodes {
-        let pods = by_node.get(meta::name(&**node));
-        let run = wants(spec, node).0;
-        if !run {
-            status.number_misscheduled += i32::from(pods.is_some());
-            continue;
-        }
-        status.desired_number_scheduled += 1;
-        let Some(pod) = pods.and_then(|pods| pods.iter().max_by_key(|pod| pods::is_ready(pod))) else {
-            continue;
-        };
-        status.current_number_scheduled += 1;
-        status.number_ready += i32::from(pods::is_ready(pod));
-        updated += i32::from(meta::label(&**pod, REVISION_LABEL) == Some(hash));
-        match pods::availability(pod, spec.min_ready_seconds.unwrap_or(0), observed.now) {
-            Availability::Available => available += 1,
-            Availability::At(at) => wake = Some(wake.map_or(at, |earlier| earlier.min(at))),
-            Availability::NotReady => {}
-        }
-    }
-    let positive = |n: i32| Some(n).filter(|n| *n > 0);
-    status.number_available = positive(available);
-    status.number_unavailable = positive(status.desired_number_scheduled - available);
-    status.updated_number_scheduled = positive(updated);
-    (status, wake)
 }

@@ -18,7 +18,13 @@ use serde_json::json;
 
 #[allow(deprecated)]
 pub use crate::deprecated::spare;
-use crate::{action::Action, deployment::resolve_percent, meta, pods, replicaset::count, selector};
+use crate::{
+    action::{Action, Target},
+    deployment::resolve_percent,
+    meta, pods,
+    replicaset::count,
+    selector,
+};
 
 /// Time after which an eviction that deleted no pod no longer counts, and a stale DisruptionTarget condition is reset.
 const DELETION_SECONDS: i64 = 120;
@@ -97,6 +103,11 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         if let Some(condition) = failed {
             let why = format!("Failed to calculate the number of expected pods: {}", condition.message);
             actions.push(Action::event(budget, true, "CalculateExpectedPodCountFailed", why));
+        }
+        if needs_owners(budget) && observed.pods.iter().any(|(_, owner)| *owner == Owner::None) {
+            let why = "Some selected pods have no controller and are not counted in expectedPods. \
+                To count them, set .spec.minAvailable to an integer.";
+            actions.push(Action::event(budget, true, "UnmanagedPods", why.to_owned()));
         }
         let mut copy = budget.clone();
         copy.status = Some(status);
@@ -210,7 +221,9 @@ fn set_condition(status: &mut PodDisruptionBudgetStatus, value: &str, reason: &s
 /// Whether a pod is marked as the target of a disruption that has not come yet.
 #[must_use]
 pub fn is_target(pod: &Pod) -> bool {
-    pods::condition(pod, TARGET).is_some_and(|condition| condition.status == "True")
+    // The kubelet terminates a pod without deleting it, however long its grace period is.
+    pods::condition(pod, TARGET)
+        .is_some_and(|mark| mark.status == "True" && mark.reason.as_deref() != Some("TerminationByKubelet"))
         && !meta::is_deleting(pod)
         && !pods::is_terminated(pod)
 }
@@ -228,9 +241,16 @@ pub fn clear_stale_target(pod: &Pod, since: Timestamp, now: Timestamp) -> Vec<Ac
     let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     for condition in conditions.iter_mut().filter(|condition| condition.type_ == TARGET) {
         condition.status = "False".to_owned();
+        condition.reason = None;
+        condition.message = None;
+        condition.observed_generation = pod.metadata.generation;
         condition.last_transition_time = Some(meta::wire_time(now));
     }
-    vec![Action::patch_status(pod, json!({ "conditions": conditions }))]
+
+    // The patch replaces all conditions, so it must not apply after a write of the kubelet.
+    let metadata = json!({ "resourceVersion": pod.metadata.resource_version });
+    let body = json!({ "metadata": metadata, "status": { "conditions": conditions } });
+    vec![Action::Patch { target: Target::of(pod), subresource: Some("status"), body }]
 }
 
 #[cfg(test)]
@@ -315,5 +335,22 @@ mod tests {
         assert_eq!(after(&target, 120), ["patch pods a/p status"]);
         assert!(after(&pod("False", "Running"), 120).is_empty());
         assert!(after(&pod("True", "Succeeded"), 120).is_empty());
+    }
+
+    #[test]
+    fn a_stale_mark_loses_its_reason_unless_the_kubelet_set_it() {
+        let clear = |reason: &str| {
+            let status = json!({ "conditions": [{ "type": TARGET, "status": "True", "reason": reason }] });
+            let pod: Arc<Pod> =
+                crate::testing::parse(json!({ "metadata": { "resourceVersion": "7" }, "status": status }));
+            clear_stale_target(&pod, Timestamp::UNIX_EPOCH, meta::after_seconds(Timestamp::UNIX_EPOCH, 120))
+        };
+        assert!(clear("TerminationByKubelet").is_empty());
+
+        let actions = clear("EvictionByEvictionAPI");
+        let patch = crate::testing::written(&actions);
+        assert_eq!(patch["metadata"]["resourceVersion"], "7");
+        assert_eq!(patch["status"]["conditions"][0]["status"], "False");
+        assert!(patch["status"]["conditions"][0]["reason"].is_null());
     }
 }

@@ -183,10 +183,11 @@ impl Graph {
         self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.items.get(uid))
     }
 
-    /// The object's owners that are not in the graph, and need a live read.
+    /// The object's owners that are not in the graph, and need a live read. An object that is being deleted has none:
+    /// its finalizers depend on its dependents alone.
     #[must_use]
     pub fn unknown_owners(&self, uid: &str) -> Vec<OwnerReference> {
-        let Some(item) = self.items.get(uid) else { return Vec::new() };
+        let Some(item) = self.items.get(uid).filter(|item| !item.deleting) else { return Vec::new() };
         item.owners.iter().filter(|owner| !self.knows(item, owner)).cloned().collect()
     }
 

@@ -46,6 +46,7 @@ pub mod service_cidr;
 pub mod set_revision;
 pub mod statefulset;
 pub mod token;
+pub mod unknown_fields;
 pub mod volume;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};

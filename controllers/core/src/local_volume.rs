@@ -139,6 +139,11 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
     let Some(spec) = &volume.spec else { return Vec::new() };
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
     let deletes_data = phase == Some("Released") && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    if deletes_data && node.is_none() && !meta::is_deleting(volume) {
+        let message = "The volume's node does not exist. Its data is deleted when the node returns; if it never will, delete the volume.";
+        return vec![Action::event(volume, true, "VolumeFailedDelete", message.to_owned())];
+    }
+
     if !meta::is_deleting(volume) {
         // At this version: an administrator may just have changed the policy.
         let options = crate::action::DeleteOptions {
@@ -186,6 +191,12 @@ mod tests {
         assert_eq!(actions("Delete", "Released", now()), ["patch nodes", "patch persistentvolumes"]);
         assert_eq!(actions("Retain", "Released", now()), ["patch persistentvolumes"]);
         assert!(actions("Retain", "Released", Value::Null).is_empty() && actions("Delete", "Bound", now()).is_empty());
+    }
+
+    #[test]
+    fn a_released_volume_waits_for_its_node() {
+        let volume = json!({"metadata": {}, "status": {"phase": "Released"}, "spec": {"persistentVolumeReclaimPolicy": "Delete"}});
+        assert_eq!(described(reclaim(&serde_json::from_value(volume).unwrap(), None)), ["event VolumeFailedDelete"]);
     }
 
     #[test]

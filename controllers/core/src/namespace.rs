@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
+use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
 
-use crate::{Failure, action::Action, meta, resource::Resource};
+use crate::{Failure, action::Action, meta, pods, resource::Resource};
 
 /// This controller's finalizer in `spec.finalizers`.
 const FINALIZER: &str = "kubernetes";
@@ -56,6 +56,9 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
     let finalizers = namespace.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
     let others: Vec<String> = finalizers.clone().filter(|f| *f != FINALIZER).cloned().collect();
     let ours = finalizers.clone().any(|f| f == FINALIZER);
+    if !ours && others.is_empty() {
+        return actions;
+    }
 
     let status = status(observed, failure.filter(|failure| failure.reason == "FailedDelete"));
     if namespace.status.as_ref() != Some(&status) {
@@ -83,6 +86,19 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
         }
     }
     actions
+}
+
+/// The failure to report when pods outlast their grace period although no finalizer holds them: their kubelet has not stopped them.
+#[must_use]
+pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure> {
+    let left = observed.remaining.iter().find(|left| left.resource == Resource::of::<Pod>())?;
+    let running = cached.iter().filter(|pod| !pods::is_terminated(pod));
+    let grace = running.filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds).max()?;
+    let due = meta::after_seconds(observed.namespace.metadata.deletion_timestamp.as_ref()?.0, grace);
+
+    let name = meta::name(&*observed.namespace);
+    let message = format!("unexpected items still remain in namespace: {name} for gvr: /v1, Resource=pods");
+    (left.finalizers.is_empty() && due <= observed.now).then_some(Failure { reason: "FailedDelete", message })
 }
 
 /// Upstream's conditions (`pkg/controller/namespace/deletion/status_condition_utils.go`): the type, the reason when it
@@ -116,23 +132,38 @@ const CONDITIONS: [[&str; 4]; 5] = [
 ];
 
 fn status(observed: &Observed, deletion_failure: Option<&Failure>) -> NamespaceStatus {
-    let kinds =
-        observed.remaining.iter().map(|left| format!("{} has {} resource instances", left.resource, left.count));
+    // Upstream counts the content only once all pods are gone.
+    let pods_left =
+        observed.remaining.iter().any(|left| left.resource.group.is_empty() && left.resource.plural == "pods");
+    let remaining: &[Remaining] = if pods_left { &[] } else { &observed.remaining };
+    let describe = |left: &Remaining| {
+        format!("{}.{} has {} resource instances", left.resource.plural, left.resource.group, left.count)
+    };
+    let mut kinds: Vec<String> = remaining.iter().map(describe).collect();
+    kinds.sort();
+
     let mut finalizers: BTreeMap<&str, usize> = BTreeMap::new();
-    for (finalizer, count) in observed.remaining.iter().flat_map(|left| &left.finalizers) {
+    for (finalizer, count) in remaining.iter().flat_map(|left| &left.finalizers) {
         *finalizers.entry(finalizer).or_default() += count;
     }
     let waiting = finalizers.iter().map(|(finalizer, count)| format!("{finalizer} in {count} resource instances"));
+
+    let discovery_failed = format!(
+        "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs",
+        observed.failures.len()
+    );
     let list =
         |heading: &str, items: Vec<String>| (!items.is_empty()).then(|| format!("{heading}: {}", items.join(", ")));
     let problems = [
-        list("Discovery failed for some groups", observed.failures.clone()),
+        list(&discovery_failed, observed.failures.clone()),
         // Discovery splits a group from its version without parsing either.
         None,
-        deletion_failure.map(|failure| format!("Failed to delete all resource types: {}", failure.message)),
-        list("Some resources are remaining", kinds.collect()),
+        deletion_failure
+            .map(|failure| format!("Failed to delete all resource types, 1 remaining: {}", failure.message)),
+        list("Some resources are remaining", kinds),
         list("Some content in the namespace has finalizers remaining", waiting.collect()),
     ];
+
     let before = observed.namespace.status.as_ref().and_then(|status| status.conditions.as_ref());
     let conditions = CONDITIONS.into_iter().zip(problems).map(|([kind, failed, succeeded, success], problem)| {
         let (status, reason) = if problem.is_some() { ("True", failed) } else { ("False", succeeded) };
@@ -146,7 +177,16 @@ fn status(observed: &Observed, deletion_failure: Option<&Failure>) -> NamespaceS
             last_transition_time: Some(since.unwrap_or_else(|| meta::wire_time(observed.now))),
         }
     });
-    NamespaceStatus { phase: Some("Terminating".to_owned()), conditions: Some(conditions.collect()) }
+
+    // Other controllers' conditions stay.
+    let mut all = before.cloned().unwrap_or_default();
+    for condition in conditions {
+        match all.iter_mut().find(|old| old.type_ == condition.type_) {
+            Some(old) => *old = condition,
+            None => all.push(condition),
+        }
+    }
+    NamespaceStatus { phase: Some("Terminating".to_owned()), conditions: Some(all) }
 }
 
 #[cfg(test)]
@@ -218,5 +258,29 @@ mod tests {
             let condition = conditions.iter().find(|condition| condition.type_ == "NamespaceDeletionContentFailure");
             assert_eq!(condition.unwrap().status, expected);
         }
+    }
+
+    #[test]
+    fn a_namespace_without_finalizers_is_left_alone() {
+        let mut seen = observed(vec![left(Resource::of::<Secret>(), 0)]);
+        Arc::make_mut(&mut seen.namespace).spec = None;
+        assert!(reconcile(&seen).is_empty());
+    }
+
+    #[test]
+    fn remaining_kinds_are_reported_beside_foreign_conditions() {
+        let mut seen = observed(vec![left(Resource::of::<Secret>(), 2)]);
+        let foreign = json!({ "conditions": [{ "type": "Mine", "status": "True" }] });
+        Arc::make_mut(&mut seen.namespace).status = serde_json::from_value(foreign).unwrap();
+
+        let conditions = json!(status(&seen, None).conditions);
+        assert_eq!(conditions[0]["type"], "Mine");
+        assert_eq!(conditions[4]["message"], "Some resources are remaining: secrets. has 2 resource instances");
+    }
+
+    #[test]
+    fn content_is_not_reported_while_pods_are_left() {
+        let seen = observed(vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<Pod>(), 2)]);
+        assert!(status(&seen, None).conditions.unwrap().iter().all(|condition| condition.status == "False"));
     }
 }

@@ -6,11 +6,14 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition, Taint, Toleration};
-use serde_json::json;
+use serde_json::{Value, json};
 pub use xebec_api::typed::taint::tolerates;
 
 pub use self::zones::{EvictionLimiter, EvictionLimits, ZoneStates};
-use crate::{action::Action, meta, pods};
+use crate::{
+    action::{Action, Target},
+    meta, pods,
+};
 
 /// Taint of a node that reports it is not ready.
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -28,6 +31,11 @@ const PRESSURE_TAINTS: [(&str, &str); 4] = [
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
     ("NetworkUnavailable", "node.kubernetes.io/network-unavailable"),
 ];
+
+/// Labels, each with the deprecated one that follows it.
+const BETA_LABELS: [(&str, &str); 2] =
+    [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
+const EVICTION_REASON: &str = "DeletionByTaintManager";
 
 /// What is seen of one node.
 #[derive(Debug)]
@@ -94,11 +102,11 @@ pub fn is_being_evicted(node: &Node) -> bool {
     taints.any(|taint| taint.effect == NO_EXECUTE && [UNREACHABLE, NOT_READY].contains(&taint.key.as_str()))
 }
 
-/// The latest heartbeat in the node's conditions, by the clock of its agent.
+/// The heartbeat of the node's `Ready` condition, by the kubelet's clock. Other conditions may come from other agents.
 #[must_use]
 pub fn posted(node: &Node) -> Option<Timestamp> {
-    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.filter_map(|condition| condition.last_heartbeat_time.as_ref()).map(|time| time.0).max()
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.find(|condition| condition.type_ == "Ready")?.last_heartbeat_time.as_ref().map(|time| time.0)
 }
 
 /// [`reconcile_with`] for a caller without zone states.
@@ -107,7 +115,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     reconcile_with(observed, if observed.any_ready { Eviction::Start } else { Eviction::Hold })
 }
 
-/// Updates the node's conditions, then its taints, then the readiness of its pods.
+/// Updates the node's conditions, then its taints, the readiness of its pods, and its labels.
 #[must_use]
 pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
     let node = &*observed.node;
@@ -115,34 +123,54 @@ pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
     if let Some(after) = meta::until(observed.now, observed.deadline()) {
         actions.push(Action::Wake { after });
     } else if let Some(action) = mark_unknown(observed) {
-        let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
-        actions.extend([Action::event(node, false, "NodeNotReady", message), action]);
+        actions.push(action);
+        if readiness(node) == "True" {
+            let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
+            actions.push(Action::event(node, false, "NodeNotReady", message));
+        }
     }
     actions.extend(taint(observed, eviction));
+
     if observed.next_readiness() == Some("Unknown") {
-        let ready = observed.pods.iter().filter(|pod| pods::is_ready(pod));
-        actions.extend(ready.map(|pod| mark_not_ready(pod, observed.now)));
+        for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod)) {
+            actions.push(mark_not_ready(pod, observed.now));
+            actions.push(Action::event(&**pod, true, "NodeNotReady", "Node is not ready".to_owned()));
+        }
     }
+    actions.extend(copy_labels(node));
     actions
 }
 
+fn copy_labels(node: &Node) -> Option<Action> {
+    let mut labels = serde_json::Map::new();
+    for (stable, beta) in BETA_LABELS {
+        if let Some(value) = meta::label(node, stable)
+            && meta::label(node, beta) != Some(value)
+        {
+            labels.insert(beta.to_owned(), json!(value));
+        }
+    }
+    (!labels.is_empty()).then(|| Action::patch(node, json!({ "metadata": { "labels": labels } })))
+}
+
 fn mark_unknown(observed: &Observed) -> Option<Action> {
+    if reported_readiness(&observed.node) == Some("Unknown") {
+        return None;
+    }
+
     let now = meta::wire_time(observed.now);
     let mut copy = (*observed.node).clone();
     let conditions = copy.status.get_or_insert_default().conditions.get_or_insert_default();
-    let mut changed = false;
     for kind in KUBELET_CONDITIONS {
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) if condition.status == "Unknown" => {}
             Some(condition) => {
-                changed = true;
                 condition.status = "Unknown".to_owned();
                 condition.reason = Some("NodeStatusUnknown".to_owned());
                 condition.message = Some("Kubelet stopped posting node status.".to_owned());
                 condition.last_transition_time = Some(now.clone());
             }
             None => {
-                changed = true;
                 conditions.push(NodeCondition {
                     type_: kind.to_owned(),
                     status: "Unknown".to_owned(),
@@ -154,7 +182,7 @@ fn mark_unknown(observed: &Observed) -> Option<Action> {
             }
         }
     }
-    changed.then(|| Action::update_status(&copy))
+    Some(Action::update_status(&copy))
 }
 
 /// The desired taints of this controller; all others are kept.
@@ -169,20 +197,15 @@ fn taint(observed: &Observed, eviction: Eviction) -> Option<Action> {
     let executes = eviction == Eviction::Start || (eviction == Eviction::Hold && is_being_evicted(node));
     let readiness = observed.next_readiness();
     let (lost, unready) = (readiness == Some("Unknown"), readiness == Some("False"));
-    let mut wanted = Vec::new();
-    // Until its first status, a node keeps the `not-ready` taint that admission gave it.
-    if readiness.is_some() {
-        wanted.extend([
-            (UNREACHABLE, NO_SCHEDULE, lost),
-            (UNREACHABLE, NO_EXECUTE, lost && executes),
-            (NOT_READY, NO_SCHEDULE, unready),
-            (NOT_READY, NO_EXECUTE, unready && executes),
-        ]);
-    }
-    wanted.push((UNSCHEDULABLE, NO_SCHEDULE, cordoned));
-    if !lost {
-        wanted.extend(PRESSURE_TAINTS.map(|(kind, key)| (key, NO_SCHEDULE, holds(kind))));
-    }
+    let mut wanted = vec![
+        (UNREACHABLE, NO_SCHEDULE, lost),
+        (UNREACHABLE, NO_EXECUTE, lost && executes),
+        (NOT_READY, NO_SCHEDULE, unready),
+        (NOT_READY, NO_EXECUTE, unready && executes),
+        (UNSCHEDULABLE, NO_SCHEDULE, cordoned),
+    ];
+    wanted.extend(PRESSURE_TAINTS.map(|(kind, key)| (key, NO_SCHEDULE, holds(kind))));
+
     let mut taints = present.clone();
     for (key, effect, want) in wanted {
         let at = taints.iter().position(|taint| taint.key == key && taint.effect == effect);
@@ -216,10 +239,16 @@ fn mark_not_ready(pod: &Pod, now: Timestamp) -> Action {
         pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     for condition in conditions.iter_mut().filter(|condition| condition.type_ == "Ready") {
         condition.status = "False".to_owned();
-        condition.reason = Some("NodeNotReady".to_owned());
         condition.last_transition_time = Some(meta::wire_time(now));
     }
-    Action::patch_status(pod, json!({ "conditions": conditions }))
+    patch_pod_status(pod, json!({ "conditions": conditions }))
+}
+
+/// Patches the status at the cached version. A merge patch replaces all conditions, and would undo another's write.
+pub(crate) fn patch_pod_status(pod: &Pod, status: Value) -> Action {
+    let metadata = json!({ "uid": pod.metadata.uid, "resourceVersion": pod.metadata.resource_version });
+    let body = json!({ "metadata": metadata, "status": status });
+    Action::Patch { target: Target::of(pod), subresource: Some("status"), body }
 }
 
 /// What is seen of a pod on a node with `NoExecute` taints.
@@ -234,57 +263,95 @@ pub struct EvictionObserved {
     pub now: Timestamp,
 }
 
-/// Evicts a pod from a node whose `NoExecute` taints it does not tolerate, or no longer: the earliest
-/// `tolerationSeconds` after its taint was seen decides.
+/// [`evict_with`] for a caller that keeps no timers.
 #[must_use]
 pub fn evict(observed: &EvictionObserved) -> Vec<Action> {
-    let pod = &*observed.pod;
-    if meta::is_deleting(pod) || pods::is_terminated(pod) {
-        return Vec::new();
-    }
-    let tolerations: &[Toleration] = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
-    let mut end = Timestamp::MAX;
-    for (taint, since) in observed.taints.iter().filter(|(taint, _)| taint.effect == NO_EXECUTE) {
-        let fitting: Vec<_> = tolerations.iter().filter(|t| tolerates(t, taint)).collect();
-        let seconds = fitting.iter().filter_map(|toleration| toleration.toleration_seconds).min();
-        match (fitting.is_empty(), seconds) {
-            (true, _) => end = Timestamp::MIN,
-            (false, Some(seconds)) => end = end.min(meta::after_seconds(*since, seconds.max(0))),
-            (false, None) => {}
-        }
-    }
-    if end == Timestamp::MAX {
-        return Vec::new();
-    }
-    if let Some(after) = meta::until(observed.now, end) {
-        return vec![Action::Wake { after }];
-    }
-    let message = format!("Marking for deletion Pod {}/{}", meta::namespace(pod), meta::name(pod));
-    vec![
-        Action::event(pod, false, "TaintManagerEviction", message),
-        disrupt(pod, observed.now, "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint", None),
-        Action::delete(pod),
-    ]
+    evict_with(observed, None)
 }
 
-/// Sets condition `DisruptionTarget`, and the phase when the kubelet no longer can.
-pub(crate) fn disrupt(pod: &Pod, now: Timestamp, reason: &str, message: &str, phase: Option<&str>) -> Action {
-    let mut conditions: Vec<PodCondition> =
-        pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    conditions.retain(|condition| condition.type_ != "DisruptionTarget");
-    conditions.push(PodCondition {
+/// Evicts a pod from a node whose `NoExecute` taints it does not tolerate, or no longer. `timer` is what is left of an
+/// earlier [`time_to_eviction`].
+#[must_use]
+pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<Action> {
+    let pod = &*observed.pod;
+    let event = |what: &str| {
+        let message = format!("{what} Pod {}/{}", meta::namespace(pod), meta::name(pod));
+        Action::event(pod, false, "TaintManagerEviction", message)
+    };
+    match time_to_eviction(observed, timer) {
+        None if timer.is_some_and(|left| !left.is_zero()) => return vec![event("Cancelling deletion of")],
+        None => return Vec::new(),
+        Some(after) if !after.is_zero() => return vec![Action::Wake { after }],
+        Some(_) => {}
+    }
+
+    // A kubelet would write its own reason again.
+    let target = pods::condition(pod, "DisruptionTarget").filter(|target| target.status == "True");
+    let reason = target.and_then(|target| target.reason.as_deref());
+    let mut actions = Vec::new();
+    if !matches!(reason, Some(EVICTION_REASON | "TerminationByKubelet")) {
+        let message = "Taint manager: deleting due to NoExecute taint";
+        let conditions = with_disruption(pod, observed.now, EVICTION_REASON, message);
+        actions.push(patch_pod_status(pod, json!({ "conditions": conditions })));
+        actions.push(event("Marking for deletion"));
+    }
+    if !meta::is_deleting(pod) {
+        actions.push(Action::delete(pod));
+    }
+    actions
+}
+
+/// How long the pod may stay on its node; `None` for ever. Only the first toleration that matches a taint counts.
+///
+/// A running `timer` is kept, so that a node that alternates between not ready and unreachable does not restart it.
+#[must_use]
+pub fn time_to_eviction(observed: &EvictionObserved, timer: Option<Duration>) -> Option<Duration> {
+    let pod = &*observed.pod;
+    let tolerations: &[Toleration] = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
+
+    let mut deadlines = Vec::new();
+    for (taint, since) in observed.taints.iter().filter(|(taint, _)| taint.effect == NO_EXECUTE) {
+        let Some(toleration) = tolerations.iter().find(|toleration| tolerates(toleration, taint)) else {
+            return Some(Duration::ZERO);
+        };
+        if let Some(seconds) = toleration.toleration_seconds {
+            let start = bound_at(pod).max(*since).min(observed.now);
+            deadlines.push(meta::after_seconds(start, seconds.max(0)));
+        }
+    }
+
+    let deadline = deadlines.into_iter().min().filter(|deadline| *deadline != Timestamp::MAX)?;
+    Some(timer.or(meta::until(observed.now, deadline)).unwrap_or_default())
+}
+
+/// When the pod came to its node, rounded up: the API stores whole seconds.
+fn bound_at(pod: &Pod) -> Timestamp {
+    let scheduled = pods::condition(pod, "PodScheduled").and_then(|scheduled| scheduled.last_transition_time.as_ref());
+    let created = meta::created(pod);
+    meta::after_seconds(scheduled.map_or(created, |time| time.0.max(created)), 1)
+}
+
+/// The pod's conditions, with `DisruptionTarget` set.
+pub(crate) fn with_disruption(pod: &Pod, now: Timestamp, reason: &str, message: &str) -> Vec<PodCondition> {
+    let new = PodCondition {
         type_: "DisruptionTarget".to_owned(),
         status: "True".to_owned(),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
+        observed_generation: pod.metadata.generation,
         last_transition_time: Some(meta::wire_time(now)),
-        ..PodCondition::default()
-    });
-    let mut status = json!({ "conditions": conditions });
-    if let Some(phase) = phase {
-        status["phase"] = json!(phase);
+        last_probe_time: None,
+    };
+
+    let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    match conditions.iter_mut().find(|old| old.type_ == new.type_) {
+        Some(old) if old.status == new.status => {
+            *old = PodCondition { last_transition_time: old.last_transition_time.take(), ..new };
+        }
+        Some(old) => *old = new,
+        None => conditions.push(new),
     }
-    Action::patch_status(pod, status)
+    conditions
 }
 
 #[cfg(test)]

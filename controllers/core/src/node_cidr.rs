@@ -59,7 +59,7 @@ pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>)
         let free: Option<Vec<IpNet>> = free.collect();
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
-            actions.push(Action::event(&**node, true, "CIDRNotAvailable", message));
+            actions.push(Action::event(&**node, false, "CIDRNotAvailable", message));
             break;
         };
         let body = json!({

@@ -41,36 +41,37 @@ pub struct Observed {
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let pod = &*observed.pod;
-    match &observed.home {
-        NodeState::None if meta::is_deleting(pod) => {
-            // A Job may wait for the pod to end before it replaces it.
-            let fail = (!pods::is_terminated(pod)).then(|| Action::patch_status(pod, json!({ "phase": "Failed" })));
-            fail.into_iter().chain([Action::delete_now(pod)]).collect()
-        }
-        NodeState::Absent => remove(observed, "PodGC: node no longer exists"),
-        NodeState::Present(home) if meta::is_deleting(pod) && node::readiness(home) != "True" => {
-            let taints = home.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-            if taints.into_iter().any(|taint| taint.key == OUT_OF_SERVICE) {
-                remove(observed, "PodGC: node is out of service")
-            } else {
-                Vec::new()
-            }
-        }
-        NodeState::None | NodeState::Present(_) => Vec::new(),
+    let is_garbage = match &observed.home {
+        NodeState::None => meta::is_deleting(pod),
+        NodeState::Present(home) => meta::is_deleting(pod) && is_out_of_service(home),
+        NodeState::Absent => true,
+    };
+    if !is_garbage {
+        return Vec::new();
     }
+    if pods::is_terminated(pod) {
+        return vec![Action::delete_now(pod)];
+    }
+
+    // A Job may wait for the pod to end before it replaces it.
+    let mut status = json!({ "phase": "Failed", "observedGeneration": pod.metadata.generation });
+    if matches!(observed.home, NodeState::Absent) {
+        let conditions = node::with_disruption(pod, observed.now, "DeletionByPodGC", "PodGC: node no longer exists");
+        status["conditions"] = json!(conditions);
+    }
+    vec![node::patch_pod_status(pod, status), Action::delete_now(pod)]
 }
 
-fn remove(observed: &Observed, message: &str) -> Vec<Action> {
-    let pod = &*observed.pod;
-    let mut actions = Vec::new();
-    if !pods::is_terminated(pod) {
-        actions.push(node::disrupt(pod, observed.now, "DeletionByPodGC", message, Some("Failed")));
-    }
-    actions.push(Action::delete_now(pod));
-    actions
+fn is_out_of_service(home: &Node) -> bool {
+    let mut taints = home.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    node::readiness(home) != "True" && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-/// Removes the oldest terminated pods beyond a threshold; 0 keeps all.
+fn is_evicted(pod: &Pod) -> bool {
+    pods::phase(pod) == "Failed" && pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("Evicted")
+}
+
+/// Removes terminated pods beyond a threshold, evicted ones first and then the oldest; 0 keeps all.
 #[must_use]
 pub fn reconcile_terminated(all: &[Arc<Pod>], threshold: usize) -> Vec<Action> {
     if threshold == 0 {
@@ -78,19 +79,38 @@ pub fn reconcile_terminated(all: &[Arc<Pod>], threshold: usize) -> Vec<Action> {
     }
     let mut ended: Vec<_> = all.iter().filter(|pod| pods::is_terminated(pod) && !meta::is_deleting(&***pod)).collect();
     let surplus = ended.len().saturating_sub(threshold);
-    ended.sort_by_key(|pod| (meta::created(&***pod), meta::name(&***pod).to_owned()));
+    ended.sort_by_key(|pod| (!is_evicted(pod), meta::created(&***pod), meta::name(&***pod).to_owned()));
     ended.into_iter().take(surplus).map(|pod| Action::delete_now(&**pod)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{parse, printed, written};
 
     #[test]
     fn a_pod_deleted_before_scheduling_fails_first() {
-        let pod =
-            crate::testing::parse(json!({ "metadata": { "name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
+        let pod = parse(json!({ "metadata": { "name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
         let actions = reconcile(&Observed { pod, home: NodeState::None, now: Timestamp::UNIX_EPOCH });
-        assert_eq!(crate::testing::printed(&actions), ["patch pods p status", "delete pods p now"]);
+        assert_eq!(printed(&actions), ["patch pods p status", "delete pods p now"]);
+    }
+
+    #[test]
+    fn only_a_missing_node_makes_a_disruption_target() {
+        let down = parse(json!({ "spec": { "taints": [{ "key": OUT_OF_SERVICE, "effect": "NoExecute" }] } }));
+        for (home, is_target) in [(NodeState::Absent, true), (NodeState::Present(down), false)] {
+            let pod = parse(json!({ "metadata": { "generation": 2, "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
+            let actions = reconcile(&Observed { pod, home, now: Timestamp::UNIX_EPOCH });
+            assert_eq!(written(&actions)["status"]["observedGeneration"], 2);
+            assert_eq!(written(&actions)["status"]["conditions"].is_array(), is_target);
+        }
+    }
+
+    #[test]
+    fn evicted_pods_are_collected_first() {
+        let pods = [("a", ""), ("b", "Evicted")].map(|(name, reason)| {
+            parse::<Pod>(json!({ "metadata": { "name": name }, "status": { "phase": "Failed", "reason": reason } }))
+        });
+        assert_eq!(printed(&reconcile_terminated(&pods, 1)), ["delete pods b now"]);
     }
 }

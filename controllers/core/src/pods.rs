@@ -1,6 +1,10 @@
 //! Pod predicates and accessors that controllers share.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -12,6 +16,9 @@ use crate::meta::{self, Object};
 
 /// Age before which a pod that has ended is not replaced by its StatefulSet or DaemonSet.
 const AGE_SECONDS_MIN: i64 = 10;
+
+/// Longest name of a pod or a ReplicaSet (a DNS subdomain).
+pub(crate) const NAME_BYTES_MAX: usize = 253;
 
 /// `status.phase`, empty before the API server has set it.
 #[must_use]
@@ -49,13 +56,17 @@ pub fn node_name(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
 }
 
-/// How long to wait before a terminated pod is replaced; `None` if it can be now. Only a pod that never started a
-/// container waits, so that a kubelet that rejects it does not cause a hot loop.
+/// How long to wait before a terminated pod is replaced; `None` if it can be now. Only a pod that its kubelet rejected
+/// waits, to prevent a hot loop: it has failed with a reason, and never started a container.
 #[must_use]
 pub fn stays_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
-    let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let status = pod.status.as_ref()?;
+    let mut containers = status.container_statuses.iter().flatten();
     let has_run = containers.any(|container| container.container_id.as_ref().is_some_and(|id| !id.is_empty()));
-    meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN)).filter(|_| !has_run)
+    if has_run || phase(pod) != "Failed" || status.reason.is_none() {
+        return None;
+    }
+    meta::until(now, meta::after_seconds(meta::created(pod), AGE_SECONDS_MIN))
 }
 
 /// Since when the pod is ready.
@@ -95,27 +106,36 @@ pub fn availability(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Availa
     }
 }
 
-/// Restarts of the pod's most restarted container.
-fn restarts(pod: &Pod) -> i32 {
-    pod.status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten())
-        .map(|container| container.restart_count)
-        .max()
-        .unwrap_or(0)
+/// Restarts of the pod's most restarted container, and of its most restarted sidecar.
+fn restarts(pod: &Pod) -> (i32, i32) {
+    let Some(status) = &pod.status else { return (0, 0) };
+    let regular = status.container_statuses.iter().flatten().map(|container| container.restart_count).max();
+
+    let init = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let sidecars: BTreeSet<&str> =
+        init.filter(|init| init.restart_policy.as_deref() == Some("Always")).map(|init| init.name.as_str()).collect();
+    let statuses = status.init_container_statuses.iter().flatten();
+    let sidecar = statuses.filter(|init| sidecars.contains(init.name.as_str())).map(|init| init.restart_count).max();
+    (regular.unwrap_or(0), sidecar.unwrap_or(0))
 }
 
 /// Logarithmic age classes, so that equally old pods spread over nodes instead of by the second
-/// (KEP-2185, `LogarithmicScaleDown`).
-fn age_class(now: Timestamp, since: Timestamp) -> i64 {
-    let seconds = now.duration_since(since).as_secs().max(0);
-    64 - i64::from(seconds.leading_zeros())
+/// (KEP-2185, `LogarithmicScaleDown`). Upstream's classes are powers of two of nanoseconds.
+fn age_class(now: Timestamp, since: Timestamp) -> u32 {
+    now.duration_since(since).as_nanos().checked_ilog2().unwrap_or(0)
 }
 
 /// Sorts the pods to delete first to the front, in upstream's order
 /// (`pkg/controller/controller_utils.go`, `ActivePodsWithRanks`). `neighbours` is how many pods of the same owner share
 /// the pod's node.
 pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbours: impl Fn(&Pod) -> usize) {
+    // Within an age class, restarts count only between pods that became ready in the same second. Otherwise the UID decides.
+    let mut lowest_uids: BTreeMap<Option<Timestamp>, String> = BTreeMap::new();
+    pods.sort_by(|a, b| meta::uid(a.as_ref()).cmp(meta::uid(b.as_ref())));
+    for pod in pods.iter().map(AsRef::as_ref) {
+        lowest_uids.entry(ready_since(pod)).or_insert_with(|| meta::uid(pod).to_owned());
+    }
+
     pods.sort_by_cached_key(|pod| {
         let pod = pod.as_ref();
         let phase = match phase(pod) {
@@ -134,9 +154,9 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
             cost,
             Reverse(neighbours(pod)),
             ready_age.unwrap_or(0),
+            lowest_uids.get(&ready_since(pod)),
             Reverse(restarts(pod)),
             age_class(now, meta::created(pod)),
-            meta::uid(pod).to_owned(),
         )
     });
 }
@@ -144,9 +164,10 @@ pub fn rank_for_deletion<P: AsRef<Pod>>(pods: &mut [P], now: Timestamp, neighbou
 /// A pod of `template` controlled by `owner`, to be named by the API server.
 pub fn from_template<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
     let given = template.metadata.as_ref();
+    let dash = if meta::name(owner).len() < NAME_BYTES_MAX { "-" } else { "" };
     Pod {
         metadata: ObjectMeta {
-            generate_name: Some(format!("{}-", meta::name(owner))),
+            generate_name: Some(format!("{}{dash}", meta::name(owner))),
             namespace: owner.metadata().namespace.clone(),
             labels: given.and_then(|meta| meta.labels.clone()),
             annotations: given.and_then(|meta| meta.annotations.clone()),

@@ -38,10 +38,14 @@ pub fn keep_claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>]) -> Option<Ac
     let uses = |pod: &Arc<Pod>| {
         // In a foreground deletion such a pod waits for its own claim.
         let is_shut_down = pod.metadata.deletion_grace_period_seconds == Some(0);
-        if is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod)) {
-            return false;
-        }
-        !pods::node_name(pod).is_empty() && claims_of(pod).iter().any(|name| name == meta::name(claim))
+        let holds_own = !is_shut_down && is_ephemeral_of(claim, meta::uid(&**pod));
+        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let is_mounted = volumes.any(|volume| match (&volume.persistent_volume_claim, &volume.ephemeral) {
+            (Some(source), _) => source.claim_name == meta::name(claim),
+            (None, Some(_)) => holds_own && format!("{}-{}", meta::name(&**pod), volume.name) == meta::name(claim),
+            (None, None) => false,
+        });
+        is_mounted && !pods::node_name(pod).is_empty()
     };
     keep(claim, CLAIM, || pods.iter().any(uses))
 }
@@ -142,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_shut_down_releases_its_own_claim() {
+    fn an_ephemeral_volume_holds_only_its_own_claim_until_the_pod_is_shut_down() {
         use crate::testing::parse;
-        for (owner, grace, is_released) in [("p", 0, true), ("p", 30, false), ("other", 0, false)] {
+        for (owner, grace, is_released) in [("p", 0, true), ("p", 30, false), ("other", 30, true)] {
             let claim = parse(
                 json!({ "metadata": { "name": "p-v", "finalizers": [CLAIM], "deletionTimestamp": "2026-01-01T00:00:00Z",
             "ownerReferences": [{ "uid": owner, "controller": true }] } }),

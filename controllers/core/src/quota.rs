@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    api::core::v1::{ResourceQuota, ResourceQuotaStatus},
+    api::core::v1::{ContainerStatus, Pod, ResourceQuota, ResourceQuotaStatus},
     apimachinery::pkg::api::resource::Quantity as WireQuantity,
 };
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ use xebec_api::{GroupResource, Quantity, quantity::Format};
 
 use crate::{
     action::{Action, Target},
-    meta,
+    meta, pods,
     resource::Resource,
 };
 
@@ -78,6 +78,27 @@ pub fn is_outdated(quota: &ResourceQuota) -> bool {
         read(quota.status.as_ref().and_then(of))
     };
     hard != status(|status| status.hard.as_ref()) || status(|status| status.used.as_ref()).len() < hard.len()
+}
+
+/// Whether an update of a pod may free quota: it ends, leaves the `NotTerminating` scope, or has been resized.
+#[must_use]
+pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
+    let deadline = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds);
+    let mut containers = container_statuses(old).zip(container_statuses(new));
+
+    pods::is_terminated(old) != pods::is_terminated(new)
+        || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
+        || deadline(old) != deadline(new)
+        || containers.any(|(old, new)| {
+            old.resources.is_some()
+                && (old.resources != new.resources || old.allocated_resources != new.allocated_resources)
+        })
+}
+
+fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses).flatten())
 }
 
 /// Stores the sum if it is another one.
@@ -192,5 +213,16 @@ mod tests {
             crate::testing::written(&actions)["status"]["used"],
             json!({ "pods": "0", "count/widgets.e.com": "5" })
         );
+    }
+
+    #[test]
+    fn a_deadline_or_a_resize_causes_a_recount() {
+        let pod = |deadline: Option<i64>, cpu: &str| {
+            let status = json!({ "containerStatuses": [{ "resources": { "requests": { "cpu": cpu } } }] });
+            crate::testing::parse::<Pod>(json!({ "spec": { "activeDeadlineSeconds": deadline }, "status": status }))
+        };
+        for (deadline, cpu, recounts) in [(None, "2", false), (Some(5), "2", true), (None, "1", true)] {
+            assert_eq!(may_use_less(&pod(None, "2"), &pod(deadline, cpu)), recounts);
+        }
     }
 }

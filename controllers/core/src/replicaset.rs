@@ -183,9 +183,13 @@ where
     if surplus == 0 {
         return;
     }
+
+    // Upstream prefers crowded nodes only for a ReplicaSet that has a controller.
     let mut crowd: BTreeMap<String, usize> = BTreeMap::new();
-    for pod in active.iter().chain(&observed.related).filter(|pod| pods::is_active(pod)) {
-        *crowd.entry(pods::node_name(pod).to_owned()).or_default() += 1;
+    if O::KIND == "ReplicaSet" && meta::controller_of(owner.metadata()).is_some() {
+        for pod in active.iter().chain(&observed.related).filter(|pod| pods::is_active(pod)) {
+            *crowd.entry(pods::node_name(pod).to_owned()).or_default() += 1;
+        }
     }
     pods::rank_for_deletion(&mut active, observed.now, |pod| crowd.get(pods::node_name(pod)).copied().unwrap_or(0));
     for pod in &active[..surplus] {
@@ -217,45 +221,40 @@ fn status<O: Replicating>(
             Availability::NotReady => ready += i32::from(pods::is_ready(pod)),
         }
     }
-    let before = owner.status();
+
     let status = ReplicaSetStatus {
         replicas: count(active.len()),
         fully_labeled_replicas: Some(labelled).filter(|n| *n > 0),
         ready_replicas: Some(ready).filter(|n| *n > 0),
         available_replicas: Some(available).filter(|n| *n > 0),
-        terminating_replicas: before
-            .terminating_replicas
-            .or((terminating > 0).then_some(0))
-            .map(|_| count(terminating)),
+        // A ReplicationController has no such field.
+        terminating_replicas: (O::KIND == "ReplicaSet").then_some(count(terminating)),
         observed_generation: owner.metadata().generation,
-        conditions: conditions(before.conditions, observed.failure.as_ref(), observed.now),
+        conditions: conditions(observed, count(active.len())),
     };
     (status, wake)
 }
 
-fn conditions(
-    before: Option<Vec<ReplicaSetCondition>>,
-    failure: Option<&Failure>,
-    now: Timestamp,
-) -> Option<Vec<ReplicaSetCondition>> {
-    let mut conditions = before.unwrap_or_default();
-    match failure {
-        None => conditions.retain(|condition| condition.type_ != "ReplicaFailure"),
-        Some(failure) => {
-            let same = |condition: &ReplicaSetCondition| {
-                condition.type_ == "ReplicaFailure" && condition.reason.as_deref() == Some(failure.reason)
-            };
-            if !conditions.iter().any(same) {
-                conditions.retain(|condition| condition.type_ != "ReplicaFailure");
-                conditions.push(ReplicaSetCondition {
-                    type_: "ReplicaFailure".to_owned(),
-                    status: "True".to_owned(),
-                    reason: Some(failure.reason.to_owned()),
-                    message: Some(failure.message.clone()),
-                    last_transition_time: Some(meta::wire_time(now)),
-                });
-            }
-        }
+/// `ReplicaFailure` reports the first pod that could not be created or deleted, until the number of pods is right.
+fn conditions<O: Replicating>(observed: &Observed<O>, active: i32) -> Option<Vec<ReplicaSetCondition>> {
+    let owner = &*observed.owner;
+    let mut conditions = owner.status().conditions.unwrap_or_default();
+    let is_reported = conditions.iter().any(|condition| condition.type_ == "ReplicaFailure");
+
+    if active == owner.replicas() || meta::is_deleting(owner) {
+        conditions.retain(|condition| condition.type_ != "ReplicaFailure");
+    } else if let Some(failure) = &observed.failure
+        && matches!(failure.reason, "FailedCreate" | "FailedDelete")
+        && !is_reported
+    {
+        let prefix = if failure.reason == "FailedDelete" { "unable to delete pods: " } else { "" };
+        conditions.push(ReplicaSetCondition {
+            type_: "ReplicaFailure".to_owned(),
+            status: "True".to_owned(),
+            reason: Some(failure.reason.to_owned()),
+            message: Some(format!("{prefix}{}", failure.message)),
+            last_transition_time: Some(meta::wire_time(observed.now)),
+        });
     }
     Some(conditions).filter(|conditions| !conditions.is_empty())
 }
@@ -268,3 +267,6 @@ pub(crate) fn count(n: usize) -> i32 {
 pub(crate) fn saturated(pods: i64) -> i32 {
     i32::try_from(pods.max(0)).unwrap_or(i32::MAX)
 }
+
+#[cfg(test)]
+mod tests;

@@ -15,6 +15,7 @@ pub const DEFAULT_ACCOUNT: &str = "default";
 pub const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// Key of the certificate in that ConfigMap.
 const ROOT_CA_KEY: &str = "ca.crt";
+const DESCRIPTION: &str = "kubernetes.io/description";
 const ROOT_CA_DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
 
 /// What is seen of one namespace.
@@ -53,18 +54,25 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     match &observed.root_ca {
         None => actions.push(Action::create(&ConfigMap {
             metadata: ObjectMeta {
-                annotations: Some([("kubernetes.io/description".to_owned(), ROOT_CA_DESCRIPTION.to_owned())].into()),
+                annotations: Some([(DESCRIPTION.to_owned(), ROOT_CA_DESCRIPTION.to_owned())].into()),
                 ..metadata(ROOT_CA_CONFIG_MAP)
             },
             data: Some(data.into()),
             ..ConfigMap::default()
         })),
-        Some(have) if have.data.as_ref() != Some(&data.clone().into()) => {
-            actions.push(Action::update(&ConfigMap { data: Some(data.into()), ..(**have).clone() }));
+        Some(have) if have.data.as_ref() != Some(&data.clone().into()) || !is_described(have) => {
+            let mut copy = ConfigMap { data: Some(data.into()), ..(**have).clone() };
+            let annotations = copy.metadata.annotations.get_or_insert_default();
+            annotations.insert(DESCRIPTION.to_owned(), ROOT_CA_DESCRIPTION.to_owned());
+            actions.push(Action::update(&copy));
         }
         Some(_) => {}
     }
     actions
+}
+
+fn is_described(root_ca: &ConfigMap) -> bool {
+    meta::annotation(root_ca, DESCRIPTION).is_some_and(|text| !text.is_empty())
 }
 
 #[cfg(test)]
@@ -93,6 +101,8 @@ mod tests {
             data: Some([("ca.crt".to_owned(), "PEM".to_owned())].into()),
             ..ConfigMap::default()
         }));
+        let described = crate::testing::written(&reconcile(&seen)).clone();
+        seen.root_ca = Some(crate::testing::parse(described));
         assert!(reconcile(&seen).is_empty());
         seen.wanted_root_ca = Some("other".into());
         assert_eq!(reconcile(&seen).len(), 1);

@@ -17,6 +17,8 @@ use crate::{
 
 /// Label of the revision a pod was made from.
 pub const REVISION_LABEL: &str = "controller-revision-hash";
+/// Label of the hash on a StatefulSet's revision; a DaemonSet's has [`REVISION_LABEL`].
+const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 
 /// The revisions of a set, settled for its present template.
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub struct Revisions {
 }
 
 /// Finds or creates the revision of `template`, gives it the highest number, and removes the oldest revisions beyond
-/// `limit` that no pod was made from.
+/// `limit` that no pod was made from. A negative limit keeps all.
 pub fn settle<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
@@ -39,6 +41,8 @@ pub fn settle<O: Object>(
     limit: i32,
     in_use: impl Fn(&ControllerRevision) -> bool,
 ) -> Revisions {
+    let is_stateful = O::KIND == "StatefulSet";
+    let hash_label = if is_stateful { HASH_LABEL } else { REVISION_LABEL };
     let data = json!({ "spec": { "template": patch_of(template) } });
     let newest = revisions.iter().map(|revision| revision.revision).max().unwrap_or(0);
     let present = revisions
@@ -53,14 +57,14 @@ pub fn settle<O: Object>(
                 copy.revision = newest.saturating_add(1);
                 actions.push(Action::update(&copy));
             }
-            let hash = meta::label(&**present, REVISION_LABEL).unwrap_or_default().to_owned();
+            let hash = meta::label(&**present, hash_label).unwrap_or_default().to_owned();
             (meta::name(&**present).to_owned(), hash)
         }
         None => {
             let hash = template_hash(template);
             let name = format!("{}-{hash}", meta::name(owner));
             let mut labels = labels.unwrap_or_default();
-            labels.insert(REVISION_LABEL.to_owned(), hash.clone());
+            labels.insert(hash_label.to_owned(), hash.clone());
             actions.push(Action::create(&ControllerRevision {
                 metadata: ObjectMeta {
                     name: Some(name.clone()),
@@ -77,10 +81,13 @@ pub fn settle<O: Object>(
             (name, hash)
         }
     };
-    let mut past: Vec<_> =
-        revisions.iter().filter(|revision| meta::name(&***revision) != name && !in_use(revision)).collect();
+
+    let others = revisions.iter().filter(|revision| meta::name(&***revision) != name);
+    let (used, mut past): (Vec<_>, Vec<_>) = others.partition(|revision| in_use(revision));
     past.sort_by_key(|revision| revision.revision);
-    let surplus = past.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
+    // As upstream, only a DaemonSet counts the revisions in use against the limit.
+    let counted = if is_stateful { past.len() } else { past.len() + used.len() };
+    let surplus = counted.saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX));
     actions.extend(past.into_iter().take(surplus).map(|revision| Action::delete(&**revision)));
     Revisions { name, hash, actions }
 }

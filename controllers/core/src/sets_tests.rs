@@ -1,16 +1,22 @@
 //! Rolling updates and revision history of DaemonSets and StatefulSets.
 
+use k8s_openapi::api::{
+    apps::v1::{DaemonSet, StatefulSet},
+    core::v1::PodTemplateSpec,
+};
 use serde_json::{Value, json};
 
 use crate::{
     action::Action,
-    daemonset, statefulset,
+    daemonset,
+    meta::Object,
+    set_revision, statefulset,
     testing::{parse, printed},
 };
 
-const NOW: &str = "2026-01-01T00:00:00Z";
+pub(crate) const NOW: &str = "2026-01-01T00:00:00Z";
 
-fn set(mut spec: Value) -> Value {
+pub(crate) fn set(mut spec: Value) -> Value {
     spec["selector"] = json!({ "matchLabels": { "app": "s" } });
     spec["template"] = json!({ "metadata": { "labels": { "app": "s" } }, "spec": { "containers": [] } });
     let annotations = json!({ "kubernetes.io/change-cause": "upgrade" });
@@ -18,22 +24,52 @@ fn set(mut spec: Value) -> Value {
 }
 
 /// A ready pod of an old revision.
-fn old_pod(name: &str, node: &str) -> Value {
+pub(crate) fn old_pod(name: &str, node: &str) -> Value {
     json!({
         "metadata": { "name": name, "namespace": "a", "uid": name,
-            "labels": { "app": "s", "controller-revision-hash": "old" },
+            "labels": { "app": "s", "controller-revision-hash": "old", "statefulset.kubernetes.io/pod-name": name },
             "ownerReferences": [{ "apiVersion": "apps/v1", "kind": "Set", "name": "s", "uid": "s", "controller": true }] },
         "spec": { "nodeName": node, "containers": [] },
         "status": { "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] },
     })
 }
 
-fn created(actions: &[Action], kind: &str) -> Vec<Value> {
+/// A pod from words: its name, which up to a dot is its node's too, and how it differs from [`old_pod`].
+pub(crate) fn described_pod(text: &str) -> Value {
+    let mut words = text.split_whitespace();
+    let name = words.next().unwrap();
+    let mut pod = old_pod(name, name.split('.').next().unwrap());
+    pod["metadata"]["creationTimestamp"] = json!(NOW);
+
+    for word in words {
+        match word {
+            "unready" => pod["status"]["conditions"] = json!([]),
+            "unbound" => pod["spec"]["nodeName"] = Value::Null,
+            "terminating" => pod["metadata"]["deletionTimestamp"] = json!(NOW),
+            "rejected" => pod["status"] = json!({ "phase": "Failed", "reason": "NodePorts" }),
+            "Failed" | "Succeeded" => pod["status"] = json!({ "phase": word }),
+            "updated" => pod["metadata"]["labels"]["pod-template-generation"] = json!("2"),
+            _ => panic!("unknown word {word}"),
+        }
+    }
+    pod
+}
+
+pub(crate) fn created(actions: &[Action], kind: &str) -> Vec<Value> {
     let body = |action: &Action| match action {
         Action::Create { body, .. } if body["kind"] == kind => Some(body.clone()),
         _ => None,
     };
     actions.iter().filter_map(body).collect()
+}
+
+/// The status that `actions` write.
+pub(crate) fn status_of(actions: &[Action]) -> Value {
+    let status = |action: &Action| match action {
+        Action::Update { subresource: Some("status"), body, .. } => Some(body["status"].clone()),
+        _ => None,
+    };
+    actions.iter().find_map(status).expect("a status is written")
 }
 
 fn daemon_set(max_surge: Value, extra_pods: &[Value], revisions: &[Value]) -> Vec<Action> {
@@ -68,7 +104,7 @@ fn a_revision_keeps_the_change_cause_and_is_adopted_when_orphaned() {
     assert!(actions.iter().any(|action| action.to_string().starts_with("patch controllerrevisions")), "{actions:?}");
 }
 
-fn deleted(actions: &[Action]) -> Vec<String> {
+pub(crate) fn deleted(actions: &[Action]) -> Vec<String> {
     printed(actions).iter().filter_map(|text| text.strip_prefix("delete pods a/")).map(str::to_owned).collect()
 }
 
@@ -84,7 +120,7 @@ fn a_failed_daemon_pod_is_replaced_at_once_if_it_ran() {
     let failed = |container: Value| {
         let mut pod = old_pod("failed", "n1");
         pod["metadata"]["creationTimestamp"] = json!(NOW);
-        pod["status"] = json!({ "phase": "Failed", "containerStatuses": [container] });
+        pod["status"] = json!({ "phase": "Failed", "reason": "Evicted", "containerStatuses": [container] });
         deleted(&daemon_set(json!(1), &[pod], &[]))
     };
     assert_eq!(failed(json!({ "containerID": "containerd://1" })), ["failed"]);
@@ -211,4 +247,22 @@ fn a_surging_daemon_set_follows_its_new_tolerations() {
     let pod = &created(&actions, "Pod")[0];
     assert!(!pod.to_string().contains("tolerationSeconds"));
     assert_eq!(pod["metadata"]["labels"]["pod-template-generation"], "7");
+}
+
+/// Settles three old revisions, of which the first is in use.
+fn history<O: Object>(owner: &O, limit: i32) -> Vec<Action> {
+    let revisions = [1, 2, 3].map(|n| parse(json!({ "metadata": { "name": n.to_string() }, "revision": n })));
+    set_revision::settle(owner, &PodTemplateSpec::default(), None, &revisions, limit, |old| old.revision == 1).actions
+}
+
+#[test]
+fn each_kind_has_its_own_history_limit_and_hash_label() {
+    for (actions, deletions, label) in [
+        (history(&DaemonSet::default(), 1), 2, "controller-revision-hash"),
+        (history(&StatefulSet::default(), 1), 1, "controller.kubernetes.io/hash"),
+        (history(&StatefulSet::default(), -1), 0, "controller.kubernetes.io/hash"),
+    ] {
+        assert_eq!(actions.len(), 1 + deletions, "{actions:?}");
+        assert!(created(&actions, "ControllerRevision")[0]["metadata"]["labels"][label].is_string());
+    }
 }

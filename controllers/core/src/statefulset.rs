@@ -1,6 +1,8 @@
 //! StatefulSets: pods with names that stay, made and replaced in order.
 
 mod retention;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,6 +14,7 @@ use k8s_openapi::api::{
     apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus},
     core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume},
 };
+use serde_json::json;
 
 use crate::{
     Failure,
@@ -70,13 +73,13 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let Some(spec) = set.spec.as_ref().filter(|spec| !selector::is_empty(&spec.selector)) else {
         return Vec::new();
     };
-    if meta::is_deleting(set) {
-        return Vec::new();
-    }
+
     let ours = observed.pods.iter().filter(|pod| ordinal(set, pod).is_some()).cloned();
     let claimed = claim(set, &spec.selector, ours);
     let mut actions = claimed.actions;
-    let present = set.status.as_ref().and_then(|status| status.current_revision.clone());
+
+    let recorded = set.status.as_ref().and_then(|status| status.current_revision.clone());
+    let present = recorded.filter(|name| observed.revisions.iter().any(|known| meta::name(&**known) == name.as_str()));
     let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone());
     let limit = spec.revision_history_limit.unwrap_or(10);
     let history = claim(set, &spec.selector, observed.revisions.iter().cloned());
@@ -85,7 +88,10 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let name = Some(meta::name(revision));
         name == present.as_deref() || claimed.owned.iter().any(|pod| meta::label(&**pod, REVISION_LABEL) == name)
     });
-    actions.extend(revisions.actions);
+    if !meta::is_deleting(set) {
+        actions.extend(revisions.actions);
+    }
+
     let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).map_or(0, i64::from);
     let replicas = spec.replicas.unwrap_or(1).max(0);
     let plan = Plan {
@@ -99,14 +105,18 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         current: present.unwrap_or_else(|| revisions.name.clone()),
         update: revisions.name,
     };
+
     let (status, wake) = plan.status();
     if Some(&status) != set.status.as_ref() {
         let mut copy = set.clone();
         copy.status = Some(status);
         actions.push(Action::update_status(&copy));
     }
-    actions.extend(plan.retention());
-    actions.extend(plan.steps());
+    if !meta::is_deleting(set) {
+        let others = plan.pods.iter().filter(|(ordinal, _)| !plan.takes_claims(**ordinal));
+        actions.extend(others.flat_map(|(ordinal, pod)| plan.retention(*ordinal, pod)));
+        actions.extend(plan.steps());
+    }
     actions.extend(wake.and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
     actions
 }
@@ -147,55 +157,100 @@ impl Plan<'_> {
 
     fn steps(&self) -> Vec<Action> {
         let mut batch = Batch::default();
-        // Missing and ended pods, lowest first.
         for ordinal in self.start..self.end {
-            if batch.is_full() {
-                return batch.finish();
+            let pod = self.pods.get(&ordinal);
+            match pod {
+                None => self.create(ordinal, &mut batch),
+                Some(pod) => self.repair(ordinal, pod, &mut batch),
             }
-            let waits = match self.pods.get(&ordinal) {
-                None => {
-                    let pod = self.make(ordinal);
-                    batch.fill(self.missing_claims(meta::name(&pod)));
-                    batch.fill([Action::create(&pod)]);
-                    true
-                }
-                Some(pod) if pods::is_terminated(pod) && !meta::is_deleting(&**pod) => {
-                    let stays = pods::stays_for(pod, self.observed.now);
-                    batch.fill([stays.map_or_else(|| Action::delete(&**pod), |after| Action::Wake { after })]);
-                    true
-                }
-                Some(pod) => {
-                    // A pod whose claim was deleted before it was scheduled would stay pending for ever.
-                    if pods::phase(pod) == "Pending" && !meta::is_deleting(&**pod) {
-                        batch.fill(self.missing_claims(meta::name(&**pod)));
-                    }
-                    !self.is_healthy(pod)
-                }
-            };
-            if waits && !self.is_parallel() {
-                // Even an unready pod of an old revision stays: it may be the last member of a quorum.
+            // Even an unready pod of an old revision stays: it may be the last member of a quorum.
+            let may_continue = self.is_parallel() || pod.is_some_and(|pod| self.is_healthy(pod));
+            if batch.is_full() || !may_continue {
                 return batch.finish();
             }
         }
-        // Pods beyond the size, highest first.
-        let mut surplus: Vec<_> =
-            self.pods.iter().filter(|(ordinal, _)| **ordinal < self.start || **ordinal >= self.end).collect();
-        surplus.reverse();
-        // One that is not well holds the others up, until it is the lowest of those.
+
+        // Not earlier: while scaling down is blocked, an evicted pod must not take its claims with it.
+        for (ordinal, pod) in self.pods.iter().filter(|(ordinal, _)| self.takes_claims(**ordinal)) {
+            batch.fill(self.retention(*ordinal, pod));
+        }
+
+        // An unhealthy pod blocks scale-down unless no lower ordinal is unhealthy.
         let lowest_unhealthy = self.pods.iter().find(|(_, pod)| !self.is_healthy(pod)).map(|(ordinal, _)| *ordinal);
-        for (ordinal, pod) in surplus {
+        for (ordinal, pod) in self.pods.iter().rev().filter(|(ordinal, _)| self.is_surplus(**ordinal)) {
             let is_held = !self.is_healthy(pod) && lowest_unhealthy != Some(*ordinal);
             if !meta::is_deleting(&**pod) && (self.is_parallel() || !is_held) {
-                batch.fill([Action::delete(&**pod)]);
+                batch.fill(self.delete(pod));
             }
             if !self.is_parallel() {
                 return batch.finish();
             }
         }
-        if batch.is_empty() {
+
+        let has_all_pods = count(self.pods.range(self.start..self.end).count()) == self.replicas;
+        if has_all_pods && batch.is_empty() {
             batch.fill(self.roll());
         }
         batch.finish()
+    }
+
+    fn is_surplus(&self, ordinal: i64) -> bool {
+        !(self.start..self.end).contains(&ordinal)
+    }
+
+    /// Creates a missing pod and its claims, unless one of them is about to be deleted.
+    fn create(&self, ordinal: i64, batch: &mut Batch) {
+        let set = &*self.observed.set;
+        let name = format!("{}-{ordinal}", meta::name(set));
+        let claims = self.claims_of(&name);
+        if claims.iter().any(|claim| self.is_stale(claim, &name)) {
+            return;
+        }
+
+        batch.fill(self.missing_claims(&name));
+        if let Some(claim) = claims.into_iter().find(|claim| meta::is_deleting(*claim)) {
+            let cause = format!("pvc {} is being deleted", meta::name(claim));
+            let message = format!("Create Pod {name} in StatefulSet {} failed error: {cause}", meta::name(set));
+            batch.fill([Action::event(set, true, "FailedCreate", message)]);
+            return;
+        }
+        batch.fill([Action::create(&self.make(ordinal))]);
+    }
+
+    /// Deletes a pod that has terminated, or gives it back its claims and identity labels.
+    fn repair(&self, ordinal: i64, pod: &Pod, batch: &mut Batch) {
+        if meta::is_deleting(pod) {
+            return;
+        }
+        if pods::is_terminated(pod) {
+            match pods::stays_for(pod, self.observed.now) {
+                Some(after) => batch.fill([Action::Wake { after }]),
+                None => batch.fill(self.delete(pod)),
+            }
+            return;
+        }
+
+        // A pod whose claim was deleted before it was scheduled would stay pending for ever.
+        let name = meta::name(pod);
+        if pods::phase(pod) == "Pending" {
+            batch.fill(self.missing_claims(name));
+        }
+
+        if meta::label(pod, POD_NAME_LABEL) != Some(name) && (self.is_parallel() || self.is_healthy(pod)) {
+            let labels = json!({ POD_NAME_LABEL: name, POD_INDEX_LABEL: ordinal.to_string() });
+            let patch = Action::patch(pod, json!({ "metadata": { "labels": labels } }));
+            batch.fill([patch, self.success("SuccessfulUpdate", "Update", pod)]);
+        }
+    }
+
+    fn delete(&self, pod: &Pod) -> [Action; 2] {
+        [Action::delete(pod), self.success("SuccessfulDelete", "Delete", pod)]
+    }
+
+    fn success(&self, reason: &'static str, verb: &str, pod: &Pod) -> Action {
+        let set = &*self.observed.set;
+        let message = format!("{verb} Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(set));
+        Action::event(set, false, reason, message)
     }
 
     fn is_old(&self, ordinal: i64, pod: &Pod) -> bool {
@@ -229,7 +284,7 @@ impl Plan<'_> {
             if in_flight >= limit || (is_healthy && unavailable >= limit) {
                 break;
             }
-            actions.push(Action::delete(&**pod));
+            actions.extend(self.delete(pod));
             in_flight += 1;
             unavailable += i32::from(is_healthy);
         }
@@ -251,7 +306,6 @@ impl Plan<'_> {
         };
         let name = format!("{}-{ordinal}", meta::name(set));
         let mut pod = pods::from_template(&template, set);
-        pod.metadata.generate_name = None;
         pod.metadata.name = Some(name.clone());
         let labels = pod.metadata.labels.get_or_insert_default();
         labels.insert(REVISION_LABEL.to_owned(), revision.clone());
@@ -262,16 +316,25 @@ impl Plan<'_> {
         spec.subdomain = self.spec.service_name.clone().filter(|service| !service.is_empty());
 
         let claimed: BTreeSet<&str> = self.spec.volume_claim_templates.iter().flatten().map(meta::name).collect();
-        if let Some(volumes) = &mut spec.volumes {
-            volumes.retain(|volume| !claimed.contains(volume.name.as_str()));
+        let mut volumes = Vec::new();
+        for volume in &claimed {
+            let source = PersistentVolumeClaimVolumeSource { claim_name: format!("{volume}-{name}"), read_only: None };
+            volumes.push(Volume {
+                name: (*volume).to_owned(),
+                persistent_volume_claim: Some(source),
+                ..Volume::default()
+            });
         }
-        for volume in claimed {
-            let source =
-                PersistentVolumeClaimVolumeSource { claim_name: format!("{volume}-{name}"), read_only: Some(false) };
-            let volume = Volume { name: volume.to_owned(), persistent_volume_claim: Some(source), ..Volume::default() };
-            spec.volumes.get_or_insert_default().push(volume);
-        }
+        volumes.extend(spec.volumes.take().into_iter().flatten().filter(|own| !claimed.contains(own.name.as_str())));
+        spec.volumes = (!volumes.is_empty()).then_some(volumes);
         pod
+    }
+
+    /// The existing claims of the pod with this name.
+    fn claims_of(&self, pod: &str) -> Vec<&PersistentVolumeClaim> {
+        let templates: BTreeSet<&str> = self.spec.volume_claim_templates.iter().flatten().map(meta::name).collect();
+        let names = templates.into_iter().map(|template| format!("{template}-{pod}"));
+        names.filter_map(|name| self.claims.get(name.as_str()).copied()).collect()
     }
 
     fn missing_claims(&self, pod: &str) -> impl Iterator<Item = Action> {
@@ -295,28 +358,33 @@ impl Plan<'_> {
         let before = self.observed.set.status.clone().unwrap_or_default();
         let mut status = StatefulSetStatus {
             observed_generation: self.observed.set.metadata.generation,
-            collision_count: before.collision_count,
+            replicas: count(self.pods.len()),
+            collision_count: Some(before.collision_count.unwrap_or(0)),
             conditions: before.conditions,
             update_revision: Some(self.update.clone()),
             ..StatefulSetStatus::default()
         };
         let (mut ready, mut available, mut current, mut updated) = (0, 0, 0, 0);
         let mut wake: Option<Timestamp> = None;
-        for pod in self.pods.values().filter(|pod| !pods::is_terminated(pod)) {
-            status.replicas += 1;
-            if meta::is_deleting(&**pod) {
+        for pod in self.pods.values() {
+            if !meta::is_deleting(&**pod) {
+                let revision = meta::label(&**pod, REVISION_LABEL);
+                current += i32::from(revision == Some(&self.current));
+                updated += i32::from(revision == Some(&self.update));
+            }
+
+            // As upstream, a terminating pod counts for as long as it is ready.
+            if pods::phase(pod) != "Running" || !pods::is_ready(pod) {
                 continue;
             }
-            let revision = meta::label(&**pod, REVISION_LABEL);
-            current += i32::from(revision == Some(&self.current));
-            updated += i32::from(revision == Some(&self.update));
-            ready += i32::from(pods::is_ready(pod));
+            ready += 1;
             match self.availability(pod) {
                 Availability::Available => available += 1,
                 Availability::At(at) => wake = Some(wake.map_or(at, |earlier| earlier.min(at))),
                 Availability::NotReady => {}
             }
         }
+
         let complete = self.rolls()
             && self.current != self.update
             && updated == status.replicas

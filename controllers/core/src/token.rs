@@ -1,6 +1,6 @@
 //! Secrets that carry tokens: bootstrap tokens that expire, and ServiceAccount tokens of the old kind.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
@@ -73,44 +73,53 @@ fn expire(observed: &Observed) -> Vec<Action> {
     }
 }
 
+/// Whether the Secret may belong to `account`, rather than to an earlier ServiceAccount of that name.
+#[must_use]
+pub fn belongs_to(secret: &Secret, account: &ServiceAccount) -> bool {
+    meta::annotation(secret, ACCOUNT_UID).is_none_or(|uid| uid.is_empty() || uid == meta::uid(account))
+}
+
+/// Removes a deleted token from the ServiceAccount's `secrets`, if it is listed there.
+#[must_use]
+pub fn remove_reference(account: &ServiceAccount, secret_name: &str) -> Option<Action> {
+    let mut copy = account.clone();
+    copy.secrets.as_mut()?.retain(|reference| reference.name.as_deref() != Some(secret_name));
+    (copy != *account).then(|| Action::update(&copy))
+}
+
 fn fill(observed: &Observed) -> Vec<Action> {
     let secret = &*observed.secret;
-    let Some(name) = meta::annotation(secret, ACCOUNT_NAME) else { return Vec::new() };
-    let wanted_uid = meta::annotation(secret, ACCOUNT_UID);
-    let Some(account) = &observed.account else {
-        // A token Secret may be created before its ServiceAccount; one that was filled already is obsolete.
-        return if wanted_uid.is_some() { vec![Action::delete(secret)] } else { Vec::new() };
-    };
-    if wanted_uid.is_some_and(|uid| uid != meta::uid(&**account)) {
+    let Some(name) = account_name(secret) else { return Vec::new() };
+    let Some(account) = observed.account.as_deref().filter(|account| belongs_to(secret, account)) else {
         return vec![Action::delete(secret)];
+    };
+
+    let mut data = serde_json::Map::new();
+    if text(secret, "namespace").is_none() {
+        data.insert("namespace".to_owned(), json!(STANDARD.encode(meta::namespace(secret))));
     }
-    let keys: BTreeSet<&str> =
-        secret.data.iter().flatten().filter(|(_, v)| !v.0.is_empty()).map(|(k, _)| k.as_str()).collect();
-    let ca_missing = observed.root_ca.is_some() && !keys.contains("ca.crt");
-    if keys.contains("token") && keys.contains("namespace") && !ca_missing && wanted_uid.is_some() {
+    if let Some(root) = observed.root_ca.as_deref()
+        && text(secret, "ca.crt").unwrap_or_default() != root
+    {
+        data.insert("ca.crt".to_owned(), json!(STANDARD.encode(root)));
+    }
+    let has_token = text(secret, "token").is_some();
+    if has_token && data.is_empty() {
         return Vec::new();
     }
-    let mut data = json!({ "namespace": STANDARD.encode(meta::namespace(secret)) });
-    if let Some(root) = &observed.root_ca {
-        data["ca.crt"] = json!(STANDARD.encode(root.as_bytes()));
+
+    let uid = meta::uid(secret).to_owned();
+    let body = json!({ "metadata": { "uid": uid, "annotations": { ACCOUNT_UID: meta::uid(account) } }, "data": data });
+    if has_token {
+        return vec![Action::patch(secret, body)];
     }
-    vec![Action::FillToken {
-        target: Target::of(secret),
-        uid: meta::uid(secret).to_owned(),
-        account: name.to_owned(),
-        body: json!({
-            "metadata": {
-                "uid": meta::uid(secret),
-                "annotations": { ACCOUNT_UID: meta::uid(&**account) },
-            },
-            "data": data,
-        }),
-    }]
+    vec![Action::FillToken { target: Target::of(secret), uid, account: name.to_owned(), body }]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{parse, printed, written};
 
     #[test]
     fn a_bootstrap_token_ends_when_it_says() {
@@ -127,5 +136,34 @@ mod tests {
         };
         assert_eq!(at("2026-01-01T00:00:00Z"), ["wake after 3600s"]);
         assert_eq!(at("2026-01-01T01:00:00Z"), ["delete secrets kube-system/bootstrap-token-abcdef"]);
+    }
+
+    #[test]
+    fn a_token_secret_gets_only_what_it_lacks() {
+        for (token, ca, uid, has_account, expected) in [
+            ("t", "new", "u", true, ""),
+            ("t", "new", "", true, ""),
+            ("t", "old", "u", true, "patch secrets s"),
+            ("", "new", "", true, "fill token secrets s"),
+            ("t", "new", "other", true, "delete secrets s"),
+            ("", "", "", false, "delete secrets s"),
+        ] {
+            let metadata = json!({ "name": "s", "annotations": { ACCOUNT_NAME: "a", ACCOUNT_UID: uid } });
+            let data = json!({ "token": STANDARD.encode(token), "ca.crt": STANDARD.encode(ca), "namespace": "YQ==" });
+            let observed = Observed {
+                secret: parse(json!({ "metadata": metadata, "type": SERVICE_ACCOUNT, "data": data })),
+                account: has_account.then(|| parse(json!({ "metadata": { "uid": "u" } }))),
+                root_ca: Some("new".into()),
+                now: Timestamp::UNIX_EPOCH,
+            };
+            assert_eq!(printed(&reconcile(&observed)).concat(), expected);
+        }
+    }
+
+    #[test]
+    fn a_deleted_token_leaves_the_list_of_its_account() {
+        let account = parse::<ServiceAccount>(json!({ "secrets": [{ "name": "a" }, { "name": "b" }] }));
+        assert_eq!(written(remove_reference(&account, "a").as_slice())["secrets"], json!([{ "name": "b" }]));
+        assert_eq!(remove_reference(&account, "c"), None);
     }
 }

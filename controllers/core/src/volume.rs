@@ -1,5 +1,5 @@
-//! PersistentVolumes and the claims to them (upstream `pkg/controller/volume/persistentvolume`): a claim gets the smallest
-//! volume that fits, and both name each other.
+//! PersistentVolumes and the claims to them (upstream `pkg/controller/volume/persistentvolume`): a claim gets the fitting
+//! volume with the fewest access modes, then the smallest, and both name each other.
 //!
 //! The volume's side is written first, at the version that was seen: two claims never get the same volume. Everything after
 //! that only completes what the volume says.
@@ -10,6 +10,7 @@ use k8s_openapi::api::{
     core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec},
     storage::v1::StorageClass,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::json;
 use xebec_api::typed::volume::{BOUND_BY_CONTROLLER, CLASS_BETA, held_by, mismatch};
 pub use xebec_api::typed::volume::{
@@ -19,6 +20,9 @@ pub use xebec_api::typed::volume::{
 use crate::{action::Action, meta};
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// Volume annotation: the size of its file system, while that has not grown with the volume.
+const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 const IS_DEFAULT_CLASS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 pub(crate) const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
@@ -47,13 +51,20 @@ pub fn reconcile_claim(observed: &ClaimObserved) -> Vec<Action> {
         Some(volume) if is_for(volume, claim) => bind(claim, volume),
         // `kubectl replace` or a restore has dropped the reference.
         Some(volume) if completed && is_unreserved(volume) => vec![Action::patch(&**volume, reserve(volume, claim))],
-        _ if completed => lose(claim),
+        Some(_) if completed => {
+            lose(claim, "ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly")
+        }
+        None if completed => {
+            let what = if name.is_empty() { "reference to" } else { "its" };
+            let message = format!("Bound claim has lost {what} PersistentVolume. Data on the volume is lost!");
+            lose(claim, "ClaimLost", &message)
+        }
         _ if meta::is_deleting(claim) => Vec::new(),
         Some(volume) if is_unreserved(volume) => match mismatch(volume, claim) {
-            Some(why) => wait(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
+            Some(why) => warn(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
             None => vec![Action::patch(&**volume, reserve(volume, claim))],
         },
-        Some(_) => wait(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim.")),
+        Some(_) => warn(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim.")),
         None if !name.is_empty() => set_phase(claim, "Pending"),
         None => find(observed),
     }
@@ -63,11 +74,48 @@ fn is_unreserved(volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| spec.claim_ref.is_none())
 }
 
+/// Whether a volume names the claim and can serve it. Its class and labels then do not matter.
+fn is_reserved_and_fits(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    if !is_for(volume, claim) {
+        return false;
+    }
+    let mut same_class = volume.clone();
+    same_class.metadata.annotations = Some([(CLASS_BETA.to_owned(), class_of(claim).to_owned())].into());
+    mismatch(&same_class, claim).is_none()
+}
+
+/// The smallest of the fitting volumes with the fewest access modes, which keeps the others for claims that need them.
+fn best_match(observed: &ClaimObserved) -> Option<&Arc<PersistentVolume>> {
+    let modes = |volume: &Arc<PersistentVolume>| {
+        volume.spec.as_ref().and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len)
+    };
+    let fewest = observed.volumes.iter().filter(|volume| fits(volume, &observed.claim)).map(modes).min()?;
+    smallest(observed.volumes.iter().filter(|volume| modes(volume) == fewest), &observed.claim)
+}
+
 /// Hides the volumes that have lost their `claimRef` from all but the claim whose data they have.
 pub fn hide_held_volumes(observed: &mut ClaimObserved, claims: &[Arc<PersistentVolumeClaim>]) {
     let others = claims.iter().filter(|claim| claim.metadata.uid != observed.claim.metadata.uid);
     let held: HashSet<&str> = others.filter_map(|claim| held_by(claim)).collect();
-    observed.volumes.retain(|volume| !is_unreserved(volume) || !held.contains(meta::name(&**volume)));
+    let is_pending = meta::annotation(&*observed.claim, BIND_COMPLETED).is_none();
+    observed.volumes.retain(|volume| {
+        // The cache of claims may not show the holder yet.
+        let is_held = held.contains(meta::name(&**volume)) || (is_pending && has_lost_its_claim_ref(volume));
+        !is_unreserved(volume) || !is_held
+    });
+}
+
+/// Whether a bound volume names no claim. It may become Available only if no claim [`is_bound_to`] it, by a live read.
+#[must_use]
+pub fn has_lost_its_claim_ref(volume: &PersistentVolume) -> bool {
+    is_unreserved(volume) && volume_phase(volume) == Some("Bound")
+}
+
+/// Whether the binder has given the claim this volume.
+#[must_use]
+pub fn is_bound_to(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
+    let named = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
+    named == Some(meta::name(volume)) && meta::annotation(claim, BIND_COMPLETED).is_some()
 }
 
 /// Gives the default StorageClass to a pending claim that was created before there was one, unless a volume fits it as
@@ -79,7 +127,7 @@ pub fn assign_default_class(observed: &ClaimObserved, classes: &[Arc<StorageClas
     let has_class = spec.storage_class_name.is_some() || meta::annotation(claim, CLASS_BETA).is_some();
     if has_class
         || spec.volume_name.as_ref().is_some_and(|name| !name.is_empty())
-        || observed.volumes.iter().any(|volume| is_for(volume, claim) || fits(volume, claim))
+        || observed.volumes.iter().any(|volume| is_reserved_and_fits(volume, claim) || fits(volume, claim))
     {
         return None;
     }
@@ -92,7 +140,7 @@ pub fn assign_default_class(observed: &ClaimObserved, classes: &[Arc<StorageClas
 
 fn find(observed: &ClaimObserved) -> Vec<Action> {
     let (claim, class) = (&*observed.claim, observed.class.as_deref());
-    if let Some(volume) = observed.volumes.iter().find(|volume| is_for(volume, claim)) {
+    if let Some(volume) = observed.volumes.iter().find(|volume| is_reserved_and_fits(volume, claim)) {
         return bind(claim, volume);
     }
     if waits_for_consumer(class) && meta::annotation(claim, SELECTED_NODE).is_none() {
@@ -101,22 +149,23 @@ fn find(observed: &ClaimObserved) -> Vec<Action> {
     }
     // The scheduler reserves what fits the pod's node itself; here only volumes that fit any node are given.
     if !waits_for_consumer(class)
-        && let Some(volume) = smallest(&observed.volumes, claim)
+        && let Some(volume) = best_match(observed)
     {
         return vec![Action::patch(&**volume, reserve(volume, claim))];
     }
     if let Some(provisioner) = provisioner(class) {
         return order(claim, provisioner);
     }
-    let message = if class_of(claim).is_empty() {
-        "no persistent volumes available for this claim and no storage class is set".to_owned()
-    } else if class.is_none() {
-        format!("storageclass.storage.k8s.io {:?} not found", class_of(claim))
-    } else {
-        "no persistent volumes available for this claim".to_owned()
+
+    if class_of(claim).is_empty() {
+        let message = "no persistent volumes available for this claim and no storage class is set";
+        return wait(claim, "FailedBinding", message.to_owned());
+    }
+    let message = match class {
+        Some(class) => format!("no volume plugin matched name: {}", class.provisioner),
+        None => format!("storageclass.storage.k8s.io {:?} not found", class_of(claim)),
     };
-    let reason = if class.is_none() && !class_of(claim).is_empty() { "ProvisioningFailed" } else { "FailedBinding" };
-    wait(claim, reason, message)
+    warn(claim, "ProvisioningFailed", message)
 }
 
 /// Hands the claim to its provisioner, which watches for the annotation with its name.
@@ -134,15 +183,20 @@ fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     event.into_iter().chain([Action::patch(claim, json!({ "metadata": { "annotations": annotations } }))]).collect()
 }
 
-/// Completes a binding that the volume records: the claim's `volumeName`, then its status.
+/// Completes a binding that the volume records: the volume's phase, the claim's `volumeName`, then its status.
 fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action> {
     let mut actions = Vec::new();
     let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     if reference.is_some_and(|reference| reference.uid.as_deref().unwrap_or_default().is_empty()) {
-        actions.push(Action::patch(volume, reserve(volume, claim)));
+        // The volume's watch event brings the key back.
+        return vec![Action::patch(volume, reserve(volume, claim))];
     }
+
     let named = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(meta::name(volume));
     if !named || meta::annotation(claim, BIND_COMPLETED).is_none() {
+        // First, and at the version that was seen: the phase outlives a lost `claimRef`, and keeps other claims away.
+        actions.extend(set_volume_phase(volume, "Bound", None));
+
         let mut annotations = json!({ BIND_COMPLETED: "yes" });
         if !named {
             annotations[BOUND_BY_CONTROLLER] = json!("yes");
@@ -157,34 +211,48 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
     wanted.access_modes = has.access_modes;
     // Later it follows the file system, which grows after its volume.
     if status.phase != wanted.phase || status.capacity.is_none() {
-        wanted.capacity = has.capacity;
+        wanted.capacity = match meta::annotation(volume, PRE_RESIZE_CAPACITY) {
+            Some(size) if size.parse::<xebec_api::Quantity>().is_ok() => {
+                Some([("storage".to_owned(), Quantity(size.to_owned()))].into())
+            }
+            _ => has.capacity,
+        };
     }
     if wanted != status {
-        let body = json!({ "phase": wanted.phase, "accessModes": wanted.access_modes, "capacity": wanted.capacity });
+        let mut body = json!({ "phase": "Bound", "accessModes": wanted.access_modes, "capacity": wanted.capacity });
+        // Later it is the resizer's field.
+        if status.phase.as_deref() == Some("Pending") {
+            body["currentVolumeAttributesClassName"] = json!(has.volume_attributes_class_name);
+        }
         actions.push(Action::patch_status(claim, body));
     }
     actions
 }
 
-fn lose(claim: &PersistentVolumeClaim) -> Vec<Action> {
+fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> Vec<Action> {
     let mut actions = set_phase(claim, "Lost");
     if !actions.is_empty() {
-        let message = "Bound claim has lost its PersistentVolume. Data on the volume is lost!".to_owned();
-        actions.insert(0, Action::event(claim, true, "ClaimLost", message));
+        actions.insert(0, Action::event(claim, true, reason, message.to_owned()));
     }
     actions
 }
 
 fn wait(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    let mut actions =
-        vec![Action::event(claim, matches!(reason, "ProvisioningFailed" | "VolumeMismatch"), reason, message)];
-    actions.extend(set_phase(claim, "Pending"));
-    actions
+    [Action::event(claim, false, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
 }
 
+fn warn(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
+    [Action::event(claim, true, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
+}
+
+/// Sets the phase of a claim without a volume, and clears what its status says of one.
 fn set_phase(claim: &PersistentVolumeClaim, phase: &str) -> Vec<Action> {
-    let now = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-    if now == Some(phase) { Vec::new() } else { vec![Action::patch_status(claim, json!({ "phase": phase }))] }
+    if claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some(phase) {
+        return Vec::new();
+    }
+    let status =
+        json!({ "phase": phase, "accessModes": null, "capacity": null, "currentVolumeAttributesClassName": null });
+    vec![Action::patch_status(claim, status)]
 }
 
 /// What is seen of one volume.
@@ -201,44 +269,81 @@ pub struct VolumeObserved {
 pub fn reconcile_volume(observed: &VolumeObserved) -> Vec<Action> {
     let volume = &*observed.volume;
     let spec = volume.spec.clone().unwrap_or_default();
-    let claim = observed.claim.as_deref();
-    let status = volume.status.as_ref();
-    let now = status.and_then(|status| status.phase.as_deref()).unwrap_or_default();
-    let reserved =
-        spec.claim_ref.as_ref().is_some_and(|reference| reference.uid.as_deref().unwrap_or_default().is_empty());
-    let phase = match (&spec.claim_ref, claim) {
-        (None, _) => "Available",
-        (Some(_), Some(claim)) if is_for(volume, claim) => {
-            let named = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()) == Some(meta::name(volume));
-            if named { "Bound" } else { "Available" }
-        }
-        (Some(_), _) if reserved => "Available",
-        (Some(_), _) => "Released",
+    if spec.claim_ref.as_ref().and_then(|reference| reference.uid.as_deref()).is_none_or(str::is_empty) {
+        return set_volume_phase(volume, "Available", None);
+    }
+    let Some(claim) = observed.claim.as_deref().filter(|claim| is_for(volume, claim)) else {
+        return release(volume, &spec);
     };
-    if now == phase || now == "Failed" && phase == "Released" {
-        return Vec::new();
+
+    let is_disposable = meta::annotation(volume, PROVISIONED_BY).is_some()
+        && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
+    match claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default() {
+        "" => Vec::new(),
+        name if name == meta::name(volume) => set_volume_phase(volume, "Bound", None),
+        // The claim has another volume, and its `volumeName` is immutable.
+        _ if is_disposable => release(volume, &spec),
+        _ => vec![unbind(volume)],
     }
-    if phase == "Released"
-        && let Some(why) = cannot_reclaim(volume, &spec)
-    {
-        return vec![
-            Action::event(volume, true, "VolumeFailedDelete", why.clone()),
-            Action::patch_status(volume, json!({ "phase": "Failed", "message": why, "reason": "VolumeFailedDelete" })),
-        ];
-    }
-    vec![Action::patch_status(volume, json!({ "phase": phase, "message": null, "reason": null }))]
 }
 
-/// Why the reclaim policy cannot be carried out.
-fn cannot_reclaim(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Option<String> {
-    let made = meta::annotation(volume, "pv.kubernetes.io/provisioned-by").is_some() || spec.csi.is_some();
+fn volume_phase(volume: &PersistentVolume) -> Option<&str> {
+    volume.status.as_ref()?.phase.as_deref()
+}
+
+/// Writes at the version that was seen: a volume that got a new claim meanwhile must not become Released.
+fn set_volume_phase(volume: &PersistentVolume, phase: &str, message: Option<String>) -> Vec<Action> {
+    if volume_phase(volume) == Some(phase) {
+        return Vec::new();
+    }
+    let mut updated = volume.clone();
+    let status = updated.status.get_or_insert_default();
+    status.phase = Some(phase.to_owned());
+    status.message = message;
+    status.reason = None;
+    vec![Action::update_status(&updated)]
+}
+
+/// Undoes the control plane's part of a `claimRef`. A user's reservation by name stays.
+fn unbind(volume: &PersistentVolume) -> Action {
+    let is_own = meta::annotation(volume, BOUND_BY_CONTROLLER).is_some();
+    let reference = if is_own { json!(null) } else { json!({ "uid": null }) };
+    let version = &volume.metadata.resource_version;
+    let metadata = json!({ "resourceVersion": version, "annotations": { BOUND_BY_CONTROLLER: null } });
+    Action::patch(volume, json!({ "metadata": metadata, "spec": { "claimRef": reference } }))
+}
+
+fn release(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Vec<Action> {
+    if volume_phase(volume) == Some("Failed") {
+        return Vec::new();
+    }
+    let Some((reason, message)) = cannot_reclaim(volume, spec) else {
+        return set_volume_phase(volume, "Released", None);
+    };
+    let mut actions = set_volume_phase(volume, "Failed", Some(message.clone()));
+    actions.push(Action::event(volume, true, reason, message));
+    actions
+}
+
+/// Why the reclaim policy cannot be carried out: an Event's reason and message.
+fn cannot_reclaim(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Option<(&'static str, String)> {
+    let has_deleter = meta::annotation(volume, PROVISIONED_BY).is_some() || spec.csi.is_some();
     match spec.persistent_volume_reclaim_policy.as_deref() {
-        Some("Delete") if !made => {
-            Some(format!("no deletable volume plugin matched for volume {}", meta::name(volume)))
-        }
-        Some("Recycle") => Some("No recycler plugin found for the volume!".to_owned()),
+        Some("Delete") if !has_deleter => Some(("VolumeFailedDelete", no_deleter_message(meta::name(volume), spec))),
+        Some("Recycle") => Some(("VolumeFailedRecycle", "No recycler plugin found for the volume!".to_owned())),
         _ => None,
     }
+}
+
+/// Upstream's text, which depends on the plugin that it has for the volume.
+fn no_deleter_message(name: &str, spec: &PersistentVolumeSpec) -> String {
+    if let Some(source) = &spec.host_path
+        && !source.path.contains("/tmp/")
+    {
+        return format!("host_path deleter only supports /tmp/.+ but received provided {}", source.path);
+    }
+    let missing = if spec.nfs.is_some() { "deletable volume plugin" } else { "volume plugin" };
+    format!("error getting deleter volume plugin for volume {name:?}: no {missing} matched")
 }
 
 #[cfg(test)]
@@ -246,6 +351,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::testing::{parse, printed, written};
 
     fn claim(extra: Value) -> PersistentVolumeClaim {
         let mut claim = json!({ "metadata": { "name": "c", "namespace": "a", "uid": "u1" }, "status": { "phase": "Pending" },
@@ -283,10 +389,69 @@ mod tests {
         assert_eq!(shown(&claim(json!({})), now(), &volumes), ["patch persistentvolumes fit"]);
         assert!(
             shown(&claim(json!({ "accessModes": ["ReadWriteMany"] })), now(), &volumes)[0]
-                .starts_with("event FailedBinding")
+                .starts_with("event ProvisioningFailed")
         );
         let named = claim(json!({ "volumeName": "big" }));
         assert_eq!(shown(&named, now(), &volumes), ["patch persistentvolumes big"]);
+    }
+
+    #[test]
+    fn access_modes_count_before_size_and_a_reserved_volume_must_fit() {
+        let reference = json!({ "namespace": "a", "name": "c" });
+        for (size, class_name, reference, chosen) in [
+            ("9Gi", "s", Value::Null, "other"),
+            ("9Gi", "another", reference.clone(), "other"),
+            ("1Mi", "s", reference, "versatile"),
+        ] {
+            let other = json!({ "metadata": { "name": "other" }, "spec": { "accessModes": ["ReadWriteOnce"],
+                "storageClassName": class_name, "capacity": { "storage": size }, "claimRef": reference } });
+            let volumes = [serde_json::from_value(other).unwrap(), volume("versatile", "1Gi")];
+            let steps = shown(&claim(json!({})), class("Immediate", "x"), &volumes);
+            assert_eq!(steps[0], format!("patch persistentvolumes {chosen}"));
+        }
+    }
+
+    #[test]
+    fn a_claims_status_describes_its_volume_while_it_has_one() {
+        for (owner, field, expected) in [
+            ("c", "capacity", json!({ "storage": "1Gi" })),
+            ("c", "currentVolumeAttributesClassName", json!("gold")),
+            ("other", "phase", json!("Lost")),
+            ("other", "capacity", Value::Null),
+        ] {
+            let mut claim = claim(json!({ "volumeName": "v" }));
+            claim.metadata.annotations = Some([(BIND_COMPLETED.to_owned(), "yes".to_owned())].into());
+            let volume = parse(json!({ "metadata": { "name": "v", "annotations": { PRE_RESIZE_CAPACITY: "1Gi" } },
+                "spec": { "capacity": { "storage": "2Gi" }, "volumeAttributesClassName": "gold",
+                    "claimRef": { "namespace": "a", "name": owner, "uid": "u1" } } }));
+            let actions =
+                reconcile_claim(&ClaimObserved { claim: Arc::new(claim), class: None, volumes: vec![volume] });
+            assert_eq!(written(&actions)["status"].get(field), Some(&expected));
+        }
+    }
+
+    #[test]
+    fn a_volume_that_its_claim_does_not_use_is_released_or_unbound() {
+        for (annotation, uid, path, expected) in [
+            (PROVISIONED_BY, "u1", "/status/phase", json!("Released")),
+            (BOUND_BY_CONTROLLER, "u1", "/spec/claimRef", Value::Null),
+            ("none", "u1", "/spec/claimRef", json!({ "uid": null })),
+            ("none", "deleted", "/status/phase", json!("Failed")),
+        ] {
+            let reference = json!({ "namespace": "a", "name": "c", "uid": uid });
+            let volume = parse(json!({ "metadata": { "name": "v", "annotations": { annotation: "x" } },
+                "spec": { "persistentVolumeReclaimPolicy": "Delete", "claimRef": reference } }));
+            let claim = Some(Arc::new(claim(json!({ "volumeName": "other" }))));
+            let actions = reconcile_volume(&VolumeObserved { volume, claim });
+            assert_eq!(written(&actions).pointer(path), Some(&expected));
+        }
+    }
+
+    #[test]
+    fn a_volume_must_have_the_claims_attributes_class() {
+        for (name, is_fit) in [("", true), ("gold", false)] {
+            assert_eq!(fits(&volume("v", "1Gi"), &claim(json!({ "volumeAttributesClassName": name }))), is_fit);
+        }
     }
 
     #[test]
@@ -296,11 +461,18 @@ mod tests {
         assert_eq!(patch["metadata"]["resourceVersion"], "5");
         has.spec.as_mut().unwrap().claim_ref = serde_json::from_value(patch["spec"]["claimRef"].clone()).unwrap();
         let steps = shown(&wanted, class("WaitForFirstConsumer", "kubernetes.io/no-provisioner"), &[has.clone()]);
-        assert_eq!(steps, ["patch persistentvolumeclaims a/c", "patch persistentvolumeclaims a/c status"]);
+        assert_eq!(
+            steps,
+            [
+                "update persistentvolumes v status",
+                "patch persistentvolumeclaims a/c",
+                "patch persistentvolumeclaims a/c status"
+            ]
+        );
         let bound = Arc::new(claim(json!({ "volumeName": "v" })));
         let phase = |claim: Option<&Arc<PersistentVolumeClaim>>| {
             let actions = reconcile_volume(&VolumeObserved { volume: Arc::new(has.clone()), claim: claim.cloned() });
-            let Some(Action::Patch { body, .. }) = actions.into_iter().next() else { return String::new() };
+            let Some(Action::Update { body, .. }) = actions.into_iter().next() else { return String::new() };
             body["status"]["phase"].as_str().unwrap().to_owned()
         };
         assert_eq!((phase(Some(&bound)), phase(None)), ("Bound".to_owned(), "Released".to_owned()));
@@ -338,7 +510,6 @@ mod tests {
 
     #[test]
     fn a_volume_without_its_claim_ref_goes_back_to_its_claim_alone() {
-        use crate::testing::{parse, printed};
         let size = json!({ "storage": "1Gi" });
         let claim = |uid: &str, volume: &str, annotations, phase: &str| -> Arc<PersistentVolumeClaim> {
             parse(json!({ "metadata": { "name": uid, "uid": uid, "annotations": annotations },

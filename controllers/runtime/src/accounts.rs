@@ -77,7 +77,6 @@ impl Delegation {
 /// The resources that a controller's role may `update` but not `patch`. It patches them on the client's side.
 pub(crate) fn update_only(controller: &str) -> &'static [&'static str] {
     match controller {
-        "deployment-controller" => &["deployments"],
         "serviceaccount-token-controller" => &["secrets"],
         "volumeattributesclass-protection-controller" => &["volumeattributesclasses"],
         "statefulset-controller"

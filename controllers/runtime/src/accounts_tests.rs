@@ -19,7 +19,7 @@ const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 const EXPECTED: &str = "
     replicaset-controller: create pods, patch pods, get replicasets, update replicasets/status
     replication-controller: create pods, update replicationcontrollers/status
-    deployment-controller: create replicasets, get deployments, update deployments, update deployments/status
+    deployment-controller: create replicasets, update deployments/status
     daemon-set-controller: create pods, create controllerrevisions, update daemonsets/status
     statefulset-controller: create pods, create persistentvolumeclaims, update persistentvolumeclaims
     job-controller: create pods, update jobs/status
@@ -189,7 +189,7 @@ fn populate(fake: &Fake) {
         (
             "certificatesigningrequests",
             "csr",
-            json!({ "spec": { "request": encode(&key.request_pem), "usages": ["client auth"],
+            json!({ "spec": { "request": encode(&key.request_pem), "usages": ["digital signature", "client auth"],
             "signerName": "kubernetes.io/kube-apiserver-client-kubelet" } }),
         ),
         ("namespaces", "xebec-network-policy", json!({})),

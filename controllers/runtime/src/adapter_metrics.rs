@@ -47,13 +47,15 @@ impl AdapterMetrics<'_> {
     async fn read_one(&self, metric: &MetricSpec) -> Result<Value, Unavailable> {
         if let Some(source) = &metric.external {
             let path = metric_path(&source.metric, "labelSelector")?;
-            return Ok(self.get("external.metrics.k8s.io/v1beta1", &path).await?);
+            return self.get("external.metrics.k8s.io/v1beta1", &path).await.map_err(unavailable);
         }
 
         let path = self.custom_path(metric)?;
         match self.get("custom.metrics.k8s.io/v1beta2", &path).await {
-            Err(error) if failure::is_not_found(&error) => Ok(self.get("custom.metrics.k8s.io/v1beta1", &path).await?),
-            response => Ok(response?),
+            Err(error) if failure::is_not_found(&error) => {
+                self.get("custom.metrics.k8s.io/v1beta1", &path).await.map_err(unavailable)
+            }
+            response => response.map_err(unavailable),
         }
     }
 
@@ -83,6 +85,10 @@ impl AdapterMetrics<'_> {
         let request = Request::get(format!("/apis/{api}/namespaces/{}/{path}", self.namespace));
         self.client.request(request.body(Vec::new()).map_err(kube::Error::HttpError)?).await
     }
+}
+
+fn unavailable(error: kube::Error) -> Unavailable {
+    crate::execute::plain(&error).into()
 }
 
 /// The metric's name, and its selector as the query's `parameter`.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     autoscaler::ScaleHistory,
-    csr,
+    csr, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
 };
 
@@ -54,6 +54,9 @@ pub(crate) struct Term {
     pub(crate) attaching: HashMap<String, (String, Instant)>,
     /// By node and VolumeAttachment: since when no pod has needed it.
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
+    /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
+    pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
+    pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
 impl Term {
@@ -66,6 +69,8 @@ impl Term {
             without_node: HashMap::new(),
             attaching: HashMap::new(),
             unneeded: HashMap::new(),
+            eviction_deadlines: HashMap::new(),
+            job_backoffs: HashMap::new(),
         }
     }
 }

@@ -2,7 +2,7 @@ use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use futures::{StreamExt, stream};
@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::{Client, ResourceExt, core::PartialObjectMeta};
 use parking_lot::Mutex;
 use serde::Deserialize;
+use tokio::time::Instant;
 use xebec_client::failure;
 use xebec_controllers_core::{Resource, namespace::Remaining};
 

@@ -1,14 +1,11 @@
 //! The one engine all controllers run on: keys from the caches, a queue, observe, reconcile, act.
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use xebec_client::{
@@ -78,7 +75,7 @@ pub(crate) struct ControllerLoop {
     queue: WorkQueue,
     state: Mutex<KeyState>,
     /// Since when it has been waiting for its caches in this term.
-    syncing_since: Mutex<Option<tokio::time::Instant>>,
+    syncing_since: Mutex<Option<Instant>>,
 }
 
 impl ControllerLoop {
@@ -114,7 +111,7 @@ impl ControllerLoop {
     /// Reconciles until `stop`. Work in flight is then dropped; the fence already rejects its writes.
     pub(crate) async fn lead(self: Arc<Self>, executor: Executor, workers: usize, stop: CancellationToken) {
         let work = async {
-            *self.syncing_since.lock() = Some(tokio::time::Instant::now());
+            *self.syncing_since.lock() = Some(Instant::now());
             (self.controller.synced)(&self.context).await;
             *self.syncing_since.lock() = None;
             self.queue.begin_term();
@@ -180,7 +177,7 @@ impl ControllerLoop {
             Decide::Live(decide) => decide(&self.context, executor, key).await,
             Decide::LiveWithFailure(decide) => decide(&self.context, executor, key, failure).await,
         };
-        let actions = decided.map_err(|source| Error::Request {
+        let mut actions = decided.map_err(|source| Error::Request {
             action: "observe".to_owned(),
             failure: None,
             source: Box::new(source),
@@ -189,7 +186,18 @@ impl ControllerLoop {
             return Ok(None);
         }
         tracing::debug!(?actions, "reconciling");
+        for action in &mut actions {
+            self.context.informers.keep_unknown_fields(action);
+        }
+
         let done = executor.run(actions).await;
+        // A deadline holds even if an action failed. A batch's request to go on at once does not: it would defeat the back-off.
+        if let (Err(_), Some(after)) = (&done.result, done.wake)
+            && !after.is_zero()
+        {
+            self.queue.add_after(key.clone(), after);
+        }
+
         let mut state = self.state.lock();
         if !done.written.is_empty() {
             state.writes.insert(key.clone(), (Instant::now(), done.written));

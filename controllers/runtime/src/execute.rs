@@ -2,14 +2,16 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{Method, Request};
-use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Client;
 use serde_json::{Value, json};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Resource, Target, csr};
 use xebec_pki::{Authority, SignOptions, Usage};
 
-use crate::accounts::{self, Delegation};
+use crate::{
+    accounts::{self, Delegation},
+    write_events,
+};
 
 /// Writes of one key in flight at once.
 const WRITES_AT_ONCE_MAX: usize = 16;
@@ -90,7 +92,12 @@ impl Executor {
 
     /// Carries out `actions` in order until one fails.
     pub(crate) async fn run(&self, actions: Vec<Action>) -> Execution {
-        let mut done = Execution { written: Vec::new(), wake: None, result: Ok(()) };
+        let wakes = actions.iter().filter_map(|action| match action {
+            Action::Wake { after } => Some(*after),
+            _ => None,
+        });
+        let mut done = Execution { written: Vec::new(), wake: wakes.min(), result: Ok(()) };
+
         let mut rest = actions.into_iter().peekable();
         while let Some(action) = rest.next() {
             let mut batch = vec![action];
@@ -116,13 +123,18 @@ impl Executor {
             if part.is_empty() {
                 return Ok(());
             }
-            for action in &part {
-                if let Action::Wake { after } = action {
-                    done.wake = Some(done.wake.map_or(*after, |earlier| earlier.min(*after)));
-                }
-            }
+
+            let events: Vec<_> =
+                part.iter().map(|action| matches!(action, Action::Event { .. }).then(|| action.clone())).collect();
             let results: Vec<Result<Option<PendingWrite>, Error>> =
                 stream::iter(part).map(|action| self.one(action)).buffered(WRITES_AT_ONCE_MAX).collect().await;
+
+            // An Event follows the deletion that it reports.
+            let previous_errors = [None].into_iter().chain(results.iter().map(|result| result.as_ref().err()));
+            for (event, error) in events.into_iter().zip(previous_errors) {
+                self.record(event.and_then(|event| write_events::after_deletion(event, error)));
+            }
+
             for result in results.iter().flatten() {
                 done.written.extend(result.clone());
             }
@@ -131,16 +143,18 @@ impl Executor {
         }
     }
 
+    fn record(&self, event: Option<Action>) {
+        if let Some(Action::Event { involved, warning, reason, message }) = event {
+            let kind = if warning { EventType::Warning } else { EventType::Normal };
+            self.recorder.event_on(*involved, kind, reason, message);
+        }
+    }
+
     async fn one(&self, action: Action) -> Result<Option<PendingWrite>, Error> {
         let name = action.to_string();
         tracing::debug!(action = name, "executing action");
         match action {
-            Action::Wake { .. } => Ok(None),
-            Action::Event { involved, warning, reason, message } => {
-                let kind = if warning { EventType::Warning } else { EventType::Normal };
-                self.recorder.event_on(*involved, kind, reason, message);
-                Ok(None)
-            }
+            Action::Wake { .. } | Action::Event { .. } => Ok(None),
             Action::Verify { target, uid } => self.verify(&name, target, &uid).await,
             Action::Create { target, body } => self.create(&name, target, body).await,
             Action::Update { target, subresource, body } => {
@@ -207,15 +221,9 @@ impl Executor {
     }
 
     async fn create(&self, action: &str, target: Target, body: Value) -> Result<Option<PendingWrite>, Error> {
-        let owner = controller(&body);
         match self.send(Method::POST, &target, None, &body).await {
             Ok(object) => {
-                let what = target.resource.kind.to_lowercase();
-                if let (Some(owner), "pod" | "job") = (owner, what.as_str()) {
-                    let made = object["metadata"]["name"].as_str().unwrap_or_default();
-                    let message = format!("Created {what}: {made}");
-                    self.recorder.event_on(owner, EventType::Normal, "SuccessfulCreate", message);
-                }
+                self.record(write_events::of_creation(&target.resource.kind, &object, None));
                 Ok(Some(written(&target, &object, false)))
             }
             // What a namespace that ends does not take will never be missed.
@@ -225,10 +233,7 @@ impl Executor {
             }
             Err(error) => {
                 let message = plain(&error);
-                if let Some(owner) = owner {
-                    let text = format!("Error creating: {message}");
-                    self.recorder.event_on(owner, EventType::Warning, "FailedCreate", text);
-                }
+                self.record(write_events::of_creation(&target.resource.kind, &body, Some(&message)));
                 Err(refused(action, Some(Failure { reason: "FailedCreate", message }), error))
             }
         }
@@ -397,23 +402,9 @@ fn refused(action: &str, failure: Option<Failure>, error: kube::Error) -> Error 
 }
 
 /// The API server's own words.
-fn plain(error: &kube::Error) -> String {
+pub(crate) fn plain(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
     }
-}
-
-/// The controller named in an object about to be created.
-fn controller(body: &Value) -> Option<ObjectReference> {
-    let meta: ObjectMeta = serde_json::from_value(body["metadata"].clone()).ok()?;
-    let owner = xebec_controllers_core::meta::controller_of(&meta)?;
-    Some(ObjectReference {
-        api_version: Some(owner.api_version.clone()),
-        kind: Some(owner.kind.clone()),
-        name: Some(owner.name.clone()),
-        uid: Some(owner.uid.clone()),
-        namespace: meta.namespace.clone(),
-        ..ObjectReference::default()
-    })
 }

@@ -169,7 +169,9 @@ impl Fake {
             (Method::POST, None) => {
                 let mut object = body;
                 let version = self.state.lock().version;
-                if let Some(prefix) = object["metadata"]["generateName"].as_str() {
+                if object["metadata"]["name"].is_null()
+                    && let Some(prefix) = object["metadata"]["generateName"].as_str()
+                {
                     object["metadata"]["name"] = json!(format!("{prefix}{version}"));
                 }
                 let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();

@@ -26,6 +26,7 @@ use xebec_controllers_core::{
     garbage::{self, Graph, Item},
     meta,
 };
+use xebec_failpoints::control_loops::Bug;
 
 use crate::{context::Context, discovery::Discovery, execute::Executor, work_queue::WorkQueue};
 
@@ -37,6 +38,8 @@ const REDISCOVER: Duration = Duration::from_secs(2);
 const REDISCOVER_FAILED: Duration = Duration::from_secs(15);
 /// Requeue delay for an object whose owner's kind is unknown.
 const UNKNOWN_KIND: Duration = Duration::from_secs(30);
+/// Requeue delay for an object whose owner exists but is not in the graph, so that no event may report its deletion.
+const UNWATCHED_OWNER: Duration = Duration::from_secs(15);
 /// How long the collector waits at startup for a resource that fails to list, such as one of an unavailable
 /// aggregated API (upstream's `initialSyncTimeout`).
 const FAILING_LIST_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -128,7 +131,7 @@ impl GraphBuilder {
             .iter()
             .filter(|served| served.allows(&["list", "watch", "delete"]))
             .map(|served| served.resource.clone())
-            .filter(|resource| resource.plural != "events")
+            .filter(|resource| !matches!((&*resource.group, &*resource.plural), ("" | "events.k8s.io", "events")))
             .collect();
         if catalog.failures.is_empty() {
             watches.retain(|resource, watch| {
@@ -324,18 +327,21 @@ pub(crate) fn decide<'a>(
             (graph.unknown_owners(&key.name), item.target.namespace.clone())
         };
         let mut absent = BTreeSet::new();
+        let mut recheck = None;
         for owner in owners {
             match look_up_owner(context, executor, &owner, namespace.as_deref()).await? {
                 OwnerState::Absent => {
                     garbage.remember_absent(owner_key(&owner, namespace.as_deref()));
                     absent.insert(owner.uid);
                 }
-                OwnerState::Present => {}
+                OwnerState::Present => recheck = Some(Action::Wake { after: UNWATCHED_OWNER }),
                 OwnerState::Unknown => return Ok(vec![Action::Wake { after: UNKNOWN_KIND }]),
             }
         }
         let graph = garbage.graph.lock();
-        Ok(garbage::reconcile(&garbage::Observed { graph: &graph, uid: &key.name, absent }))
+        let mut actions = garbage::reconcile(&garbage::Observed { graph: &graph, uid: &key.name, absent });
+        actions.extend(recheck);
+        Ok(actions)
     }
     .boxed()
 }
@@ -353,7 +359,7 @@ async fn look_up_owner(
     owner: &OwnerReference,
     namespace: Option<&str>,
 ) -> Result<OwnerState, kube::Error> {
-    if context.garbage.is_known_absent(&owner_key(owner, namespace)) {
+    if context.garbage.is_known_absent(&owner_key(owner, namespace)) || Bug::OwnerIsNotLookedUp.is_enabled() {
         return Ok(OwnerState::Absent);
     }
     let catalog = context.discovery.catalog(&executor.client).await?;

@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use k8s_openapi::{
@@ -32,8 +31,7 @@ use k8s_openapi::{
 };
 use kube::{Api, api::ListParams};
 use parking_lot::Mutex;
-use serde::Deserialize;
-use tokio::sync::watch;
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use xebec_api::known_masters;
 use xebec_api::typed::network_policy::NAMESPACE as POLICY_NAMESPACE;
@@ -42,118 +40,30 @@ use xebec_client::{
     cache::{CacheBuilder, Cached},
 };
 use xebec_controllers_core::{
-    Resource, bootstrap_signer, disruption,
+    Action, Resource, bootstrap_signer, disruption,
     endpoint::MANAGED_BY,
-    legacy_token,
+    legacy_token, local_volume,
     meta::{self, Object},
-    network_policy, node, protection, selector, service_account, token,
+    network_policy, node, protection, selector, service_account, token, unknown_fields,
 };
 
 use crate::{
     execute::PendingWrite,
     first_seen::FirstSeen,
     indexes::{self, ATTRIBUTES_CLASS, CLAIM, CONTROLLER, LABEL, NODE, POLICY, SERVICE, TERMINATED, USER, VOLUME},
-    work_queue::WorkQueue,
+    informer::{AnyInformer, Informer},
 };
 
 /// Namespace of the nodes' Leases.
 const NODE_LEASES: &str = "kube-node-lease";
+/// Kinds that no controller replaces whole, and whose JSON is too large or too secret to keep.
+const ONLY_PATCHED: [&str; 3] = ["Pod", "Secret", "Lease"];
 /// How long a new leader waits for its caches.
 const STORE_CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Objects per page of a new leader's lists. They are decoded in the election's task, which must not be held up.
 const LATEST_PAGE_OBJECTS: u32 = 2000;
 /// Addresses of API servers that are remembered; at the limit, only the current ones are kept.
 const API_SERVERS_MAX: usize = 256;
-
-/// A cache that knows how far it has come.
-pub(crate) struct Informer<K> {
-    cache: Cache<K>,
-    /// Highest version seen. Marked changed by every change, deletions included.
-    seen: watch::Sender<u64>,
-}
-
-impl<K> std::ops::Deref for Informer<K> {
-    type Target = Cache<K>;
-    fn deref(&self) -> &Cache<K> {
-        &self.cache
-    }
-}
-
-/// Whether a cache shows what this process wrote.
-trait ObservesWrites: Send + Sync {
-    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
-}
-
-impl<K: Cached + Object> Informer<K> {
-    pub(crate) fn new(cache: Cache<K>) -> Arc<Self> {
-        let kind = Arc::new(Self { cache, seen: watch::Sender::new(0) });
-        let seen = kind.seen.clone();
-        kind.cache.on_change(move |change| {
-            let version = change.new.as_ref().and_then(|object| version(&**object));
-            seen.send_modify(|highest| *highest = version.unwrap_or(0).max(*highest));
-        });
-        kind
-    }
-
-    /// Enqueues the key of every object that exists or changes.
-    pub(crate) fn feed(&self, queue: &WorkQueue) {
-        let queue = queue.clone();
-        self.on_change(move |change| queue.add(change.key.clone()));
-    }
-
-    /// Enqueues the keys that `keys` derives from the old and the new object of every change.
-    pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
-        let queue = queue.clone();
-        self.on_change(move |change| {
-            change.old.iter().chain(&change.new).flat_map(|object| keys(object)).for_each(|key| queue.add(key));
-        });
-    }
-
-    /// The objects that `owner` controls.
-    pub(crate) fn controlled_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
-        let mut objects = self.indexed(CONTROLLER, meta::uid(owner));
-        // An owner reference cannot cross namespaces, whatever UID it has.
-        objects.retain(|object| meta::namespace(&**object) == meta::namespace(owner));
-        objects
-    }
-
-    /// The objects that `owner` controls, and those in its namespace that have no controller.
-    pub(crate) fn claimable_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
-        // In this order, an object that is adopted between the two reads is found twice instead of never.
-        let orphans = self.indexed(CONTROLLER, &indexes::orphans_of(meta::namespace(owner)));
-        let all = orphans.into_iter().chain(self.controlled_by(owner));
-        let by_name: BTreeMap<_, _> = all.map(|object| (meta::name(&*object).to_owned(), object)).collect();
-        by_name.into_values().collect()
-    }
-
-    fn shows(&self, written: &PendingWrite) -> bool {
-        let now = self.cache.get(&written.key);
-        let gone = || {
-            now.as_deref()
-                .is_none_or(|object| meta::is_deleting(object) || Some(meta::uid(object)) != written.uid.as_deref())
-        };
-        match written.version {
-            Some(version) if !written.removed => *self.seen.borrow() >= version,
-            Some(version) => *self.seen.borrow() >= version || gone(),
-            None => gone(),
-        }
-    }
-}
-
-fn version<K: Object>(object: &K) -> Option<u64> {
-    object.metadata().resource_version.as_ref()?.parse().ok()
-}
-
-impl<K: Cached + Object> ObservesWrites for Informer<K> {
-    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
-        async move {
-            let mut changes = self.seen.subscribe();
-            // The sender lives as long as `self`, so waiting cannot fail.
-            while !self.shows(written) && changes.changed().await.is_ok() {}
-        }
-        .boxed()
-    }
-}
 
 /// Everything the controllers see: one cache per kind, shared by all of them, kept warm on masters that do not lead.
 pub(crate) struct Informers {
@@ -214,7 +124,7 @@ struct Watched {
     resource: Resource,
     /// Set if it holds only the objects of this name.
     name: Option<&'static str>,
-    cache: Arc<dyn ObservesWrites>,
+    cache: Arc<dyn AnyInformer>,
 }
 
 struct InformerFactory<'a> {
@@ -226,7 +136,7 @@ struct InformerFactory<'a> {
 impl InformerFactory<'_> {
     fn with<K>(&mut self, build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>) -> Arc<Informer<K>>
     where
-        K: Cached + Object,
+        K: Cached + Object + Serialize,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
         self.of(Api::all(self.client.clone()), None, build)
@@ -234,7 +144,7 @@ impl InformerFactory<'_> {
 
     fn all<K>(&mut self) -> Arc<Informer<K>>
     where
-        K: Cached + Object,
+        K: Cached + Object + Serialize,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
         self.with(|builder| builder)
@@ -251,10 +161,15 @@ impl InformerFactory<'_> {
         build: impl FnOnce(CacheBuilder<K>) -> CacheBuilder<K>,
     ) -> Arc<Informer<K>>
     where
-        K: Cached + Object,
+        K: Cached + Object + Serialize,
         <K as k8s_openapi::Resource>::Scope: 'static,
     {
-        let kind = Informer::new(build(Cache::builder(api)).start(self.stop.clone()));
+        let mut builder = build(Cache::builder(api));
+        if !ONLY_PATCHED.contains(&K::KIND) {
+            builder = builder.keep_json();
+        }
+
+        let kind = Informer::new(builder.start(self.stop.clone()));
         self.kinds.push(Watched { resource: Resource::of::<K>(), name, cache: kind.clone() });
         kind
     }
@@ -290,7 +205,11 @@ impl Informers {
             stateful_sets: open.all(),
             revisions: owned(&mut open),
             claims: open.with(|builder| builder.index(ATTRIBUTES_CLASS, protection::attributes_classes_of_claim)),
-            volumes: open.with(|builder| builder.index(ATTRIBUTES_CLASS, protection::attributes_classes_of_volume)),
+            volumes: open.with(|builder| {
+                builder
+                    .index(ATTRIBUTES_CLASS, protection::attributes_classes_of_volume)
+                    .index(NODE, |volume| local_volume::node_of(volume).map(str::to_owned).into_iter().collect())
+            }),
             classes: open.all(),
             jobs: owned(&mut open),
             cron_jobs: open.all(),
@@ -333,19 +252,39 @@ impl Informers {
         Arc::new(informers)
     }
 
+    fn cache_of(&self, resource: &Resource, key: &ObjectKey) -> Option<&dyn AnyInformer> {
+        let holds_it = |kind: &&Watched| match kind.name {
+            Some(name) => name == key.name,
+            None => *resource != Resource::of::<ConfigMap>() || key.namespace == POLICY_NAMESPACE,
+        };
+        self.kinds.iter().filter(|kind| kind.resource == *resource).find(holds_it).map(|kind| &*kind.cache)
+    }
+
+    /// Adds to a write the fields of its object that our types do not know.
+    pub(crate) fn keep_unknown_fields(&self, action: &mut Action) {
+        let is_patch = matches!(action, Action::Patch { .. });
+        let (Action::Update { target, subresource, body } | Action::Patch { target, subresource, body }) = action
+        else {
+            return;
+        };
+        if *subresource == Some("scale") {
+            return;
+        }
+
+        let key = ObjectKey::new(target.namespace.as_deref().unwrap_or_default(), &target.name);
+        match self.cache_of(&target.resource, &key).and_then(|cache| cache.stored_and_known(&key)) {
+            Some((stored, known)) if is_patch => unknown_fields::restore_in_patch(body, &stored, &known),
+            Some((stored, known)) => unknown_fields::restore(body, &stored, &known),
+            None => {}
+        }
+    }
+
     /// Waits until the caches show a write of this process. Kinds without a cache are never waited for.
     pub(crate) async fn catch_up(&self, written: &[PendingWrite], bound: Duration) -> bool {
         let wait = async {
             for write in written {
-                let holds_it = |kind: &&Watched| {
-                    kind.resource == write.resource
-                        && (kind.name.is_some()
-                            || write.resource != Resource::of::<ConfigMap>()
-                            || write.key.namespace == POLICY_NAMESPACE)
-                        && kind.name.is_none_or(|name| name == write.key.name)
-                };
-                if let Some(kind) = self.kinds.iter().find(holds_it) {
-                    kind.cache.catches_up(write).await;
+                if let Some(cache) = self.cache_of(&write.resource, &write.key) {
+                    cache.catches_up(write).await;
                 }
             }
         };
@@ -498,7 +437,7 @@ impl Informers {
 
 fn owned<K>(open: &mut InformerFactory<'_>) -> Arc<Informer<K>>
 where
-    K: Cached + Object + k8s_openapi::Resource<Scope = NamespaceResourceScope>,
+    K: Cached + Object + Serialize + k8s_openapi::Resource<Scope = NamespaceResourceScope>,
 {
     open.with(|builder| builder.index(CONTROLLER, indexes::by_controller))
 }

@@ -24,7 +24,9 @@ mod flags;
 mod garbage;
 mod health;
 mod indexes;
+mod informer;
 mod informers;
+mod injected_bugs;
 mod key_objects;
 mod metrics;
 #[cfg(test)]
@@ -33,6 +35,7 @@ mod pod_metrics;
 mod run;
 mod selection;
 mod work_queue;
+mod write_events;
 
 pub use flags::Flags;
-pub use run::{Error, run};
+pub use run::{ClientAs, ControllerManager, Error, run};

@@ -81,3 +81,19 @@ async fn pods_outlive_their_node_by_forty_seconds() {
     pass(&fake, 5, &[]).await;
     assert_eq!(fake.of("pods").iter().map(|pod| pod["metadata"]["name"].clone()).collect::<Vec<_>>(), ["returns"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_taint_does_not_restart_a_toleration() {
+    let fake = Fake::new();
+    let tolerations = json!([{ "operator": "Exists", "tolerationSeconds": 10 }]);
+    let spec = json!({ "nodeName": "n", "containers": [], "tolerations": tolerations });
+    fake.put("pods", "a", json!({ "metadata": { "name": "p" }, "spec": spec }));
+    let _cluster = start(&fake, &["taint-eviction-controller"]);
+
+    for (key, pods_left) in [("not-ready", 1), ("unreachable", 0)] {
+        let spec = json!({ "taints": [{ "key": key, "effect": "NoExecute" }] });
+        fake.put("nodes", "", json!({ "metadata": { "name": "n", "uid": "n" }, "spec": spec }));
+        pass(&fake, 7, &[]).await;
+        assert_eq!(fake.of("pods").len(), pods_left);
+    }
+}

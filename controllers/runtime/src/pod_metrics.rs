@@ -1,13 +1,10 @@
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use http::Request;
 use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use xebec_controllers_core::autoscaler::Usage;
 
 /// Age at which a node's metrics are fetched again: below an autoscaler's period, and long enough for several to share them.

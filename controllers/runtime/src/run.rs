@@ -18,7 +18,7 @@ use crate::{
     accounts::Credentials,
     context::{Context, Settings, Term},
     controllers,
-    engine::ControllerLoop,
+    engine::{Controller, ControllerLoop},
     execute::Executor,
     flags::Flags,
     health::Health,
@@ -74,9 +74,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
     for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
         file.take_if(|path| path.as_os_str().is_empty());
     }
-    let settings = settings(&flags)?;
-    let authority = authority(&flags)?;
-    let table = selection::select(&flags.controllers).map_err(Error::Flags)?;
+
     let connection = Connection::open(ConnectOptions {
         kubeconfig: Some(flags.kubeconfig.clone()),
         component: "controllers".to_owned(),
@@ -88,25 +86,13 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
     // Whatever ends first ends everything that was started here.
     let stop = stop.child_token();
     let guard = stop.clone().drop_guard();
-    let context = Context::new(Informers::open(&client, &stop), settings);
-    tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));
-    let loops: Vec<Arc<ControllerLoop>> =
-        table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();
-    let health = Arc::new(Health { context: Arc::clone(&context), loops: loops.clone() });
+    let manager = ControllerManager::start(&flags, &client, &stop)?;
+    let health = Arc::new(Health { context: Arc::clone(&manager.context), loops: manager.loops.clone() });
+    let with_accounts = if flags.use_service_account_credentials { manager.table.as_slice() } else { &[] };
+    let credentials = Credentials::new(&connection, with_accounts)?;
 
-    let work = LeaderTask {
-        credentials: Arc::new(Credentials::new(
-            &connection,
-            if flags.use_service_account_credentials { &table } else { &[] },
-        )?),
-        context,
-        loops,
-        authority,
-        workers: flags.concurrent_syncs,
-        host: identity(&flags),
-    };
     match flags.secure_serving.start(flags.health_address, &connection, health, stop.clone()).await {
-        Ok(()) => lead(&flags, connection, work, stop).await,
+        Ok(()) => campaign(&flags, connection, &manager, &credentials, stop).await,
         Err(SecureServingError::Listen(error)) => {
             let (address, source) = error.into_parts();
             return Err(Error::Health { address, source });
@@ -117,18 +103,30 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
     Ok(())
 }
 
-async fn lead(flags: &Flags, connection: Connection, work: LeaderTask, stop: CancellationToken) {
+async fn campaign(
+    flags: &Flags,
+    connection: Connection,
+    manager: &ControllerManager,
+    credentials: &Credentials,
+    stop: CancellationToken,
+) {
+    let lead = |fence: Fence, term: CancellationToken| async move {
+        manager.lead(&|account| credentials.client(account, &fence), &term).await;
+    };
     if !flags.leader_elect {
-        return work.lead(Fence::leading(None), stop).await;
+        return lead(Fence::leading(None), stop).await;
     }
-    let campaign = Campaign { connection, name: LEADERSHIP.to_owned(), identity: identity(flags) };
-    run_while_leading(campaign, stop, move |fence, stop| work.clone().lead(fence, stop)).await;
+
+    let campaign = Campaign { connection, name: LEADERSHIP.to_owned(), identity: manager.host.clone() };
+    run_while_leading(campaign, stop, lead).await;
 }
 
-/// What one leadership needs.
-#[derive(Clone)]
-struct LeaderTask {
-    credentials: Arc<Credentials>,
+/// Creates the fenced client of a controller's ServiceAccount, or of the process itself.
+pub type ClientAs<'a> = dyn Fn(Option<&str>) -> Result<kube::Client, ConnectError> + Sync + 'a;
+
+/// The controllers and their caches, without a connection, an election or health endpoints.
+pub struct ControllerManager {
+    table: Vec<&'static Controller>,
     context: Arc<Context>,
     loops: Vec<Arc<ControllerLoop>>,
     authority: Option<Arc<Authority>>,
@@ -136,24 +134,44 @@ struct LeaderTask {
     host: String,
 }
 
-impl LeaderTask {
-    async fn lead(self, fence: Fence, stop: CancellationToken) {
-        self.context.metrics.leading.set(1);
-        if let Some(Err(error)) = stop.run_until_cancelled(self.run_controllers(&fence, &stop)).await {
-            tracing::error!(%error, "failed to create a fenced client");
-        }
-        self.context.metrics.leading.set(0);
+impl ControllerManager {
+    /// Starts the caches, which run until `stop`.
+    ///
+    /// # Errors
+    /// The flags are invalid, or a file that they name is unusable.
+    pub fn start(flags: &Flags, client: &kube::Client, stop: &CancellationToken) -> Result<Self, Error> {
+        let settings = settings(flags)?;
+        let authority = authority(flags)?;
+        let table = selection::select(&flags.controllers).map_err(Error::Flags)?;
+
+        let context = Context::new(Informers::open(client, stop), settings);
+        tokio::spawn(Arc::clone(&context.garbage).watch(client.clone(), Arc::clone(&context.discovery), stop.clone()));
+        let loops = table.iter().map(|controller| ControllerLoop::new(controller, &context)).collect();
+        Ok(Self { table, context, loops, authority, workers: flags.concurrent_syncs, host: identity(flags) })
     }
 
-    async fn run_controllers(&self, fence: &Fence, stop: &CancellationToken) -> Result<(), ConnectError> {
-        let client = self.credentials.client(None, fence)?;
+    /// Runs the controllers until `term` is cancelled.
+    pub fn lead<'a>(&'a self, client_as: &'a ClientAs<'a>, term: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.context.metrics.leading.set(1);
+            if let Some(Err(error)) = term.run_until_cancelled(self.run_controllers(client_as, term)).await {
+                tracing::error!(%error, "failed to create a fenced client");
+            }
+            self.context.metrics.leading.set(0);
+        })
+    }
+
+    async fn run_controllers(&self, client_as: &ClientAs<'_>, stop: &CancellationToken) -> Result<(), ConnectError> {
+        let client = client_as(None)?;
         let recorder = Recorder::start(client.clone(), LEADERSHIP, &self.host, stop.clone());
+
         // The previous leader's last writes must be in the caches before anything is decided.
         self.context.informers.catch_up_with_store(&client).await;
         *self.context.term.lock() = Term::starting_now();
-        let (mut tasks, mut inline) = (JoinSet::new(), Vec::new());
+
+        let mut tasks = JoinSet::new();
+        let mut inline = Vec::new();
         for each in &self.loops {
-            let client_as = |account: Option<&str>| self.credentials.client(account, fence);
             let executor = Executor::new(each.name(), client_as, recorder.clone(), self.authority.clone())?;
             let run = Arc::clone(each).lead(executor, self.workers, stop.clone());
             if controllers::IN_ELECTION_TASK.iter().any(|controller| controller.name == each.name()) {

@@ -40,6 +40,10 @@ impl WorkQueue {
         self.0.queue.add(key);
     }
 
+    pub(crate) fn add_after(&self, key: ObjectKey, delay: Duration) {
+        self.0.queue.add_after(key, delay);
+    }
+
     /// Restarts the waiting times, which would otherwise include the time as a standby.
     pub(crate) fn begin_term(&self) {
         let now = Instant::now();

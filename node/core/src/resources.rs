@@ -131,7 +131,11 @@ pub fn pod_limits(pod: &Pod) -> Amounts {
 
 /// A pod's limit of a resource; `None` if any of its containers may use an unlimited amount.
 pub fn pod_limit(pod: &Pod, name: &str) -> Option<i64> {
-    let mut containers = pod::spec(pod).containers.iter().chain(pod::init_containers(pod));
+    // Upstream adds the earlier sidecars' limits to an init container's, so none after the first sidecar counts as unlimited.
+    let init_containers = pod::spec(pod).init_containers.as_deref().unwrap_or_default();
+    let mut groups = init_containers.split_inclusive(|container| container.restart_policy.as_deref() == Some("Always"));
+    let mut containers = pod::spec(pod).containers.iter().chain(groups.next().unwrap_or_default());
+
     let is_limited = containers.all(|container| container_limit(pod, container, name).is_some());
     pod_limits(pod).get(name).copied().filter(|_| is_limited)
 }
@@ -213,6 +217,19 @@ mod tests {
         };
         assert_eq!(pod::qos_class(&pod), qos);
         assert_eq!(cgroup(&pod, &container, 10 << 30), expected);
+    }
+
+    #[test]
+    fn an_init_container_after_a_limited_sidecar_leaves_the_pod_limited() {
+        let resources = serde_json::json!({"limits": {"memory": "100"}});
+        let sidecar = serde_json::json!({"name": "s", "restartPolicy": "Always", "resources": resources});
+        let unlimited = serde_json::json!({"name": "i"});
+        for (init, expected) in [([&sidecar, &unlimited], Some(200)), ([&unlimited, &sidecar], None)] {
+            let spec =
+                serde_json::json!({"initContainers": init, "containers": [{"name": "c", "resources": resources}]});
+            let pod = serde_json::from_value(serde_json::json!({"spec": spec})).unwrap();
+            assert_eq!(pod_limit(&pod, "memory"), expected);
+        }
     }
 
     #[test]

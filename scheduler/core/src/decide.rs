@@ -6,8 +6,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::affinity::Required;
-use crate::filter::{Reason, refusals};
+use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals};
 use crate::pod::PodInfo;
+use crate::preempt::{NO_VICTIMS, NOT_HELPFUL};
 use crate::profile::{NODE_AFFINITY, POD_AFFINITY, Profile, TOPOLOGY_SPREAD};
 use crate::score::scores;
 use crate::snapshot::{NodeInfo, Snapshot};
@@ -39,22 +40,21 @@ pub struct Unfit {
 }
 
 impl Unfit {
-    /// What upstream adds to the message when no pod was preempted.
+    /// Where preemption may help, by the reasons alone. [`Profile::post_filter`] gives the exact message.
     pub fn preemption_note(&self) -> String {
         if self.nodes == 0 {
             return String::new();
         }
-        let helpful = |reasons: &&Vec<Reason>| reasons.iter().all(Reason::preemption_may_help);
-        let no_victims = self.refused.values().filter(helpful).count();
-        let hopeless = self.refused.len() - no_victims;
-        let texts = [
-            (no_victims, "No preemption victims found for incoming pod"),
-            (hopeless, "Preemption is not helpful for scheduling"),
-        ];
-        let mut texts: Vec<_> =
-            texts.iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{count} {text}")).collect();
-        texts.sort();
-        format!("preemption: 0/{} nodes are available: {}.", self.nodes, texts.join(", "))
+        let texts = self
+            .refused
+            .values()
+            .map(|reasons| if reasons.iter().all(Reason::preemption_may_help) { NO_VICTIMS } else { NOT_HELPFUL });
+        format!("preemption: {}", summary(self.nodes, texts.map(str::to_owned)))
+    }
+
+    /// The reason that holds whichever the node, if there is one.
+    pub(crate) fn reason_of_pod(&self) -> Option<&Reason> {
+        self.refused.values().next()?.first().filter(|reason| reason.is_of_pod())
     }
 
     /// The plugins that rejected nodes.
@@ -68,15 +68,24 @@ impl fmt::Display for Unfit {
         if self.nodes == 0 {
             return f.write_str("no nodes available to schedule pods");
         }
-        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        for reason in self.refused.values().flatten() {
-            *counts.entry(reason.to_string()).or_insert(0) += 1;
+        match self.reason_of_pod() {
+            Some(reason) => write!(f, "0/{} nodes are available: {reason}.", self.nodes),
+            None => f.write_str(&summary(self.nodes, self.refused.values().flatten().map(ToString::to_string))),
         }
-        // Upstream sorts the finished texts, counts included (`FitError.Error`).
-        let texts: BTreeSet<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-        let texts: Vec<String> = texts.into_iter().collect();
-        write!(f, "0/{} nodes are available: {}.", self.nodes, texts.join(", "))
     }
+}
+
+/// Each reason with the number of nodes that gave it.
+pub(crate) fn summary(nodes: usize, reasons: impl IntoIterator<Item = String>) -> String {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for reason in reasons {
+        *counts.entry(reason).or_insert(0) += 1;
+    }
+
+    // Upstream sorts the finished texts, counts included (`FitError.Error`).
+    let mut texts: Vec<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+    texts.sort();
+    format!("0/{nodes} nodes are available: {}.", texts.join(", "))
 }
 
 /// [`Profile::schedule`] with the default profile.
@@ -89,7 +98,7 @@ impl Profile {
     pub fn schedule(&self, snapshot: &Snapshot, pod: &Pod) -> Decision {
         let pod = &PodInfo::new(pod);
         let filters = Filters::new(self, snapshot, pod);
-        let first_choice = snapshot.nominated_node(&pod.uid).or_else(|| self.pinned_node(pod));
+        let first_choice = snapshot.nominated_node(&pod.uid).or_else(|| filters.pinned_node());
         if let Some(node) = first_choice.and_then(|name| snapshot.node(name))
             && filters.refusals(node).is_empty()
         {
@@ -118,20 +127,6 @@ impl Profile {
         }
     }
 
-    /// The only node that the pod's required affinity allows, if it names one, as a daemon pod's does.
-    fn pinned_node<'a>(&self, pod: &'a PodInfo) -> Option<&'a str> {
-        let affinity =
-            pod.spec.affinity.as_ref()?.node_affinity.as_ref().filter(|_| self.filters.contains(NODE_AFFINITY))?;
-        let [term] = &affinity.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms[..]
-        else {
-            return None;
-        };
-        let field =
-            term.match_fields.iter().flatten().find(|field| field.key == "metadata.name" && field.operator == "In")?;
-        let [name] = field.values.as_deref()? else { return None };
-        Some(name)
-    }
-
     fn best<'a>(&self, snapshot: &Snapshot, pod: &PodInfo, fitting: &[&'a Arc<NodeInfo>]) -> Option<&'a Arc<NodeInfo>> {
         if fitting.len() < 2 {
             return fitting.first().copied();
@@ -145,26 +140,53 @@ impl Profile {
 
 /// The filters of one pod, with what they share between nodes computed once.
 pub(crate) struct Filters<'a> {
+    snapshot: &'a Snapshot,
     plain: Pass<'a>,
-    /// The same with the nominated pods placed. A node has to pass both: a nominated pod takes room, but cannot be
-    /// relied on to satisfy an affinity.
-    reserved: Option<(Snapshot, Pass<'a>)>,
+    named_nodes: Option<BTreeSet<&'a str>>,
+    /// By node, the nominated pods that this one yields to.
+    nominees: BTreeMap<&'a str, Vec<&'a Arc<PodInfo>>>,
 }
 
 impl<'a> Filters<'a> {
-    pub(crate) fn new(profile: &'a Profile, snapshot: &Snapshot, pod: &'a PodInfo) -> Self {
-        let reserved = snapshot.with_nominated(pod).map(|snapshot| {
-            let pass = Pass::new(profile, &snapshot, pod);
-            (snapshot, pass)
-        });
-        Self { plain: Pass::new(profile, snapshot, pod), reserved }
+    pub(crate) fn new(profile: &'a Profile, snapshot: &'a Snapshot, pod: &'a PodInfo) -> Self {
+        Self {
+            snapshot,
+            plain: Pass::new(profile, snapshot, pod),
+            named_nodes: if profile.filters.contains(NODE_AFFINITY) { named_nodes(&pod.spec) } else { None },
+            nominees: snapshot.nominees_ahead_of(pod),
+        }
+    }
+
+    fn pinned_node(&self) -> Option<&'a str> {
+        self.named_nodes.as_ref().filter(|names| names.len() == 1)?.first().copied()
     }
 
     /// The reasons of the first filter that rejects the node, in upstream's order.
     pub(crate) fn refusals(&self, node: &NodeInfo) -> Vec<Reason> {
-        let reserved =
-            self.reserved.as_ref().and_then(|(snapshot, pass)| Some(pass.refusals(snapshot.node(&node.name)?)));
-        reserved.filter(|refusals| !refusals.is_empty()).unwrap_or_else(|| self.plain.refusals(node))
+        if let Some(problem) = &self.plain.volumes.problem {
+            return vec![problem.clone()];
+        }
+        if self.named_nodes.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
+            return vec![Reason::Claim(NOT_NAMED.to_owned())];
+        }
+
+        // A node has to pass twice: a nominated pod takes room, but cannot be relied on to satisfy an affinity.
+        let reasons = self.refusals_with_nominees(&node.name);
+        if reasons.is_empty() { self.plain.refusals(node) } else { reasons }
+    }
+
+    fn refusals_with_nominees(&self, name: &str) -> Vec<Reason> {
+        let Some(nominees) = self.nominees.get(name) else { return Vec::new() };
+        let mut reserved = self.snapshot.clone();
+        for &nominee in nominees {
+            reserved.place(nominee.clone(), name);
+        }
+        let Some(node) = reserved.node(name) else { return Vec::new() };
+
+        // Such a node is usually full, which shows without counting the cluster's pods again.
+        let Pass { profile, pod, .. } = self.plain;
+        let reasons = refusals(profile, pod, node);
+        if reasons.is_empty() { Pass::new(profile, &reserved, pod).refusals(node) } else { reasons }
     }
 }
 
@@ -193,7 +215,11 @@ impl<'a> Pass<'a> {
         if !refusals.is_empty() {
             return refusals;
         }
-        let refusal = self.volumes.refusal(self.pod, node).or_else(|| self.spread.as_ref()?.refusal(node));
+        let refusals = self.volumes.refusals(self.pod, node);
+        if !refusals.is_empty() {
+            return refusals;
+        }
+        let refusal = self.spread.as_ref().and_then(|spread| spread.refusal(node));
         refusal.or_else(|| self.affinity.as_ref()?.refusal(node)).into_iter().collect()
     }
 }

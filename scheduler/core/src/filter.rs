@@ -1,6 +1,7 @@
 //! Filters that look at one node at a time.
 
 use k8s_openapi::api::core::v1::{PodSpec, Taint, Toleration};
+use std::collections::BTreeSet;
 use std::fmt;
 use xebec_api::typed::{selector, taint::is_tolerated};
 
@@ -13,6 +14,8 @@ use crate::snapshot::NodeInfo;
 
 /// The taint that goes with `spec.unschedulable`.
 const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
+/// The reason for the other nodes, if a pod's affinity lists its nodes by name.
+pub(crate) const NOT_NAMED: &str = "node(s) didn't satisfy plugin(s) [NodeAffinity]";
 const RESOURCE_CLAIMS: &str =
     "cannot allocate the pod's spec.resourceClaims: dynamic resource allocation is not supported";
 
@@ -36,7 +39,7 @@ pub enum Reason {
     PortTaken,
     /// `NodeResourcesFit`: what is short, in upstream's words.
     Resource(String),
-    /// A volume claim or a resource claim that the pod cannot use, and why.
+    /// A volume claim or a resource claim that the pod cannot use, or another reason without a variant of its own.
     Claim(String),
     /// `VolumeBinding`: a claim that should have its volume already.
     ClaimUnbound,
@@ -66,10 +69,20 @@ impl Reason {
             Self::NodeAffinity => NODE_AFFINITY,
             Self::PortTaken => NODE_PORTS,
             Self::Resource(_) => RESOURCES_FIT,
+            Self::Claim(what) if what == NOT_NAMED => NODE_AFFINITY,
             Self::Claim(what) if what == RESOURCE_CLAIMS => "DynamicResources",
             Self::Claim(_) | Self::ClaimUnbound | Self::VolumeElsewhere | Self::NoVolume => "VolumeBinding",
             Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
             Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => POD_AFFINITY,
+        }
+    }
+
+    /// Whether it rejects the pod before any node is looked at (upstream's PreFilter).
+    pub(crate) fn is_of_pod(&self) -> bool {
+        match self {
+            Self::ClaimUnbound => true,
+            Self::Claim(what) => crate::volumes::CLAIM_PROBLEMS.iter().any(|start| what.starts_with(*start)),
+            _ => false,
         }
     }
 
@@ -97,7 +110,8 @@ impl fmt::Display for Reason {
         match self {
             Self::Unschedulable => f.write_str("node(s) were unschedulable"),
             Self::OtherNodeRequested => f.write_str("node(s) didn't match the requested node name"),
-            Self::Tainted { key, value } => write!(f, "node(s) had untolerated taint {{{key}: {value}}}"),
+            // A pod's owner may have no permission to read nodes, so the taint is not named.
+            Self::Tainted { .. } => f.write_str("node(s) had untolerated taint(s)"),
             Self::NodeAffinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
             Self::PortTaken => f.write_str("node(s) didn't have free ports for the requested pod ports"),
             Self::Resource(what) => f.write_str(what),
@@ -143,6 +157,18 @@ pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec
     }
     let missing = node.allocatable.shortages(&node.used, &pod.requests);
     missing.into_iter().filter(|_| runs(RESOURCES_FIT)).map(Reason::Resource).collect()
+}
+
+/// The only nodes that a pod's required affinity can allow, if each term names its nodes, as a daemon pod's does.
+pub(crate) fn named_nodes(spec: &PodSpec) -> Option<BTreeSet<&str>> {
+    let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
+    let mut names = BTreeSet::new();
+    for term in &affinity.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms {
+        let mut fields = term.match_fields.iter().flatten();
+        let field = fields.find(|field| field.key == "metadata.name" && field.operator == "In")?;
+        names.extend(field.values.iter().flatten().map(String::as_str));
+    }
+    Some(names)
 }
 
 /// `spec.nodeSelector` and required node affinity together (`nodeaffinity.GetRequiredNodeAffinity`).

@@ -28,12 +28,18 @@ pub use config::{Config, ConfigError};
 pub use decide::{Decision, Unfit, schedule};
 pub use filter::Reason;
 pub use pod::{PodInfo, is_waiting_at_gate, occupied, scheduler_name};
-pub use preempt::{Preemption, preempt};
+pub use preempt::{PostFilter, Preemption, preempt};
 pub use profile::Profile;
 pub use queue::{SchedulingQueue, Waiting};
 pub use resources::{Resources, quantity_milli, quantity_units};
 pub use snapshot::{NodeInfo, Snapshot};
 pub use volumes::VolumeStep;
 
+#[cfg(test)]
+mod filter_tests;
+#[cfg(test)]
+mod preempt_tests;
+#[cfg(test)]
+mod score_tests;
 #[cfg(test)]
 mod tests;

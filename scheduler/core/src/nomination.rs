@@ -1,11 +1,12 @@
 //! Nominated pods: a pod that has preempted others keeps the room they leave (`status.nominatedNodeName`).
 
 use k8s_openapi::api::core::v1::Pod;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::decide::Unfit;
-use crate::filter::Reason;
 use crate::pod::PodInfo;
+use crate::preempt::may_help;
 use crate::snapshot::Snapshot;
 
 impl Snapshot {
@@ -29,19 +30,26 @@ impl Snapshot {
     /// `PodEligibleToPreemptOthers`).
     pub fn awaits_victims(&self, uid: &str, unfit: &Unfit) -> bool {
         let Some((pod, name)) = self.nominated.get(uid) else { return false };
-        let may_fit = unfit.refused.get(&**name).is_some_and(|reasons| reasons.iter().all(Reason::preemption_may_help));
-        let is_victim = |other: &Arc<PodInfo>| other.terminating && other.priority < pod.priority;
-        may_fit && self.node(name).is_some_and(|node| node.pods().any(is_victim))
+        let Some(node) = self.node(name) else { return false };
+        let may_fit = unfit.refused.get(&**name).is_some_and(|reasons| may_help(pod, node, reasons));
+        let is_victim = |other: &Arc<PodInfo>| other.terminating && other.is_preempted && other.priority < pod.priority;
+        may_fit && node.pods().any(is_victim)
     }
 
-    /// This snapshot with the nominated pods placed that `pod` has to yield to; `None` if there are none.
-    pub(crate) fn with_nominated(&self, pod: &PodInfo) -> Option<Self> {
-        let mut reserved = None;
-        for (other, node) in
-            self.nominated.values().filter(|(other, _)| other.priority >= pod.priority && other.uid != pod.uid)
-        {
-            reserved.get_or_insert_with(|| self.clone()).place(other.clone(), node);
+    /// The pods of lower priority than `pod` that are nominated for `node`.
+    pub(crate) fn nominees_behind(&self, pod: &PodInfo, node: &str) -> Vec<Arc<PodInfo>> {
+        let behind = self.nominated.values().filter(|(other, name)| **name == *node && other.priority < pod.priority);
+        behind.map(|(other, _)| other.clone()).collect()
+    }
+
+    /// By node, the nominated pods that `pod` has to yield to.
+    pub(crate) fn nominees_ahead_of(&self, pod: &PodInfo) -> BTreeMap<&str, Vec<&Arc<PodInfo>>> {
+        let mut nominees: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (other, node) in self.nominated.values() {
+            if other.priority >= pod.priority && other.uid != pod.uid {
+                nominees.entry(&**node).or_default().push(other);
+            }
         }
-        reserved
+        nominees
     }
 }

@@ -1,6 +1,7 @@
 //! What the scheduler needs to know of a pod, worked out once.
 
-use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -55,15 +56,9 @@ pub(crate) struct Term {
 }
 
 impl Term {
-    fn new(term: &PodAffinityTerm, namespace: &str, labels: &Labels, weight: i64) -> Self {
-        let mut selector = Selector::from_labels(term.label_selector.as_ref());
-        let keyed = |keys: &Option<Vec<String>>| -> Vec<(String, String)> {
-            let keys = keys.iter().flatten();
-            keys.filter_map(|key| labels.get(key).map(|value| (key.clone(), value.clone()))).collect()
-        };
-        let (same, other) = (keyed(&term.match_label_keys), keyed(&term.mismatch_label_keys));
-        same.iter().for_each(|(key, value)| selector.require(key, value));
-        other.iter().for_each(|(key, value)| selector.forbid(key, value));
+    fn new(term: &PodAffinityTerm, namespace: &str, weight: i64) -> Self {
+        // The API server has merged `matchLabelKeys` into the selector, with the labels that the pod was created with.
+        let selector = Selector::from_labels(term.label_selector.as_ref());
         let mut namespaces: BTreeSet<String> = term.namespaces.iter().flatten().cloned().collect();
         if namespaces.is_empty() && term.namespace_selector.is_none() {
             namespaces.insert(namespace.to_owned());
@@ -100,8 +95,13 @@ pub struct PodInfo {
     pub scored: (i64, i64),
     /// `spec.preemptionPolicy` is `Never`.
     pub never_preempts: bool,
+    /// `status.startTime`; the end of time if it has not started.
+    pub(crate) started: Timestamp,
+    /// A scheduler has marked it as a victim.
+    pub(crate) is_preempted: bool,
     pub(crate) labels: Arc<Labels>,
-    pub(crate) controller: bool,
+    /// Its controller is of a kind whose pods are spread by default.
+    pub(crate) is_replica: bool,
     pub(crate) ports: Vec<HostPort>,
     pub(crate) affinity: Vec<Arc<Term>>,
     pub(crate) anti_affinity: Vec<Arc<Term>>,
@@ -116,16 +116,21 @@ impl PodInfo {
         let spec = Arc::new(pod.spec.clone().unwrap_or_default());
         let labels = Arc::new(pod.metadata.labels.clone().unwrap_or_default());
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        let (affinity, anti_affinity, preferred) = terms(&spec, &namespace, &labels);
+        let (affinity, anti_affinity, preferred) = terms(&spec, &namespace);
+        let no_status = PodStatus::default();
+        let status = pod.status.as_ref().unwrap_or(&no_status);
+
         Self {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
             name: pod.metadata.name.clone().unwrap_or_default(),
             priority: spec.priority.unwrap_or(0),
             terminating: pod.metadata.deletion_timestamp.is_some(),
             requests: occupied(pod),
-            scored: scored_requests(&spec),
+            scored: scored_requests(&spec, status),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
-            controller: pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)),
+            started: status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0),
+            is_preempted: is_preempted(status),
+            is_replica: is_replica(pod),
             ports: ports(&spec),
             namespace,
             labels,
@@ -135,6 +140,22 @@ impl PodInfo {
             spec,
         }
     }
+}
+
+fn is_preempted(status: &PodStatus) -> bool {
+    status.conditions.iter().flatten().any(|condition| {
+        condition.type_ == "DisruptionTarget"
+            && condition.status == "True"
+            && condition.reason.as_deref() == Some("PreemptionByScheduler")
+    })
+}
+
+fn is_replica(pod: &Pod) -> bool {
+    pod.metadata.owner_references.iter().flatten().any(|owner| {
+        let kind = (owner.api_version.as_str(), owner.kind.as_str());
+        owner.controller == Some(true)
+            && matches!(kind, ("v1", "ReplicationController") | ("apps/v1", "ReplicaSet" | "StatefulSet"))
+    })
 }
 
 /// What a pod takes of its node. It changes with the status too, during a resize.
@@ -148,8 +169,8 @@ pub fn occupied(pod: &Pod) -> Resources {
 
 type Terms = Vec<Arc<Term>>;
 
-fn terms(spec: &PodSpec, namespace: &str, labels: &Labels) -> (Terms, Terms, Terms) {
-    let term = |term: &PodAffinityTerm, weight: i64| Arc::new(Term::new(term, namespace, labels, weight));
+fn terms(spec: &PodSpec, namespace: &str) -> (Terms, Terms, Terms) {
+    let term = |term: &PodAffinityTerm, weight: i64| Arc::new(Term::new(term, namespace, weight));
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.pod_affinity.as_ref());
     let anti = spec.affinity.as_ref().and_then(|affinity| affinity.pod_anti_affinity.as_ref());
     let mut preferred = Vec::new();

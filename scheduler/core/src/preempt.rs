@@ -4,11 +4,15 @@ use k8s_openapi::api::core::v1::Pod;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::decide::{Filters, Unfit};
+use crate::decide::{Filters, Unfit, summary};
 use crate::filter::Reason;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
-use crate::snapshot::Snapshot;
+use crate::resources::Resources;
+use crate::snapshot::{NodeInfo, Snapshot};
+
+pub(crate) const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
+pub(crate) const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 
 /// Whom to evict where.
 #[derive(Clone, Debug)]
@@ -21,67 +25,160 @@ pub struct Preemption {
     pub broken: usize,
 }
 
+/// What follows for a pod that fits on no node (upstream's PostFilter).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct PostFilter {
+    /// The pods to evict, if that helps.
+    pub preemption: Option<Preemption>,
+    /// The pod's `nominatedNodeName` from now on.
+    pub nominated: Option<String>,
+    /// Pods of lower priority that lose their nomination to this one.
+    pub displaced: Vec<Arc<PodInfo>>,
+    /// The message of its `PodScheduled` condition.
+    pub message: String,
+}
+
 /// [`Profile::preempt`] with the default profile.
 pub fn preempt(snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
     Profile::default().preempt(snapshot, pod, unfit)
 }
 
 impl Profile {
-    /// Where evicting pods of lower priority makes room for `pod`, with the least harm: fewest violated disruption
-    /// budgets, then lowest highest victim, fewest victims, least sum of priorities (`pickOneNodeForPreemption`).
+    /// Where evicting pods of lower priority makes room for `pod`, with the least harm.
     pub fn preempt(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> Option<Preemption> {
         let pod = PodInfo::new(pod);
         if pod.never_preempts || !self.preempts {
             return None;
         }
-        let resolvable = unfit.refused.iter().filter(|(_, reasons)| reasons.iter().all(Reason::preemption_may_help));
-        let candidates = resolvable.filter_map(|(node, _)| {
-            let (victims, broken) = victims(self, snapshot, &pod, node)?;
-            Some(Preemption { node: node.clone(), victims, broken })
-        });
-        candidates.min_by_key(|candidate| {
-            let priorities = || candidate.victims.iter().map(|victim| i64::from(victim.priority));
-            (
-                candidate.broken,
-                priorities().max(),
-                candidate.victims.len(),
-                priorities().sum::<i64>(),
-                candidate.node.clone(),
-            )
-        })
+        self.best_candidate(snapshot, &pod, unfit).ok()
+    }
+
+    /// Decides about preemption and nomination for a pod that [`Self::schedule`] has rejected.
+    pub fn post_filter(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> PostFilter {
+        if unfit.nodes == 0 || !self.preempts {
+            return PostFilter { message: unfit.to_string(), ..PostFilter::default() };
+        }
+
+        let pod = PodInfo::new(pod);
+        let nominated = snapshot.nominated_node(&pod.uid).map(str::to_owned);
+        // Upstream's DynamicResources plugin runs first, and adds these texts to the message of every pod.
+        if unfit.reason_of_pod().is_some() {
+            return PostFilter { nominated, message: format!("{unfit} not found"), ..PostFilter::default() };
+        }
+        let has_claims = pod.spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty());
+        let claims = if has_claims { "still not schedulable" } else { "no new claims to deallocate" };
+        let without_victims = |nominated: Option<String>, why: &str| PostFilter {
+            nominated,
+            message: format!("{unfit} {claims}, preemption: {why}"),
+            ..PostFilter::default()
+        };
+
+        if pod.never_preempts {
+            return without_victims(nominated, "not eligible due to preemptionPolicy=Never.");
+        }
+        if snapshot.awaits_victims(&pod.uid, unfit) {
+            return without_victims(nominated, "not eligible due to a terminating pod on the nominated node.");
+        }
+        let preemption = match self.best_candidate(snapshot, &pod, unfit) {
+            Ok(preemption) => preemption,
+            Err(reasons) => return without_victims(None, &summary(unfit.nodes, reasons)),
+        };
+
+        let evicts = preemption.victims.iter().any(|victim| !victim.terminating);
+        PostFilter {
+            nominated: Some(preemption.node.clone()),
+            displaced: if evicts { snapshot.nominees_behind(&pod, &preemption.node) } else { Vec::new() },
+            preemption: Some(preemption),
+            message: unfit.to_string(),
+        }
+    }
+
+    /// The least harmful preemption, or every node's reasons against one.
+    fn best_candidate(&self, snapshot: &Snapshot, pod: &PodInfo, unfit: &Unfit) -> Result<Preemption, Vec<String>> {
+        let mut candidates = Vec::new();
+        let mut obstacles = Vec::new();
+        for (name, reasons) in &unfit.refused {
+            let Some(node) = snapshot.node(name).filter(|node| may_help(pod, node, reasons)) else {
+                obstacles.push(NOT_HELPFUL.to_owned());
+                continue;
+            };
+            match candidate(self, snapshot, pod, node) {
+                Ok(preemption) => candidates.push(preemption),
+                Err(reasons) => obstacles.extend(reasons),
+            }
+        }
+        candidates.into_iter().min_by_key(harm).ok_or(obstacles)
     }
 }
 
-/// The fewest pods whose eviction makes the pod fit on `node`, and how many of them break a budget: all less important ones
-/// go, and then come back, those with a budget to break and the most important first, as long as the pod still fits.
-fn victims(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(Vec<Arc<PodInfo>>, usize)> {
-    let mut lesser: Vec<_> =
-        snapshot.node(node)?.pods().filter(|other| other.priority < pod.priority).cloned().collect();
+/// Whether evictions could remove the reasons for which a node was rejected.
+pub(crate) fn may_help(pod: &PodInfo, node: &NodeInfo, reasons: &[Reason]) -> bool {
+    reasons.iter().all(|reason| match reason {
+        Reason::Resource(_) => node.allocatable.shortages(&Resources::default(), &pod.requests).is_empty(),
+        other => other.preemption_may_help(),
+    })
+}
+
+/// Orders candidates by violated budgets, the highest priority of a victim, the sum of priorities, the number of victims,
+/// and how long the most important victim has run (upstream `pickOneNodeForPreemption`).
+fn harm(candidate: &Preemption) -> impl Ord + use<> {
+    let most_important = candidate.victims.last();
+    // Shifted to be non-negative, so that a further victim never lowers the sum.
+    let sum: i64 = candidate.victims.iter().map(|victim| i64::from(victim.priority) - i64::from(i32::MIN)).sum();
+    (
+        candidate.broken,
+        most_important.map(|victim| victim.priority),
+        sum,
+        candidate.victims.len(),
+        most_important.map(|victim| Reverse(victim.started)),
+    )
+}
+
+/// The pods whose eviction makes the pod fit on `node`: all of lower priority go, and then come back, those with a budget
+/// to break and the most important first, as long as the pod still fits. Of equal priorities the older is more important.
+fn candidate(
+    profile: &Profile,
+    snapshot: &Snapshot,
+    pod: &PodInfo,
+    node: &NodeInfo,
+) -> Result<Preemption, Vec<String>> {
+    let mut lesser: Vec<_> = node.pods().filter(|other| other.priority < pod.priority).cloned().collect();
     if lesser.is_empty() {
-        return None;
+        return Err(vec![NO_VICTIMS.to_owned()]);
     }
-    lesser.sort_by_key(|other| (Reverse(other.priority), other.uid.clone()));
+    lesser.sort_by_key(|other| (Reverse(other.priority), other.started));
     let breaking = snapshot.breaking(&lesser);
     lesser.sort_by_key(|other| !breaking.contains(&other.uid));
+
     let mut trial = snapshot.clone();
-    lesser.iter().for_each(|other| trial.remove_pod(&other.uid));
-    if !fits(profile, &trial, pod, node) {
-        return None;
+    for other in &lesser {
+        trial.remove_pod(&other.uid);
     }
+    let remaining = refusals(profile, &trial, pod, &node.name);
+    if !remaining.is_empty() {
+        return Err(remaining.iter().map(ToString::to_string).collect());
+    }
+
     let mut victims = Vec::new();
     for other in lesser {
         let before = trial.clone();
-        trial.place(other.clone(), node);
-        if !fits(profile, &trial, pod, node) {
+        trial.place(other.clone(), &node.name);
+        if !refusals(profile, &trial, pod, &node.name).is_empty() {
             trial = before;
             victims.push(other);
         }
     }
-    victims.sort_by_key(|victim| (victim.priority, Reverse(victim.uid.clone())));
+    if victims.is_empty() {
+        return Err(vec![NO_VICTIMS.to_owned()]);
+    }
+
+    victims.sort_by_key(|victim| (victim.priority, Reverse(victim.started)));
     let broken = victims.iter().filter(|victim| breaking.contains(&victim.uid)).count();
-    (!victims.is_empty()).then_some((victims, broken))
+    Ok(Preemption { node: node.name.to_string(), victims, broken })
 }
 
-fn fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
-    snapshot.node(node).is_some_and(|node| Filters::new(profile, snapshot, pod).refusals(node).is_empty())
+fn refusals(profile: &Profile, trial: &Snapshot, pod: &PodInfo, node: &str) -> Vec<Reason> {
+    let node = trial.node(node).expect("a trial removes no node");
+    Filters::new(profile, trial, pod).refusals(node)
 }

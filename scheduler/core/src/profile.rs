@@ -41,6 +41,15 @@ pub(crate) const SCORES: [(&str, i64); 7] = [
 /// Up to this many nodes, all are filtered (upstream `minFeasibleNodesToFind`).
 const FEASIBLE_NODES_MIN: usize = 100;
 
+/// How `NodeResourcesFit` scores a resource's utilization.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Strategy {
+    LeastAllocated,
+    MostAllocated,
+    /// Scores from 0 to 100 at percentages of utilization; linear between the points.
+    Ratio(Vec<(i64, i64)>),
+}
+
 /// A validated profile. The default is upstream's.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Profile {
@@ -51,8 +60,7 @@ pub struct Profile {
     pub(crate) preempts: bool,
     /// 0 adapts to the size of the cluster.
     pub(crate) percentage_of_nodes: usize,
-    /// `NodeResourcesFit`'s score, from 0 to 100, at percentages of utilization; linear between the points.
-    pub(crate) utilization_shape: Vec<(i64, i64)>,
+    pub(crate) strategy: Strategy,
     /// The resources that `NodeResourcesFit` scores, with their weights.
     pub(crate) scored_resources: Vec<(String, i64)>,
     /// Spread constraints for pods without any; `None` for the system's.
@@ -76,7 +84,7 @@ impl Profile {
             weights: SCORES.into(),
             preempts: true,
             percentage_of_nodes: 0,
-            utilization_shape: vec![(0, 100), (100, 0)],
+            strategy: Strategy::LeastAllocated,
             scored_resources: vec![("cpu".to_owned(), 1), ("memory".to_owned(), 1)],
             default_spread: None,
             hard_affinity_weight: 1,

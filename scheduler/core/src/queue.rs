@@ -11,6 +11,8 @@ pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A pod is tried again after this long even if nothing seems to have changed (upstream `podMaxInUnschedulablePodsDuration`).
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
+/// Pods that leave their back-off early at a time. A new pod waits for at most this many of them.
+const EARLY_RETRIES_MAX: usize = 64;
 
 /// Where a pod waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub enum Waiting {
 struct Entry {
     priority: i32,
     created: i64,
+    /// Orders the pods that were created in the same second.
+    arrival: u64,
     attempts: u32,
     waiting: Waiting,
     /// Count of changes when its last attempt began.
@@ -36,13 +40,23 @@ struct Entry {
     first_tried: Option<Duration>,
 }
 
-type Turn = (Reverse<i32>, i64, String);
+type Turn = (Reverse<i32>, i64, u64, String);
+
+impl Entry {
+    fn turn(&self, key: &str) -> Turn {
+        (Reverse(self.priority), self.created, self.arrival, key.to_owned())
+    }
+}
 
 /// Pods waiting to be scheduled, by key. Bounded by the number of pending pods.
 pub struct SchedulingQueue {
     entries: HashMap<String, Entry>,
     active: BTreeSet<Turn>,
     timed: BTreeMap<(Duration, String), ()>,
+    /// Unschedulable pods in back-off, by the time of their last attempt. An idle scheduler retries them after
+    /// `backoff_min` (KEP-5142); a pod whose attempt ended in an error waits its full time.
+    early: BTreeSet<(Duration, String)>,
+    arrivals: u64,
     changes: u64,
     backoff_min: Duration,
     backoff_max: Duration,
@@ -66,6 +80,8 @@ impl SchedulingQueue {
             entries: HashMap::new(),
             active: BTreeSet::new(),
             timed: BTreeMap::new(),
+            early: BTreeSet::new(),
+            arrivals: 0,
             changes: 0,
             backoff_min,
             backoff_max,
@@ -88,16 +104,18 @@ impl SchedulingQueue {
         let (attempts, first_tried) =
             self.entries.get(key).map_or((0, None), |entry| (entry.attempts, entry.first_tried));
         self.leave(key);
+        self.arrivals += 1;
         let entry = Entry {
             priority,
             created,
+            arrival: self.entries.get(key).map_or(self.arrivals, |entry| entry.arrival),
             attempts,
             waiting: Waiting::Active,
             seen: self.changes,
             tried: Duration::ZERO,
             first_tried,
         };
-        self.active.insert((Reverse(priority), created, key.to_owned()));
+        self.active.insert(entry.turn(key));
         self.entries.insert(key.to_owned(), entry);
     }
 
@@ -119,18 +137,26 @@ impl SchedulingQueue {
             |key: &&String| self.entries.get(*key).is_some_and(|entry| matches!(entry.waiting, Waiting::Change(_)));
         let stuck: Vec<String> = self.timed.keys().map(|(_, key)| key).filter(is_stuck).cloned().collect();
         for key in stuck {
-            self.retry(&key, now);
+            self.retry_unschedulable(&key, now);
         }
     }
 
     /// The next pod to try, if any is due. It stays known until [`Self::failed`] or [`Self::remove`].
     pub fn pop(&mut self, now: Duration) -> Option<String> {
         while let Some(((at, key), ())) = self.timed.first_key_value().filter(|((at, _), ())| *at <= now) {
-            let (at, key) = (*at, key.clone());
-            self.timed.remove(&(at, key.clone()));
-            self.activate(&key);
+            let due = (*at, key.clone());
+            self.timed.remove(&due);
+            self.activate(&due.1);
         }
-        let (_, _, key) = self.active.pop_first()?;
+        if self.active.is_empty() {
+            let rested = self.early.iter().take_while(|(tried, _)| *tried + self.backoff_min <= now);
+            let keys: Vec<String> = rested.take(EARLY_RETRIES_MAX).map(|(_, key)| key.clone()).collect();
+            for key in keys {
+                self.activate(&key);
+            }
+        }
+
+        let (.., key) = self.active.pop_first()?;
         let changes = self.changes;
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.attempts = entry.attempts.saturating_add(1);
@@ -143,15 +169,20 @@ impl SchedulingQueue {
 
     /// When [`Self::pop`] may have something, if it has nothing now.
     pub fn next_due(&self) -> Option<Duration> {
-        self.timed.keys().next().map(|(at, _)| *at)
+        let timed = self.timed.keys().next().map(|(at, _)| *at);
+        let early = self.early.first().map(|(tried, _)| *tried + self.backoff_min);
+        timed.into_iter().chain(early).min()
     }
 
     /// The attempt failed. `transient` failures (a rejected write) are retried after a pause; others wait for a change,
     /// unless one came during the attempt.
     pub fn failed(&mut self, key: &str, transient: bool, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
-        if transient || entry.seen != self.changes {
+        if transient {
             return self.retry(key, now);
+        }
+        if entry.seen != self.changes {
+            return self.retry_unschedulable(key, now);
         }
         self.wait(key, Waiting::Change(now + UNSCHEDULABLE_MAX), now + UNSCHEDULABLE_MAX);
     }
@@ -171,12 +202,20 @@ impl SchedulingQueue {
         self.entries.is_empty()
     }
 
+    fn retry_unschedulable(&mut self, key: &str, now: Duration) {
+        self.retry(key, now);
+        if let Some(entry) = self.entries.get(key)
+            && entry.waiting != Waiting::Active
+        {
+            self.early.insert((entry.tried, key.to_owned()));
+        }
+    }
+
     fn retry(&mut self, key: &str, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
         let doublings = entry.attempts.saturating_sub(1).min(10);
         let until = entry.tried + (self.backoff_min * (1 << doublings)).min(self.backoff_max);
         if until <= now {
-            self.leave(key);
             self.activate(key);
         } else {
             self.wait(key, Waiting::Backoff(until), until);
@@ -192,9 +231,10 @@ impl SchedulingQueue {
     }
 
     fn activate(&mut self, key: &str) {
+        self.leave(key);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.waiting = Waiting::Active;
-            self.active.insert((Reverse(entry.priority), entry.created, key.to_owned()));
+            self.active.insert(entry.turn(key));
         }
     }
 
@@ -202,10 +242,11 @@ impl SchedulingQueue {
         let Some(entry) = self.entries.get(key) else { return };
         match entry.waiting {
             Waiting::Active => {
-                self.active.remove(&(Reverse(entry.priority), entry.created, key.to_owned()));
+                self.active.remove(&entry.turn(key));
             }
             Waiting::Backoff(at) | Waiting::Change(at) => {
                 self.timed.remove(&(at, key.to_owned()));
+                self.early.remove(&(entry.tried, key.to_owned()));
             }
         }
     }
@@ -223,10 +264,11 @@ mod tests {
     fn the_most_important_and_then_the_oldest_comes_first() {
         let mut queue = SchedulingQueue::new();
         queue.add("young", 0, 20);
+        queue.add("same-second", 0, 20);
         queue.add("old", 0, 10);
         queue.add("important", 5, 30);
         let order: Vec<_> = std::iter::from_fn(|| queue.pop(s(0))).collect();
-        assert_eq!(order, ["important", "old", "young"]);
+        assert_eq!(order, ["important", "old", "young", "same-second"]);
     }
 
     #[test]
@@ -240,8 +282,14 @@ mod tests {
         assert_eq!(queue.pop(s(100)).as_deref(), Some("a"), "the pause is long over");
         queue.changed(s(100));
         queue.failed("a", false, s(100));
-        assert_eq!(queue.pop(s(101)), None, "a change during the attempt counts, after a pause of two seconds");
-        assert_eq!(queue.pop(s(102)).as_deref(), Some("a"));
+        assert_eq!(queue.pop(s(100)), None, "a change during the attempt counts, after the shortest pause");
+        assert_eq!(queue.next_due(), Some(s(101)));
+
+        queue.add("new", 0, 1);
+        assert_eq!(queue.pop(s(101)).as_deref(), Some("new"), "only an idle scheduler shortens the pause");
+        assert_eq!(queue.pop(s(101)).as_deref(), Some("a"));
+        queue.failed("a", true, s(101));
+        assert_eq!(queue.next_due(), Some(s(105)), "an error's pause is never shortened");
     }
 
     #[test]

@@ -100,6 +100,10 @@ pub(crate) fn pod_requests(spec: &PodSpec) -> Resources {
 
 /// The same for a pod that may be resizing: the larger of what it holds and what it asks for, unless it can never get that.
 pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
+    with_pod_level(spec, effective(spec, held_by_container(status)))
+}
+
+fn held_by_container(status: &PodStatus) -> impl Fn(&Container) -> Resources {
     let is_infeasible =
         status.conditions.iter().flatten().any(|condition| {
             condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible")
@@ -111,15 +115,14 @@ pub(crate) fn held_requests(spec: &PodSpec, status: &PodStatus) -> Resources {
         })
         .collect();
 
-    let of_container = |container: &Container| {
+    move |container: &Container| {
         let Some(held) = statuses.get(container.name.as_str()) else { return container_requests(container) };
         let mut requests = if is_infeasible { Resources::default() } else { container_requests(container) };
         for list in held.iter().copied().flatten() {
             requests.raise_to(&Resources::from_list(list));
         }
         requests
-    };
-    with_pod_level(spec, effective(spec, of_container))
+    }
 }
 
 fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
@@ -128,6 +131,7 @@ fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
         let level = Resources::from_list(list);
         total.milli_cpu = if list.contains_key("cpu") { level.milli_cpu } else { total.milli_cpu };
         total.memory = if list.contains_key("memory") { level.memory } else { total.memory };
+        total.scalar.extend(level.scalar);
     }
     if let Some(overhead) = &spec.overhead {
         total.add(&Resources::from_list(overhead));
@@ -136,15 +140,23 @@ fn with_pod_level(spec: &PodSpec, mut total: Resources) -> Resources {
     total
 }
 
-/// CPU and memory as scoring counts them: containers without requests count as small ones
-/// (upstream `GetNonzeroRequests`).
-pub(crate) fn scored_requests(spec: &PodSpec) -> (i64, i64) {
-    let total = effective(spec, |container| {
-        let mut requests = container_requests(container);
-        requests.milli_cpu = if requests.milli_cpu == 0 { DEFAULT_MILLI_CPU } else { requests.milli_cpu };
-        requests.memory = if requests.memory == 0 { DEFAULT_MEMORY_BYTES } else { requests.memory };
+/// CPU and memory as scoring counts them: an absent request counts as a small one, an explicit 0 as 0.
+pub(crate) fn scored_requests(spec: &PodSpec, status: &PodStatus) -> (i64, i64) {
+    let held = held_by_container(status);
+    let of_container = |container: &Container| {
+        let list = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+        let is_absent = |name: &str| list.is_none_or(|list| !list.contains_key(name));
+        let mut requests = held(container);
+        if requests.milli_cpu == 0 && is_absent("cpu") {
+            requests.milli_cpu = DEFAULT_MILLI_CPU;
+        }
+        if requests.memory == 0 && is_absent("memory") {
+            requests.memory = DEFAULT_MEMORY_BYTES;
+        }
         requests
-    });
+    };
+
+    let total = with_pod_level(spec, effective(spec, of_container));
     (total.milli_cpu, total.memory)
 }
 
@@ -218,6 +230,6 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(pod_requests(&spec).milli_cpu, 460, "50 + 400 while initializing, 350 running, 10 overhead");
-        assert_eq!(scored_requests(&spec), (450, 600 * 1024 * 1024));
+        assert_eq!(scored_requests(&spec, &PodStatus::default()), (460, 600 * 1024 * 1024));
     }
 }

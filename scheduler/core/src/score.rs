@@ -6,8 +6,8 @@ use xebec_api::typed::taint::is_tolerated;
 use crate::affinity::preferences;
 use crate::pod::PodInfo;
 use crate::profile::{
-    BALANCED_ALLOCATION, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
-    TOPOLOGY_SPREAD,
+    BALANCED_ALLOCATION, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy,
+    TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
@@ -42,7 +42,9 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
 
 /// `NodeResourcesFit`: the weighted mean of each resource's score at its utilization with the pod on the node.
 fn allocation(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let (mut sum, mut weights) = (0, 0);
+    let is_ratio = matches!(profile.strategy, Strategy::Ratio(_));
+    let mut sum: i64 = 0;
+    let mut weights: i64 = 0;
     for (name, weight) in &profile.scored_resources {
         let (used, wanted, allocatable) = match name.as_str() {
             "cpu" => (node.scored.0, pod.scored.0, node.allocatable.milli_cpu),
@@ -58,12 +60,25 @@ fn allocation(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
                 (used, *wanted, allocatable)
             }
         };
-        if allocatable > 0 {
-            sum += weight * interpolate(&profile.utilization_shape, percent(used.saturating_add(wanted), allocatable));
+        if allocatable <= 0 {
+            continue;
+        }
+
+        let requested = used.saturating_add(wanted).clamp(0, allocatable);
+        let score = match &profile.strategy {
+            Strategy::LeastAllocated => percent(allocatable - requested, allocatable),
+            Strategy::MostAllocated => percent(requested, allocatable),
+            Strategy::Ratio(shape) => interpolate(shape, percent(requested, allocatable)),
+        };
+        if score > 0 || !is_ratio {
+            sum += weight * score;
             weights += weight;
         }
     }
-    sum.checked_div(weights).unwrap_or(0)
+
+    // Upstream's `RequestedToCapacityRatio` leaves out scores of 0 and rounds to the nearest; the others round down.
+    let rounding = if is_ratio { weights / 2 } else { 0 };
+    (sum + rounding).checked_div(weights).unwrap_or(0)
 }
 
 /// The value at `x` of the line through `points`, which is flat before the first and after the last.
@@ -79,10 +94,26 @@ fn interpolate(points: &[(i64, i64)], x: i64) -> i64 {
 /// The closer the fractions of CPU and memory in use, the better. With two fractions the standard deviation is half
 /// their distance (upstream `balancedResourceScorer`, which takes real requests here).
 fn balanced(pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let fraction = |used: i64, has: i64| if has <= 0 { 0 } else { percent(used, has).clamp(0, MAX) };
+    // A pod without requests changes no balance, so all such pods would prefer the same node.
+    if pod.requests.milli_cpu == 0 && pod.requests.memory == 0 {
+        return 0;
+    }
+    if node.allocatable.milli_cpu <= 0 || node.allocatable.memory <= 0 {
+        return MAX;
+    }
+
     let cpu = fraction(node.used.milli_cpu.saturating_add(pod.requests.milli_cpu), node.allocatable.milli_cpu);
     let memory = fraction(node.used.memory.saturating_add(pod.requests.memory), node.allocatable.memory);
-    MAX - (cpu - memory).abs() / 2
+    score_of(1.0 - (cpu - memory).abs() / 2.0)
+}
+
+/// From 0 to 1. In floating point where upstream is, because one point of rounding decides between similar nodes.
+fn fraction(part: i64, whole: i64) -> f64 {
+    (part as f64 / whole as f64).clamp(0.0, 1.0)
+}
+
+fn score_of(fraction: f64) -> i64 {
+    (fraction * MAX as f64) as i64
 }
 
 fn percent(part: i64, whole: i64) -> i64 {
@@ -140,7 +171,8 @@ fn reversed(raw: Vec<i64>) -> Vec<i64> {
 /// 0 to the maximum, between the smallest and the largest.
 fn ranged(raw: Vec<i64>) -> Vec<i64> {
     let (least, most) = (raw.iter().copied().min().unwrap_or(0), raw.iter().copied().max().unwrap_or(0));
-    raw.into_iter().map(|score| if most == least { 0 } else { (score - least) * MAX / (most - least) }).collect()
+    let scaled = |score: i64| if most == least { 0 } else { score_of(fraction(score - least, most - least)) };
+    raw.into_iter().map(scaled).collect()
 }
 
 /// The lower the cost the better; nodes without a cost get nothing (upstream's `NormalizeScore` of topology spread).

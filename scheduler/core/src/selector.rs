@@ -23,20 +23,15 @@ impl Selector {
 
     /// Adds `key=value`.
     pub(crate) fn require(&mut self, key: &str, value: &str) {
-        self.add(key, "In", value);
-    }
-
-    /// Adds `key!=value`.
-    pub(crate) fn forbid(&mut self, key: &str, value: &str) {
-        self.add(key, "NotIn", value);
-    }
-
-    fn add(&mut self, key: &str, operator: &str, value: &str) {
         self.requirements.match_expressions.get_or_insert_default().push(LabelSelectorRequirement {
             key: key.to_owned(),
-            operator: operator.to_owned(),
+            operator: "In".to_owned(),
             values: Some(vec![value.to_owned()]),
         });
+    }
+
+    pub(crate) fn has_requirements(&self) -> bool {
+        !selector::is_empty(&self.requirements)
     }
 
     pub(crate) fn matches(&self, labels: &Labels) -> bool {

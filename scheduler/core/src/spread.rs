@@ -2,7 +2,7 @@
 //! (`podtopologyspread` of upstream, defaults of KEP-1258).
 
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::filter::{Reason, node_affinity_accepts, taints_tolerated};
@@ -16,12 +16,8 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Label of a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 /// Labels that differ between the pods of one workload, and so are not part of its selector.
-const INDIVIDUAL_LABELS: [&str; 4] = [
-    "statefulset.kubernetes.io/pod-name",
-    "apps.kubernetes.io/pod-index",
-    "batch.kubernetes.io/job-completion-index",
-    "controller-revision-hash",
-];
+const INDIVIDUAL_LABELS: [&str; 3] =
+    ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "controller-revision-hash"];
 
 struct Constraint {
     topology_key: String,
@@ -107,6 +103,11 @@ fn constraints(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, when: &str
 
 /// Matching pods per node: visits label sets of the pod's namespace, not pods. Pods being deleted do not count.
 fn matching(snapshot: &Snapshot, namespace: &str, selector: &Selector) -> HashMap<Arc<str>, i64> {
+    // Unlike elsewhere, an empty selector counts no pods (upstream `countPodsMatchSelector`).
+    if !selector.has_requirements() {
+        return HashMap::new();
+    }
+
     let first = PodGroup { namespace: namespace.to_owned(), terminating: false, labels: Arc::default() };
     let mut counts = HashMap::new();
     let of_namespace = snapshot.pod_group.range(first..).take_while(|(pod_group, _)| pod_group.namespace == namespace);
@@ -122,7 +123,6 @@ fn matching(snapshot: &Snapshot, namespace: &str, selector: &Selector) -> HashMa
 
 /// Hard constraints, with the pods per domain counted once for all nodes.
 pub(crate) struct HardSpread {
-    keys: Vec<String>,
     constraints: Vec<Counted>,
 }
 
@@ -138,19 +138,17 @@ impl HardSpread {
         let constraints = constraints(profile, snapshot, pod, "DoNotSchedule");
         let keys: Vec<_> = constraints.iter().map(|constraint| constraint.topology_key.clone()).collect();
         let counted = constraints.into_iter().map(|constraint| count(snapshot, pod, &keys, constraint)).collect();
-        Self { keys, constraints: counted }
+        Self { constraints: counted }
     }
 
     pub(crate) fn refusal(&self, node: &NodeInfo) -> Option<Reason> {
-        if self.keys.iter().any(|key| !node.labels.contains_key(key)) {
-            return Some(Reason::SpreadLabelMissing);
-        }
-        let too_skewed = |counted: &Counted| {
-            let domain = node.labels.get(&counted.constraint.topology_key);
-            let present = domain.and_then(|domain| counted.domains.get(domain)).copied().unwrap_or(0);
-            present + counted.this_pod - counted.fewest > counted.constraint.max_skew
-        };
-        self.constraints.iter().any(too_skewed).then_some(Reason::Spread)
+        self.constraints.iter().find_map(|counted| {
+            let Some(domain) = node.labels.get(&counted.constraint.topology_key) else {
+                return Some(Reason::SpreadLabelMissing);
+            };
+            let present = counted.domains.get(domain).copied().unwrap_or(0);
+            (present + counted.this_pod - counted.fewest > counted.constraint.max_skew).then_some(Reason::Spread)
+        })
     }
 }
 
@@ -178,10 +176,19 @@ pub(crate) fn soft_costs(
     if constraints.is_empty() {
         return None;
     }
-    let labelled = |node: &NodeInfo| constraints.iter().all(|c| node.labels.contains_key(&c.topology_key));
-    let mut costs: Vec<Option<f64>> = nodes.iter().map(|node| (by_default || labelled(node)).then_some(0.0)).collect();
+
+    let keys: Vec<String> =
+        if by_default { Vec::new() } else { constraints.iter().map(|each| each.topology_key.clone()).collect() };
+    let is_scored = |node: &NodeInfo| keys.iter().all(|key| node.labels.contains_key(key));
+    let mut costs: Vec<Option<f64>> = nodes.iter().map(|node| is_scored(node).then_some(0.0)).collect();
     for constraint in &constraints {
-        let (domains, count) = constraint.domains(snapshot, pod, &[]);
+        let (domains, _) = constraint.domains(snapshot, pod, &keys);
+        let scored = nodes.iter().filter(|node| is_scored(node));
+        let count = match constraint.topology_key.as_str() {
+            HOSTNAME => scored.count(),
+            key => scored.map(|node| node.labels.get(key)).collect::<HashSet<_>>().len(),
+        };
+
         // The weight evens out constraints over many small and few large domains (upstream `topologyNormalizingWeight`).
         let weight = f64::from(u32::try_from(count).unwrap_or(u32::MAX).saturating_add(2)).ln();
         for (node, cost) in nodes.iter().zip(&mut costs) {
@@ -209,7 +216,7 @@ fn system_defaults() -> [TopologySpreadConstraint; 2] {
     })
 }
 
-/// The pods that default constraints spread together with `pod`: those of its Services and, if it has a controller,
+/// The pods that default constraints spread together with `pod`: those of its Services and, if it is a replica,
 /// those with its labels, less the labels that differ between siblings.
 fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Option<Selector> {
     let mut selector = Selector::default();
@@ -217,7 +224,7 @@ fn default_selector(snapshot: &Snapshot, pod: &PodInfo) -> Option<Selector> {
     for (key, value) in services.iter().flat_map(|labels| labels.iter()) {
         selector.require(key, value);
     }
-    if pod.controller {
+    if pod.is_replica {
         let shared = pod.labels.iter().filter(|(key, _)| !INDIVIDUAL_LABELS.contains(&key.as_str()));
         shared.for_each(|(key, value)| selector.require(key, value));
     }

@@ -70,13 +70,13 @@ fn messages_read_as_upstreams() {
     let mut snapshot = cluster(&[node("n1", "a", tainted), node("n2", "a", json!({})), node("n3", "b", json!({}))]);
     assert_eq!(
         put(&mut snapshot, pod("p", cpu("3"))),
-        "0/3 nodes are available: 1 node(s) had untolerated taint {k: v}, 2 Insufficient cpu."
+        "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 Insufficient cpu."
     );
     let picky = json!({"spec": {"nodeSelector": {"disk": "ssd"}}});
     let Decision::Unfit(unfit) = schedule(&snapshot, &pod("p", picky)) else { panic!() };
     assert_eq!(
         format!("{unfit} {}", unfit.preemption_note()),
-        "0/3 nodes are available: 1 node(s) had untolerated taint {k: v}, \
+        "0/3 nodes are available: 1 node(s) had untolerated taint(s), \
          2 node(s) didn't match Pod's node affinity/selector. \
          preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
     );

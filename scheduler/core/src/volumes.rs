@@ -15,6 +15,9 @@ use crate::snapshot::{NodeInfo, Snapshot};
 pub(crate) const CLAIM_IN_USE: &str =
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
 pub(crate) const ATTACH_LIMIT: &str = "node(s) exceed max volume count";
+const NO_CAPACITY: &str = "node(s) did not have enough free storage";
+/// How the reasons begin that reject a pod for its claims, whichever the node.
+pub(crate) const CLAIM_PROBLEMS: [&str; 3] = ["persistentvolumeclaim ", "PVC ", "waiting for ephemeral volume "];
 
 type Volume = Arc<PersistentVolume>;
 type Claim = Arc<PersistentVolumeClaim>;
@@ -33,19 +36,22 @@ pub(crate) struct Storage {
 impl Storage {
     /// Whether a claim's volume can be provisioned for a node: by the node selected earlier, the class's topologies, and the
     /// capacity that its driver reports.
-    fn can_provision(&self, claim: &Claim, node: &NodeInfo) -> bool {
-        let Some(class) = self.classes.get(volume::class_of(claim)) else { return false };
+    fn check_provisioning(&self, claim: &Claim, node: &NodeInfo) -> Result<(), Reason> {
+        let class = self.classes.get(volume::class_of(claim)).ok_or(Reason::NoVolume)?;
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
         let accepts = |term: &k8s_openapi::api::core::v1::TopologySelectorTerm| {
             let mut required = term.match_label_expressions.iter().flatten().peekable();
             required.peek().is_some()
                 && required.all(|one| node.labels.get(&one.key).is_some_and(|value| one.values.contains(value)))
         };
-        let size = claim
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
-            .map_or(0, |size| crate::quantity_units(&size.0));
+        let is_allowed = volume::provisioner(Some(&**class)).is_some()
+            && selected_node(claim).is_none_or(|selected| selected == &*node.name)
+            && (terms.is_empty() || terms.iter().any(accepts));
+        if !is_allowed {
+            return Err(Reason::NoVolume);
+        }
+
+        let size = requested_bytes(claim);
         let has_room = |capacity: &Arc<CSIStorageCapacity>| {
             Some(&capacity.storage_class_name) == class.metadata.name.as_ref()
                 && capacity
@@ -60,9 +66,51 @@ impl Storage {
         };
         let reports_capacity =
             self.drivers.get(&class.provisioner).is_some_and(|driver| driver.spec.storage_capacity == Some(true));
-        selected_node(claim).is_none_or(|selected| selected == &*node.name)
-            && (terms.is_empty() || terms.iter().any(accepts))
-            && (!reports_capacity || self.capacities.values().any(has_room))
+        if reports_capacity && !self.capacities.values().any(has_room) {
+            return Err(Reason::Claim(NO_CAPACITY.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The claims that a pod mounts, or why one of them is unusable on every node.
+    fn claims_of(&self, pod: &PodInfo) -> Result<Vec<&Claim>, Reason> {
+        let namespace = &pod.namespace;
+        let ephemeral = pod.spec.volumes.iter().flatten().filter(|volume| volume.ephemeral.is_some());
+        let ephemeral: BTreeSet<String> = ephemeral.map(|volume| format!("{}-{}", pod.name, volume.name)).collect();
+        let get = |name: &String| self.claims.get(&(namespace.clone(), name.clone()));
+        if let Some(name) = claim_names(pod).find(|name| get(name).is_none() && !ephemeral.contains(name)) {
+            return Err(Reason::Claim(format!("persistentvolumeclaim {name:?} not found")));
+        }
+
+        let mut claims = Vec::new();
+        let mut seen = BTreeSet::new();
+        for name in claim_names(pod) {
+            let problem = match get(&name) {
+                None => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
+                Some(claim) if claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")) => {
+                    let lost = volume_name(claim);
+                    format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {lost:?}")
+                }
+                Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
+                    format!("persistentvolumeclaim {name:?} is being deleted")
+                }
+                Some(claim) if ephemeral.contains(&name) && !volume::is_ephemeral_of(claim, &pod.uid) => {
+                    format!(
+                        "PVC {namespace}/{name} was not created for pod {namespace}/{} (pod is not owner)",
+                        pod.name
+                    )
+                }
+                Some(claim) => {
+                    // A claim that is mounted twice needs one volume.
+                    if seen.insert(name.clone()) {
+                        claims.push(claim);
+                    }
+                    continue;
+                }
+            };
+            return Err(Reason::Claim(problem));
+        }
+        Ok(claims)
     }
 
     /// The volumes of a CSI driver that a pod uses: by handle, or by claim while they are not provisioned.
@@ -106,6 +154,15 @@ fn claim_names(pod: &PodInfo) -> impl Iterator<Item = String> {
     })
 }
 
+fn volume_name(claim: &Claim) -> &str {
+    claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default()
+}
+
+fn requested_bytes(claim: &Claim) -> i64 {
+    let size = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    size.map_or(0, |size| crate::quantity_units(&size.0))
+}
+
 fn selected_node(claim: &Claim) -> Option<&str> {
     claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
 }
@@ -126,7 +183,8 @@ fn is_in_zone(volume: &PersistentVolume, node: &NodeInfo) -> bool {
 }
 
 /// Whether a claim is `ReadWriteOncePod` and another pod has it (upstream plugin `volumerestrictions`).
-fn is_taken(snapshot: &Snapshot, pod: &PodInfo, name: &str, claim: &Claim) -> bool {
+fn is_taken(snapshot: &Snapshot, pod: &PodInfo, claim: &Claim) -> bool {
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let uses_it = |other: &Arc<PodInfo>| {
         other.namespace == pod.namespace && other.uid != pod.uid && claim_names(other).any(|used| used == name)
@@ -139,7 +197,7 @@ fn is_taken(snapshot: &Snapshot, pod: &PodInfo, name: &str, claim: &Claim) -> bo
 pub enum VolumeStep {
     /// This volume is for this claim.
     Reserve {
-        /// The volume, free when it was seen.
+        /// The volume, free or reserved for the claim when it was seen.
         volume: Volume,
         /// The claim.
         claim: Claim,
@@ -185,7 +243,7 @@ impl Snapshot {
     /// What a pod's claims need before it is bound to `node`.
     pub fn volume_steps(&self, pod: &Pod, node: &str) -> Vec<VolumeStep> {
         let (claimed, node) = (PodVolumes::new(self, &PodInfo::new(pod)), self.node(node));
-        node.and_then(|node| claimed.plan(node)).unwrap_or_default()
+        node.and_then(|node| claimed.plan(node).ok()).unwrap_or_default()
     }
 }
 
@@ -199,10 +257,12 @@ fn put<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: Option<V
 /// A pod's claims, looked up once for all nodes.
 pub(crate) struct PodVolumes {
     /// Why no node will do.
-    problem: Option<Reason>,
+    pub(crate) problem: Option<Reason>,
+    /// Another pod has one of its `ReadWriteOncePod` claims.
+    is_taken: bool,
     bound: Vec<Volume>,
-    /// Claims that get their volume with the pod's node, and whether one can be made.
-    open: Vec<(Claim, bool)>,
+    /// Claims that get their volume with the pod's node, the smallest first.
+    open: Vec<Claim>,
     /// Volumes that have another claim's data, whatever their `claimRef` says.
     held: BTreeSet<String>,
     storage: Storage,
@@ -213,29 +273,23 @@ impl PodVolumes {
         let storage = &snapshot.storage;
         let mut claimed = Self {
             problem: None,
+            is_taken: false,
             bound: Vec::new(),
             open: Vec::new(),
             held: BTreeSet::new(),
             storage: storage.clone(),
         };
-        let ephemeral = pod.spec.volumes.iter().flatten().filter(|volume| volume.ephemeral.is_some());
-        let ephemeral: BTreeSet<String> = ephemeral.map(|volume| format!("{}-{}", pod.name, volume.name)).collect();
-        for name in claim_names(pod) {
-            let refused = |why: &str| Some(Reason::Claim(format!("persistentvolumeclaim {name:?} {why}")));
-            match storage.claims.get(&(pod.namespace.clone(), name.clone())) {
-                Some(claim) if claim.metadata.deletion_timestamp.is_some() => {
-                    claimed.problem = refused("is being deleted");
+        match storage.claims_of(pod) {
+            Ok(claims) => {
+                for claim in claims {
+                    claimed.is_taken |= is_taken(snapshot, pod, claim);
+                    claimed.note(storage, claim);
                 }
-                Some(claim) if ephemeral.contains(&name) && !volume::is_ephemeral_of(claim, &pod.uid) => {
-                    claimed.problem = refused("was not created for this pod (pod is not owner)");
-                }
-                Some(claim) if is_taken(snapshot, pod, &name, claim) => {
-                    claimed.problem = Some(Reason::Claim(CLAIM_IN_USE.to_owned()))
-                }
-                Some(claim) => claimed.note(storage, claim),
-                None => claimed.problem = refused("not found"),
             }
+            Err(problem) => claimed.problem = Some(problem),
         }
+
+        claimed.open.sort_by_cached_key(requested_bytes);
         if !claimed.open.is_empty() {
             claimed.held =
                 storage.claims.values().filter_map(|claim| volume::held_by(claim)).map(str::to_owned).collect();
@@ -244,58 +298,66 @@ impl PodVolumes {
     }
 
     fn note(&mut self, storage: &Storage, claim: &Claim) {
-        let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
-        let own = storage.volumes.get(name).filter(|found| volume::is_for(found, claim));
-        let reserved = || storage.volumes.values().find(|found| volume::is_for(found, claim));
+        let name = volume_name(claim);
         let class = storage.classes.get(volume::class_of(claim)).map(AsRef::as_ref);
-        if let Some(found) = own.or_else(reserved) {
+        if let Some(found) = storage.volumes.get(name).filter(|found| volume::is_for(found, claim)) {
             self.bound.push(found.clone());
-        } else if volume::waits_for_consumer(class) {
-            self.open.push((claim.clone(), volume::provisioner(class).is_some()));
+        } else if name.is_empty() && volume::waits_for_consumer(class) {
+            self.open.push(claim.clone());
         } else {
             self.problem = Some(Reason::ClaimUnbound);
         }
     }
 
-    pub(crate) fn refusal(&self, pod: &PodInfo, node: &NodeInfo) -> Option<Reason> {
-        if self.problem.is_some() {
-            return self.problem.clone();
-        }
-        if !self.bound.iter().all(|volume| is_accessible_from(volume, node)) {
-            return Some(Reason::VolumeElsewhere);
-        }
-        if !self.bound.iter().all(|volume| is_in_zone(volume, node)) {
-            return Some(Reason::Claim("node(s) had no available volume zone".to_owned()));
+    /// The reasons of the first volume plugin that rejects the node, in upstream's order.
+    pub(crate) fn refusals(&self, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
+        if self.is_taken {
+            return vec![Reason::Claim(CLAIM_IN_USE.to_owned())];
         }
         if self.storage.exceeds_attach_limit(pod, node) {
-            return Some(Reason::Claim(ATTACH_LIMIT.to_owned()));
+            return vec![Reason::Claim(ATTACH_LIMIT.to_owned())];
         }
-        self.plan(node).is_none().then_some(Reason::NoVolume)
+
+        let mut reasons = Vec::new();
+        if !self.bound.iter().all(|volume| is_accessible_from(volume, node)) {
+            reasons.push(Reason::VolumeElsewhere);
+        }
+        reasons.extend(self.plan(node).err());
+        if reasons.is_empty() && !self.bound.iter().all(|volume| is_in_zone(volume, node)) {
+            reasons.push(Reason::Claim("node(s) had no available volume zone".to_owned()));
+        }
+        reasons
     }
 
-    /// A volume for every open claim; `None` if one has none.
-    fn plan(&self, node: &NodeInfo) -> Option<Vec<VolumeStep>> {
+    /// A volume for every open claim.
+    fn plan(&self, node: &NodeInfo) -> Result<Vec<VolumeStep>, Reason> {
         let mut free: Vec<&Volume> = Vec::new();
         if !self.open.is_empty() {
             let unheld = self.storage.volumes.iter().filter(|(name, _)| !self.held.contains(*name));
             free.extend(unheld.map(|(_, volume)| volume).filter(|volume| is_accessible_from(volume, node)));
         }
         let mut steps = Vec::new();
-        for (claim, is_made) in &self.open {
-            let found =
-                volume::smallest(free.iter().copied(), claim).filter(|_| selected_node(claim).is_none()).cloned();
+        for claim in &self.open {
+            let is_reserved =
+                |found: &&Volume| volume::is_for(found, claim) && volume::mismatch(found, claim).is_none();
+            let found = match self.storage.volumes.values().find(is_reserved) {
+                Some(reserved) if is_accessible_from(reserved, node) => Some(reserved.clone()),
+                Some(_) => return Err(Reason::NoVolume),
+                None if selected_node(claim).is_some() => None,
+                None => volume::smallest(free.iter().copied(), claim).cloned(),
+            };
             match found {
                 Some(volume) => {
                     free.retain(|other| !Arc::ptr_eq(other, &volume));
                     steps.push(VolumeStep::Reserve { volume, claim: claim.clone() });
                 }
-                None if *is_made && self.storage.can_provision(claim, node) => {
-                    steps.push(VolumeStep::Order { claim: claim.clone() })
+                None => {
+                    self.storage.check_provisioning(claim, node)?;
+                    steps.push(VolumeStep::Order { claim: claim.clone() });
                 }
-                None => return None,
             }
         }
-        Some(steps)
+        Ok(steps)
     }
 }
 

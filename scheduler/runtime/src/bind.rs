@@ -40,6 +40,7 @@ pub(crate) async fn volumes(client: &Client, steps: &[VolumeStep], node: &str) -
     let params = PatchParams::default();
     for step in steps {
         match step {
+            VolumeStep::Reserve { volume, claim } if volume::is_for(volume, claim) => {}
             VolumeStep::Reserve { volume, claim } => {
                 let volumes: Api<PersistentVolume> = Api::all(client.clone());
                 let name = volume.metadata.name.as_deref().unwrap_or_default();
@@ -63,22 +64,32 @@ fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
 }
 
-/// Waits until the claims that [`volumes`] has ordered are bound. A provisioner that gives up on the node removes the
-/// selection, and the pod is then tried elsewhere.
+/// Whether a step can no longer succeed, given its claim as it is now.
+fn has_failed(step: &VolumeStep, claim: &PersistentVolumeClaim, node: &str) -> bool {
+    let bound = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
+    match step {
+        // Another pod of the same claim has reserved another volume, perhaps on another node.
+        VolumeStep::Reserve { volume, .. } => bound.is_some() && bound != volume.metadata.name.as_ref(),
+        // A provisioner that gives up on the node removes the selection.
+        VolumeStep::Order { .. } => selected_node(claim) != Some(node),
+    }
+}
+
+/// Waits until the claims are bound as [`volumes`] has asked. After an error the pod is scheduled again.
 pub(crate) async fn provisioned(client: &Client, steps: &[VolumeStep], node: &str) -> Result<(), String> {
     let deadline = Instant::now() + PROVISIONING_MAX;
     for step in steps {
-        let VolumeStep::Order { claim } = step else { continue };
+        let (VolumeStep::Reserve { claim, .. } | VolumeStep::Order { claim }) = step;
         let (key, mut pause) = (ObjectKey::of(claim.as_ref()), POLL_MIN);
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_MAX);
             let now = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace).get(&key.name).await;
             let now = now.map_err(|error| error.to_string())?;
-            if now.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound")) {
-                break;
-            } else if selected_node(&now) != Some(node) || now.metadata.deletion_timestamp.is_some() {
+            if has_failed(step, &now, node) || now.metadata.deletion_timestamp.is_some() {
                 return Err(format!("provisioning failed for PVC {:?}", key.name));
+            } else if volume::held_by(&now).is_some() {
+                break;
             } else if Instant::now() >= deadline {
                 return Err(format!(
                     "the volume of PVC {:?} was not provisioned within {PROVISIONING_MAX:?}",
@@ -105,6 +116,7 @@ pub(crate) async fn report(
         condition.status == "False"
             && condition.reason.as_deref() == Some(reason)
             && condition.message.as_deref() == Some(message)
+            && condition.observed_generation == pod.metadata.generation
     };
     let nominated_now = status.and_then(|status| status.nominated_node_name.as_deref());
     if present.is_some_and(same) && nominated == nominated_now {
@@ -118,6 +130,7 @@ pub(crate) async fn report(
     let mut status = json!({"conditions": [{
         "type": "PodScheduled",
         "status": "False",
+        "observedGeneration": pod.metadata.generation,
         "reason": reason,
         "message": message,
         "lastTransitionTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(since),
@@ -129,12 +142,25 @@ pub(crate) async fn report(
     pods.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
 }
 
+pub(crate) async fn clear_nomination(client: &Client, key: &ObjectKey, uid: &str) -> Result<(), kube::Error> {
+    let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
+    let patch = json!({"metadata": {"uid": uid}, "status": {"nominatedNodeName": null}});
+    pods.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
+}
+
 /// Deletes a preemption's victim, after setting its DisruptionTarget condition (KEP-3329).
-pub(crate) async fn evict(client: &Client, key: &ObjectKey, uid: &str, scheduler: &str) -> Result<(), kube::Error> {
+pub(crate) async fn evict(
+    client: &Client,
+    key: &ObjectKey,
+    uid: &str,
+    generation: Option<i64>,
+    scheduler: &str,
+) -> Result<(), kube::Error> {
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
     let condition = json!({
         "type": "DisruptionTarget",
         "status": "True",
+        "observedGeneration": generation,
         "reason": "PreemptionByScheduler",
         "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
         "lastTransitionTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(Timestamp::now()),

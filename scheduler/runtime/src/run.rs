@@ -70,9 +70,9 @@ fn config(flags: &Flags) -> Result<Config, Error> {
 }
 
 async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
-    let config = config(&flags)?;
-    let election = config.leader_election_name.clone().unwrap_or(flags.leader_elect_resource_name);
-    let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
+    let mut config = config(&flags)?;
+    let election = config.leader_election_name.get_or_insert(flags.leader_elect_resource_name).clone();
+    let elects = config.leader_elect.unwrap_or(flags.leader_elect);
     let connection = Connection::open(ConnectOptions {
         kubeconfig: Some(config.kubeconfig.clone().map_or(flags.kubeconfig, PathBuf::from)),
         component: "scheduler".to_owned(),
@@ -83,49 +83,83 @@ async fn run_until(flags: Flags, stop: CancellationToken) -> Result<(), Error> {
     let client = connection.client()?;
     let stop = stop.child_token();
     let _ends_watches = stop.clone().drop_guard();
-    let pods = Cache::builder(kube::Api::all(client.clone())).transform(strip).start(stop.clone());
-    let informers = Informers::start(&client, &stop);
-    let metrics = Arc::new(Metrics::new(&election, &names));
-    let state = State::new(names, config.backoff);
-    state.follow(&pods, &informers);
-    let status = Arc::new(Status { synced: AtomicBool::new(false), metrics: metrics.clone(), state: state.clone() });
-    match flags.secure_serving.start(flags.health_address, &connection, status.clone(), stop.clone()).await {
+
+    let scheduler = &Scheduler::start(config, &client, &stop);
+    match flags.secure_serving.start(flags.health_address, &connection, scheduler.status.clone(), stop.clone()).await {
         Err(SecureServingError::Listen(error)) => return Err(error.into()),
         started => started?,
     }
-    tokio::select! {
-        () = stop.cancelled() => return Ok(()),
-        _ = futures::future::join(pods.synced(), informers.synced()) => {}
+    if stop.run_until_cancelled(scheduler.synced()).await.is_none() {
+        return Ok(());
     }
-    status.synced.store(true, Ordering::Relaxed);
 
-    let host = host_name();
-    let work = |fence: Fence, cancel: CancellationToken| {
-        let (connection, state, pods) = (connection.clone(), state.clone(), pods.clone());
-        let (metrics, host, profiles) = (metrics.clone(), host.clone(), config.profiles.clone());
+    let lead = |fence: Fence, term: CancellationToken| {
+        let client = connection.fenced(&fence);
         async move {
-            let client = match connection.fenced(&fence) {
-                Ok(client) => client,
-                Err(error) => return tracing::error!(%error, "failed to create a fenced client"),
-            };
-            let profiles = profiles.into_iter().map(|profile| {
-                let recorder = Recorder::start(client.clone(), profile.name(), &host, cancel.clone());
-                Arc::new((profile, recorder))
-            });
-            let profiles = profiles.collect();
-            metrics.leading.set(1);
-            Term { state, pods, client, profiles, metrics: metrics.clone() }.run(cancel).await;
-            metrics.leading.set(0);
+            match client {
+                Ok(client) => scheduler.lead(client, term).await,
+                Err(error) => tracing::error!(%error, "failed to create a fenced client"),
+            }
         }
     };
-    if config.leader_elect.unwrap_or(flags.leader_elect) {
+    if elects {
         let identity =
-            flags.leader_elect_identity.clone().unwrap_or_else(|| format!("{host}_{}", uuid::Uuid::new_v4()));
-        run_while_leading(Campaign { connection: connection.clone(), name: election, identity }, stop, work).await;
+            flags.leader_elect_identity.unwrap_or_else(|| format!("{}_{}", host_name(), uuid::Uuid::new_v4()));
+        run_while_leading(Campaign { connection: connection.clone(), name: election, identity }, stop, lead).await;
     } else {
-        work(Fence::leading(None), stop).await;
+        lead(Fence::leading(None), stop).await;
     }
     Ok(())
+}
+
+/// The scheduler and its caches, without a connection, an election or health endpoints.
+pub struct Scheduler {
+    config: Config,
+    pods: Cache<Pod>,
+    informers: Informers,
+    status: Arc<Status>,
+}
+
+impl Scheduler {
+    /// Starts the caches, which run until `stop`.
+    pub fn start(config: Config, client: &kube::Client, stop: &CancellationToken) -> Self {
+        let names: Vec<String> = config.profiles.iter().map(|profile| profile.name().to_owned()).collect();
+        let metrics = Arc::new(Metrics::new(config.leader_election_name.as_deref().unwrap_or_default(), &names));
+
+        let pods = Cache::builder(kube::Api::all(client.clone())).transform(strip).start(stop.clone());
+        let informers = Informers::start(client, stop);
+        let state = State::new(names, config.backoff);
+        state.follow(&pods, &informers);
+        Self { config, pods, informers, status: Arc::new(Status { synced: AtomicBool::new(false), metrics, state }) }
+    }
+
+    async fn synced(&self) {
+        futures::future::join(self.pods.synced(), self.informers.synced()).await;
+        self.status.synced.store(true, Ordering::Relaxed);
+    }
+
+    /// Schedules through a fenced `client` until `term` is cancelled.
+    pub fn lead(&self, client: kube::Client, term: CancellationToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if term.run_until_cancelled(self.synced()).await.is_none() {
+                return;
+            }
+
+            let host = host_name();
+            let profiles = self.config.profiles.iter().map(|profile| {
+                let recorder = Recorder::start(client.clone(), profile.name(), &host, term.clone());
+                Arc::new((profile.clone(), recorder))
+            });
+            let profiles = profiles.collect();
+
+            let Status { metrics, state, .. } = &*self.status;
+            metrics.leading.set(1);
+            Term { state: state.clone(), pods: self.pods.clone(), client, profiles, metrics: metrics.clone() }
+                .run(term)
+                .await;
+            metrics.leading.set(0);
+        })
+    }
 }
 
 /// What no decision needs.

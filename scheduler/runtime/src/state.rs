@@ -242,10 +242,11 @@ impl State {
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
                 // Most changes of a bound pod are of its status.
-                if frees || old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp) {
+                let recounts = old.is_none_or(|old| old.metadata.deletion_timestamp != pod.metadata.deletion_timestamp);
+                if frees || recounts || old.is_some_and(|old| affects_preemption(old, pod)) {
                     inner.snapshot.set_pod(pod);
                 }
-                if frees || !inner.awaiting_pods.is_empty() {
+                if frees || (recounts && !inner.awaiting_pods.is_empty()) {
                     inner.queue.changed(now);
                 }
             }
@@ -256,6 +257,10 @@ impl State {
                 inner.queue.remove(&key);
                 inner.awaiting_pods.remove(&key);
                 inner.nominate(pod, None, now);
+                // Deleted while it waited for its volumes, and kept by a finalizer.
+                if inner.assumed.contains_key(&uid) {
+                    inner.gone(pod, &key, now);
+                }
             }
             PodState::Pending if inner.assumed.contains_key(&uid) => {}
             PodState::Pending => {
@@ -278,7 +283,13 @@ impl State {
                     inner.queue.changed(now);
                 }
             }
-            None => inner.snapshot.remove_node(&change.key.name),
+            None => {
+                inner.snapshot.remove_node(&change.key.name);
+                // The emptiest topology domain may have gone with it.
+                if !inner.awaiting_pods.is_empty() {
+                    inner.queue.changed(now);
+                }
+            }
         }
         drop(inner);
         self.wake.notify_one();
@@ -426,6 +437,12 @@ fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
     old.is_none_or(|old| {
         old.spec != new.spec || old.metadata.labels != new.metadata.labels || occupied(old) != occupied(new)
     })
+}
+
+/// Whether a bound pod's start time has changed, or the conditions that say why it terminates may have.
+fn affects_preemption(old: &Pod, new: &Pod) -> bool {
+    let started = |pod: &Pod| pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
+    started(old) != started(new) || new.metadata.deletion_timestamp.is_some()
 }
 
 /// Whether a change of the node may make room (upstream's `NodeAdd`, `NodeUpdate*` cluster events). Heartbeats do not.

@@ -11,7 +11,9 @@ use tracing::Instrument as _;
 use xebec_client::cache::Cache;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
-use xebec_scheduler_core::{Decision, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name};
+use xebec_scheduler_core::{
+    Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name,
+};
 
 use crate::bind;
 use crate::metrics::Metrics;
@@ -174,22 +176,16 @@ impl Attempt {
 
     /// Looks for victims, updates the pod's nomination and requeues it. Returns the writes that follow from that.
     fn unschedulable(self, name: &str, snapshot: &Snapshot, unfit: &Unfit) -> BoxFuture<'static, ()> {
-        let (term, uid) = (&self.term, self.pod.metadata.uid.as_deref().unwrap_or_default());
-        let (preemption, nominated, note) = if snapshot.awaits_victims(uid, unfit) {
-            let note = "preemption: not eligible due to a terminating pod on the nominated node.".to_owned();
-            (None, snapshot.nominated_node(uid).map(str::to_owned), note)
-        } else {
-            term.metrics.preemption_attempts.inc();
-            let preemption = self.profile.0.preempt(snapshot, &self.pod, unfit);
-            let nominated = preemption.as_ref().map(|preemption| preemption.node.clone());
-            let note = if preemption.is_some() { String::new() } else { unfit.preemption_note() };
-            (preemption, nominated, note)
-        };
+        let term = &self.term;
+        term.metrics.preemption_attempts.inc();
+        let PostFilter { preemption, nominated, displaced, message, .. } =
+            self.profile.0.post_filter(snapshot, &self.pod, unfit);
+
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
         term.state.failed(name, false, plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"));
         self.finish("unschedulable");
-        let message = format!("{unfit} {note}").trim_end().to_owned();
+
         async move {
             self.event(&self.pod, EventType::Warning, "FailedScheduling", message.clone());
             if let Err(error) =
@@ -199,10 +195,26 @@ impl Attempt {
                 tracing::warn!(%error, "failed to update the PodScheduled condition");
             }
             if let Some(preemption) = preemption {
+                self.displace(&displaced).await;
                 self.evict(&preemption).await;
             }
         }
         .boxed()
+    }
+
+    /// Ends the nominations of other pods, which may then preempt elsewhere.
+    async fn displace(&self, nominees: &[Arc<PodInfo>]) {
+        for nominee in nominees {
+            let key = ObjectKey::new(&nominee.namespace, &nominee.name);
+            let Some(pod) = self.term.pods.get(&key) else { continue };
+            if let Err(error) = bind::clear_nomination(&self.term.client, &key, &nominee.uid).await
+                && !failure::is_not_found(&error)
+            {
+                tracing::warn!(nominee = %key, %error, "failed to clear nominatedNodeName");
+            }
+            self.term.state.nominate(&key.to_string(), &pod, None);
+            self.term.state.wake.notify_one();
+        }
     }
 
     async fn evict(&self, preemption: &Preemption) {
@@ -211,7 +223,8 @@ impl Attempt {
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
             let key = ObjectKey::new(&victim.namespace, &victim.name);
             let object = term.pods.get(&key);
-            match bind::evict(&term.client, &key, &victim.uid, self.profile.0.name()).await {
+            let generation = object.as_ref().and_then(|pod| pod.metadata.generation);
+            match bind::evict(&term.client, &key, &victim.uid, generation, self.profile.0.name()).await {
                 Ok(()) => {
                     tracing::info!(victim = %key, node = preemption.node, "preempted pod");
                     if let Some(object) = object {

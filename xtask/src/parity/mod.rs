@@ -1,5 +1,6 @@
 //! `cargo xtask parity`: the same seeded operations for a component of ours and for its stock counterpart.
 
+pub mod loops;
 mod node;
 
 use anyhow::Result;
@@ -9,6 +10,9 @@ use crate::Forwarded;
 
 #[derive(Subcommand)]
 pub enum Component {
+    /// The controllers and the scheduler
+    #[command(after_help = "--seeds N --seed S --families NAMES --stock-twice --no-shrink; all of them: -- --help")]
+    Loops(Forwarded),
     /// The node agent, beside a kubelet and CoreDNS; needs root
     #[command(after_help = "--pods N --seed S --batch N")]
     Node(Forwarded),
@@ -16,6 +20,7 @@ pub enum Component {
 
 pub fn run(component: &Component) -> Result<()> {
     match component {
+        Component::Loops(Forwarded { words }) => loops::compare(words),
         Component::Node(Forwarded { words }) => node::compare(words),
     }
 }

@@ -30,6 +30,14 @@ pub fn is_charged(request: &Request<'_>) -> bool {
     }
 }
 
+/// Whether an update gives a pod a deadline. That moves it into the `Terminating` scope, whose quotas are then charged.
+pub fn changes_scope(request: &Request<'_>, object: &Value) -> bool {
+    let has_deadline = |pod: &Value| meta::i64_at(pod, &["spec", "activeDeadlineSeconds"]).is_some();
+    request.is("", "pods")
+        && request.subresource.is_empty()
+        && request.old.is_some_and(|old| has_deadline(old) != has_deadline(object))
+}
+
 /// Whether a quota has, or will have as soon as it is counted, a limit for objects of a resource.
 pub fn may_limit(quota: &Value, resource: &GroupResource) -> bool {
     let limits_it = |part: &&str| amounts(meta::get(quota, &[part, "hard"])).keys().any(|name| limits(name, resource));
@@ -59,12 +67,19 @@ pub fn charge(request: &Request<'_>, object: &Value, quotas: &[Value]) -> Result
             return refuse(format!("status unknown for quota: {}, resources: {names}", meta::name(quota)));
         }
     }
-    let more = increase(request, object);
+
+    let whole = increase(request, object, None);
+    let more = increase(request, object, request.old);
     if let Some((name, _)) = more.iter().find(|(_, amount)| amount.sign() < 0) {
         return Err(request.forbidden(format!("quota usage is negative for resource(s): {name}")));
     }
-    let charged = matching.into_iter().filter_map(|quota| charge_one(request, quota, &more).transpose());
-    charged.collect()
+
+    let mut charged = Vec::new();
+    for quota in matching {
+        let was_counted = request.old.is_some_and(|old| in_scope(quota, resource, old));
+        charged.extend(charge_one(request, quota, if was_counted { &more } else { &whole })?);
+    }
+    Ok(charged)
 }
 
 fn hard(quota: &Value) -> Amounts {
@@ -75,10 +90,10 @@ fn used(quota: &Value) -> Amounts {
     amounts(meta::get(quota, &["status", "used"]))
 }
 
-/// What the write uses beyond what the stored object does.
-fn increase(request: &Request<'_>, object: &Value) -> Amounts {
+/// What `object` uses beyond what `old` does.
+fn increase(request: &Request<'_>, object: &Value, old: Option<&Value>) -> Amounts {
     let mut more = usage(request.resource, object, request.ctx.now);
-    let before = request.old.map(|old| usage(request.resource, old, request.ctx.now)).unwrap_or_default();
+    let before = old.map(|old| usage(request.resource, old, request.ctx.now)).unwrap_or_default();
     for (name, amount) in &mut more {
         if let Some(before) = before.get(name) {
             *amount = (*amount - *before).max(Quantity::default());
@@ -119,16 +134,14 @@ fn charge_one(request: &Request<'_>, quota: &Value, more: &Amounts) -> Result<Op
 
 /// What containers leave open of what a quota limits: `limits.cpu for: a,b; requests.cpu for: b`.
 fn unstated(resource: &GroupResource, pod: &Value, names: &[String]) -> String {
-    if count_name(resource) != "count/pods" {
+    let is_pod_level = |list: &str| !amounts(meta::get(pod, &["spec", "resources", list])).is_empty();
+    if count_name(resource) != "count/pods" || is_pod_level("requests") || is_pod_level("limits") {
         return String::new();
     }
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for name in STATED.into_iter().filter(|stated| names.iter().any(|name| name == stated)) {
         let (list, of) = name.split_once('.').unwrap_or(("requests", name));
         let states = |place: &Value| meta::get(place, &["resources", list, of]).is_some();
-        if states(&pod["spec"]) {
-            continue;
-        }
         for container in ["containers", "initContainers"].iter().flat_map(|list| meta::list_at(pod, &["spec", list])) {
             if !states(container) {
                 missing.entry(name).or_default().insert(meta::str_at(container, &["name"]));
@@ -163,7 +176,7 @@ mod tests {
             old,
             ctx: &ctx,
         };
-        assert!(is_charged(&request));
+        assert!(is_charged(&request) || changes_scope(&request, object));
         let charged = charge(&request, object, quotas).map_err(|status| status.message)?;
         Ok(charged.into_iter().map(|quota| quota["status"]["used"].clone()).collect())
     }
@@ -207,5 +220,21 @@ mod tests {
         assert_eq!(update("3Gi"), Ok(vec![json!({"requests.storage": "3Gi"})]));
         assert_eq!(update("512Mi"), Ok(Vec::new()));
         assert!(update("4Gi").is_err());
+    }
+
+    #[test]
+    fn an_object_that_enters_a_scope_is_charged_in_full() {
+        let pod = json!({"spec": {"activeDeadlineSeconds": 5}});
+        for (scope, charged) in [("Terminating", vec![json!({"pods": "1"})]), ("BestEffort", Vec::new())] {
+            let mut quota = quota(json!({"pods": "1"}), json!({"pods": "0"}));
+            quota["spec"] = json!({"scopes": [scope]});
+            assert_eq!(run("pods", &pod, Some(&json!({})), &[quota]), Ok(charged), "{scope}");
+        }
+    }
+
+    #[test]
+    fn containers_state_nothing_beside_pod_level_resources() {
+        let pod = json!({"spec": {"resources": {"requests": {"memory": "1"}}, "containers": [{"name": "c"}]}});
+        assert_eq!(run("pods", &pod, None, &[quota(json!({"cpu": "1"}), json!({"cpu": "0"}))]), Ok(Vec::new()));
     }
 }

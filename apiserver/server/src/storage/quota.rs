@@ -28,7 +28,7 @@ impl Charges {
     /// Charges what `object` uses beyond the stored object.
     pub async fn of(request: &ResourceRequest, attributes: &Attributes<'_>, object: &Value) -> Result<Self, Status> {
         let admitted = &attributes.request;
-        if !quota::is_charged(admitted) {
+        if !quota::is_charged(admitted) && !quota::changes_scope(admitted, object) {
             return Ok(Self::default());
         }
         let (objects, namespace) = (&request.app.objects, request.info.namespace.as_str());

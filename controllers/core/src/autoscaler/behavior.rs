@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerSpec};
+use xebec_api::selector::LabelSelector;
 
 use crate::meta;
 
@@ -9,6 +10,8 @@ use crate::meta;
 const DOWN_WINDOW_SECONDS: i64 = 300;
 /// Longest time anything is remembered, the API's bound on windows and periods.
 const REMEMBERED_SECONDS: i64 = 3600;
+/// Without `behavior`, one step may double the replicas, or raise them to this many.
+const FIRST_STEP_REPLICAS: i32 = 4;
 /// Upstream's policies where none are given: `(type, value, seconds)`.
 const UP: &[(&str, i32, i64)] = &[("Pods", 4, 15), ("Percent", 100, 15)];
 const DOWN: &[(&str, i32, i64)] = &[("Percent", 100, 15)];
@@ -24,6 +27,9 @@ enum Way {
 pub struct ScaleHistory {
     recommendations: Vec<(Timestamp, i32)>,
     changes: Vec<(Timestamp, i32)>,
+    /// The replicas before the last change, until the target has been read again.
+    changed_from: Option<i32>,
+    pub(super) selector: Option<LabelSelector>,
 }
 
 impl ScaleHistory {
@@ -31,11 +37,27 @@ impl ScaleHistory {
     /// upstream, so that a new leader does not scale down before the stabilization window has passed.
     #[must_use]
     pub fn starting_at(now: Timestamp, replicas: i32) -> Self {
-        Self { recommendations: vec![(now, replicas)], changes: Vec::new() }
+        Self { recommendations: vec![(now, replicas)], ..Self::default() }
     }
 
-    pub(super) fn note_change(&mut self, now: Timestamp, by: i32) {
-        self.changes.push((now, by));
+    /// The last known selector of the target's pods.
+    #[must_use]
+    pub fn selector(&self) -> Option<&LabelSelector> {
+        self.selector.as_ref()
+    }
+
+    pub(super) fn note_change(&mut self, now: Timestamp, from: i32, to: i32) {
+        self.changes.push((now, to.saturating_sub(from)));
+        self.changed_from = Some(from);
+    }
+
+    /// Whether the last change did not reach the target. It then does not count against the policies.
+    pub(super) fn drop_failed_change(&mut self, current: i32) -> bool {
+        let has_failed = self.changed_from.take() == Some(current);
+        if has_failed {
+            self.changes.pop();
+        }
+        has_failed
     }
 
     fn forget(&mut self, now: Timestamp) {
@@ -69,10 +91,10 @@ pub(super) fn limit(
     // Growth waits for the least that was recommended lately, shrinking for the most.
     let lowest = past.recent(up, 0, now).min().unwrap_or(wanted).min(wanted);
     let highest = past.recent(down, DOWN_WINDOW_SECONDS, now).max().unwrap_or(wanted).max(wanted);
-    let stable = current.max(lowest).min(highest);
+    let stable = if behavior.is_some() { current.max(lowest).min(highest) } else { highest };
     let able_to_scale = if stable == wanted {
         (true, "ReadyForNewScale", "recommended size matches current size")
-    } else if wanted > current {
+    } else if wanted > stable {
         let why = "recent recommendations were lower than current one, applying the lowest recent recommendation";
         (true, "ScaleUpStabilized", why)
     } else {
@@ -81,7 +103,10 @@ pub(super) fn limit(
     };
     let (least, most) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
     let (replicas, scaling_limited) = if stable > current {
-        let fastest = past.limit(up, Way::Up, current, now).max(current);
+        let fastest = match behavior {
+            Some(_) => past.limit(up, Way::Up, current, now).max(current),
+            None => current.saturating_mul(2).max(FIRST_STEP_REPLICAS),
+        };
         let limit = fastest.min(most);
         let told = if fastest < most {
             (true, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")

@@ -4,26 +4,26 @@
 
 mod adapter;
 mod behavior;
+mod metrics;
 mod ratio;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::{
-    api::{
-        autoscaling::v2::{
-            HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec, MetricSpec,
-            MetricStatus,
-        },
-        core::v1::Pod,
+use k8s_openapi::api::{
+    autoscaling::v2::{
+        HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec,
+        HorizontalPodAutoscalerStatus, MetricStatus,
     },
-    apimachinery::pkg::apis::meta::v1::Time,
+    core::v1::Pod,
 };
 use serde_json::{Value, json};
+use xebec_api::selector::LabelSelector;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Past;
 use crate::{
+    Failure,
     action::{Action, Target},
     meta,
 };
@@ -66,15 +66,10 @@ pub struct Observed {
 pub struct Lookups {
     /// The adapters' responses, by the position in `spec.metrics`.
     pub metrics: BTreeMap<usize, Result<Value, Unavailable>>,
-    /// Another autoscaler of the same target. The two would undo each other's work, so neither scales.
-    pub rival: Option<String>,
-}
-
-/// The replica count that the metrics recommend.
-struct Proposal {
-    replicas: i32,
-    reason: String,
-    metrics: Vec<MetricStatus>,
+    /// The names of other autoscalers of the same pods. They would undo each other's work, so none scales.
+    pub rivals: Vec<String>,
+    /// Why the last reconcile failed.
+    pub failure: Option<Failure>,
 }
 
 /// Looks, scales if need be, and looks again after a while. The second value is the past as the next look has to see it.
@@ -87,57 +82,22 @@ pub fn reconcile(observed: &Observed) -> (Vec<Action>, ScaleHistory) {
 #[must_use]
 pub fn reconcile_with(observed: &Observed, lookups: &Lookups) -> (Vec<Action>, ScaleHistory) {
     let autoscaler = &*observed.autoscaler;
-    let mut past = observed.past.clone();
-    let Some(spec) = autoscaler.spec.as_ref().filter(|_| !meta::is_deleting(autoscaler)) else {
-        return (Vec::new(), past);
-    };
-    let mut status = Status { conditions: Vec::new(), observed };
-    let mut actions = Vec::new();
-    let (mut current, mut desired, mut metrics) = (0, 0, None);
-    let mut scaled = false;
+    let Some(spec) = &autoscaler.spec else { return (Vec::new(), observed.past.clone()) };
+    let status = autoscaler.status.clone().unwrap_or_default();
+    let mut plan = Plan { observed, lookups, spec, status, past: observed.past.clone(), actions: Vec::new() };
+
     match &observed.scale {
+        Ok(scale) => plan.scale(scale),
         Err(why) => {
-            let why = format!("the HPA controller was unable to get the target's current scale: {why}");
-            status.set("AbleToScale", false, "FailedGetScale", &why);
-            actions.push(Action::event(autoscaler, true, "FailedGetScale", why));
-        }
-        Ok(scale) => {
-            status.set(
-                "AbleToScale",
-                true,
-                "SucceededGetScale",
-                "the HPA controller was able to get the target's current scale",
-            );
-            current = number(&scale.body, "/spec/replicas");
-            let reason;
-            (desired, reason, metrics) = decide(observed, lookups, spec, current, &mut status, &mut past, &mut actions);
-            if desired != current {
-                let mut body = scale.body.clone();
-                body["spec"]["replicas"] = json!(desired);
-                actions.push(Action::Update { target: scale.target.clone(), subresource: Some("scale"), body });
-                let message = format!("New size: {desired}; reason: {reason}");
-                actions.push(Action::event(autoscaler, false, "SuccessfulRescale", message));
-                let message = format!("the HPA controller was able to update the target scale to {desired}");
-                status.set("AbleToScale", true, "SucceededRescale", &message);
-                past.note_change(observed.now, desired.saturating_sub(current));
-                scaled = true;
-            }
+            let message = format!("the HPA controller was unable to get the target's current scale: {why}");
+            plan.set("AbleToScale", false, "FailedGetScale", &message);
+            plan.warn("FailedGetScale", why.clone());
         }
     }
-    let before = autoscaler.status.clone().unwrap_or_default();
-    let mut next = before.clone();
-    next.observed_generation = autoscaler.metadata.generation;
-    next.current_replicas = Some(current);
-    next.desired_replicas = desired;
-    next.current_metrics = metrics.or(before.current_metrics);
-    next.conditions = Some(status.conditions);
-    if scaled {
-        next.last_scale_time = Some(meta::wire_time(observed.now));
-    }
-    if autoscaler.status.as_ref() != Some(&next) {
-        let mut copy = autoscaler.clone();
-        copy.status = Some(next);
-        actions.push(Action::update_status(&copy));
+
+    let Plan { status, past, mut actions, .. } = plan;
+    if autoscaler.status.as_ref() != Some(&status) {
+        actions.push(Action::update_status(&HorizontalPodAutoscaler { status: Some(status), ..autoscaler.clone() }));
     }
     actions.push(Action::Wake { after: PERIOD });
     (actions, past)
@@ -147,152 +107,194 @@ fn number(value: &Value, path: &str) -> i32 {
     value.pointer(path).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok()).unwrap_or(0)
 }
 
-type Decided = (i32, String, Option<Vec<MetricStatus>>);
-
-fn decide(
-    observed: &Observed,
-    lookups: &Lookups,
-    spec: &HorizontalPodAutoscalerSpec,
-    current: i32,
-    status: &mut Status<'_>,
-    past: &mut ScaleHistory,
-    actions: &mut Vec<Action>,
-) -> Decided {
-    let least = spec.min_replicas.unwrap_or(1);
-    if current == 0 && least != 0 {
-        let why = "scaling is disabled since the replica count of the target is zero";
-        status.set("ScalingActive", false, "ScalingDisabled", why);
-        return (0, String::new(), None);
-    }
-    if current > spec.max_replicas {
-        return (spec.max_replicas, "Current number of replicas above Spec.MaxReplicas".to_owned(), None);
-    }
-    if current < least {
-        return (least, "Current number of replicas below Spec.MinReplicas".to_owned(), None);
-    }
-    match propose(observed, lookups, spec, current) {
-        Ok(proposal) => {
-            let why = format!("the HPA was able to successfully calculate a replica count from {}", proposal.reason);
-            status.set("ScalingActive", true, "ValidMetricFound", &why);
-            let reason = if proposal.replicas > current {
-                format!("{} above target", proposal.reason)
-            } else {
-                "All metrics below target".to_owned()
-            };
-            let limited = behavior::limit(spec, past, current, proposal.replicas, observed.now);
-            for (kind, (holds, why, text)) in
-                [("AbleToScale", limited.able_to_scale), ("ScalingLimited", limited.scaling_limited)]
-            {
-                status.set(kind, holds, why, text);
-            }
-            (limited.replicas, reason, Some(proposal.metrics))
-        }
-        Err((reason, why)) => {
-            status.set(
-                "ScalingActive",
-                false,
-                reason,
-                &format!("the HPA was unable to compute the replica count: {why}"),
-            );
-            actions.push(Action::event(&*observed.autoscaler, true, reason, why));
-            (current, String::new(), None)
-        }
-    }
-}
-
-/// The highest recommendation of any metric. An unavailable metric only prevents scaling down.
-fn propose(
-    observed: &Observed,
-    lookups: &Lookups,
-    spec: &HorizontalPodAutoscalerSpec,
-    current: i32,
-) -> Result<Proposal, (&'static str, String)> {
-    if let Some(rival) = &lookups.rival {
-        return Err(("AmbiguousSelector", format!("its pods are also controlled by the HPA {rival}")));
-    }
-
-    let mut best: Option<Proposal> = None;
-    let (mut failure, mut metrics) = (None, Vec::new());
-    for (index, metric) in spec.metrics.iter().flatten().enumerate() {
-        match of_metric(observed, metric, lookups.metrics.get(&index), current) {
-            Ok((replicas, name, status)) => {
-                metrics.push(status);
-                if best.as_ref().is_none_or(|best| replicas > best.replicas) {
-                    best = Some(Proposal { replicas, reason: name, metrics: Vec::new() });
-                }
-            }
-            Err(why) => failure = failure.or(Some(why)),
-        }
-    }
-    match (best, failure) {
-        (Some(best), None) => Ok(Proposal { metrics, ..best }),
-        (Some(best), Some(_)) if best.replicas > current => Ok(Proposal { metrics, ..best }),
-        (_, Some(failure)) => Err(failure),
-        (None, None) => Err(("InvalidMetricSourceType", "no metrics are given".to_owned())),
-    }
-}
-
-fn of_metric(
-    observed: &Observed,
-    metric: &MetricSpec,
-    response: Option<&Result<Value, Unavailable>>,
-    current: i32,
-) -> Result<(i32, String, MetricStatus), (&'static str, String)> {
-    let (resource, target, container) = match (&metric.resource, &metric.container_resource) {
-        (Some(source), _) => (&source.name, &source.target, None),
-        (None, Some(source)) => (&source.name, &source.target, Some(source.container.as_str())),
-        (None, None) => {
-            let (kind, reason) = match metric.type_.as_str() {
-                "Pods" => ("custom", "FailedGetPodsMetric"),
-                "Object" => ("custom", "FailedGetObjectMetric"),
-                _ => ("external", "FailedGetExternalMetric"),
-            };
-            let response = response.ok_or_else(|| (reason, format!("no {kind} metrics API is registered")))?;
-            let found = response
-                .as_ref()
-                .map_err(Unavailable::clone)
-                .and_then(|list| adapter::recommend(observed, metric, list, current));
-            return found.map_err(|Unavailable(why)| (reason, format!("failed to get {kind} metric: {why}")));
-        }
-    };
-    let sample = ratio::sample(observed, resource, container);
-    let found = ratio::replicas(&sample, target, current, &ratio::tolerated(&observed.autoscaler))
-        .map_err(|why| ("FailedGetResourceMetric", format!("failed to get {resource} usage: {why}")))?;
-    let current = json!({ "averageUtilization": found.utilization, "averageValue": found.average });
-    let mut status = json!({ "name": resource, "current": current });
-    let (field, name) = match container {
-        None => ("resource", format!("{resource} resource {}", found.words)),
-        Some(container) => {
-            status["container"] = json!(container);
-            ("containerResource", format!("{resource} container resource{}", found.words))
-        }
-    };
-    let status = serde_json::from_value(json!({ "type": metric.type_, field: status }));
-    Ok((found.replicas, name, status.expect("a status of this shape is one")))
-}
-
-/// The conditions as they come to be; times change with the values only.
-struct Status<'a> {
-    conditions: Vec<HorizontalPodAutoscalerCondition>,
+/// The inputs of one reconcile, and its outputs so far. Status fields and conditions that it does not reach stay as they are.
+struct Plan<'a> {
     observed: &'a Observed,
+    lookups: &'a Lookups,
+    spec: &'a HorizontalPodAutoscalerSpec,
+    status: HorizontalPodAutoscalerStatus,
+    past: ScaleHistory,
+    actions: Vec<Action>,
 }
 
-impl Status<'_> {
+impl Plan<'_> {
+    fn scale(&mut self, scale: &Scale) {
+        self.set(
+            "AbleToScale",
+            true,
+            "SucceededGetScale",
+            "the HPA controller was able to get the target's current scale",
+        );
+        let current = number(&scale.body, "/spec/replicas");
+        self.status.current_replicas = (current != 0).then_some(current);
+        self.status.current_metrics = None;
+        // Upstream does not report it, and a stored one would become stale.
+        self.status.observed_generation = None;
+
+        let has_failed = self.past.drop_failed_change(current);
+        let Some((desired, reason)) = self.decide(scale, current) else { return };
+        if desired == current {
+            self.status.desired_replicas = current;
+            return;
+        }
+
+        // A failed write ends its reconcile, so the retry reports it, and the next period tries again.
+        let summary = format!("New size: {desired}; reason: {reason}");
+        if has_failed && let Some(Failure { message, .. }) = self.lookups.failure.clone() {
+            self.warn("FailedRescale", format!("{summary}; error: {message}"));
+            let message = format!("the HPA controller was unable to update the target scale: {message}");
+            self.set("AbleToScale", false, "FailedUpdateScale", &message);
+            return;
+        }
+
+        let mut body = scale.body.clone();
+        body["spec"]["replicas"] = json!(desired);
+        self.actions.push(Action::Update { target: scale.target.clone(), subresource: Some("scale"), body });
+        self.actions.push(Action::event(&*self.observed.autoscaler, false, "SuccessfulRescale", summary));
+        self.past.note_change(self.observed.now, current, desired);
+
+        let message = format!("the HPA controller was able to update the target scale to {desired}");
+        self.set("AbleToScale", true, "SucceededRescale", &message);
+        self.status.desired_replicas = desired;
+        self.status.last_scale_time = Some(meta::wire_time(self.observed.now));
+    }
+
+    /// The desired replica count and the reason for it; `None` if it cannot be computed.
+    fn decide(&mut self, scale: &Scale, current: i32) -> Option<(i32, String)> {
+        let least = self.spec.min_replicas.unwrap_or(1);
+        if current == 0 && least != 0 {
+            let why = "scaling is disabled since the replica count of the target is zero";
+            self.set("ScalingActive", false, "ScalingDisabled", why);
+            return Some((0, String::new()));
+        }
+        if current > self.spec.max_replicas {
+            return Some((self.spec.max_replicas, "Current number of replicas above Spec.MaxReplicas".to_owned()));
+        }
+        if current < least {
+            return Some((least, "Current number of replicas below Spec.MinReplicas".to_owned()));
+        }
+
+        let (wanted, metric) = match self.check_selector(scale).and_then(|()| self.propose(current)) {
+            Ok(proposal) => proposal,
+            Err(Unavailable(why)) => {
+                self.warn("FailedComputeMetricsReplicas", why);
+                return None;
+            }
+        };
+        let message = format!("the HPA was able to successfully calculate a replica count from {metric}");
+        self.set("ScalingActive", true, "ValidMetricFound", &message);
+
+        let limited = behavior::limit(self.spec, &mut self.past, current, wanted, self.observed.now);
+        for (kind, (holds, reason, message)) in
+            [("AbleToScale", limited.able_to_scale), ("ScalingLimited", limited.scaling_limited)]
+        {
+            self.set(kind, holds, reason, message);
+        }
+        let reason =
+            if wanted > current { format!("{metric} above target") } else { "All metrics below target".to_owned() };
+        Some((limited.replicas, reason))
+    }
+
+    /// Checks that the target has a valid selector, and that no other autoscaler has any of its pods.
+    fn check_selector(&mut self, scale: &Scale) -> Result<(), Unavailable> {
+        let text = scale.body["status"]["selector"].as_str().unwrap_or_default();
+        if text.is_empty() && self.observed.pods.is_empty() {
+            self.set("ScalingActive", false, "InvalidSelector", "the HPA target's scale is missing a selector");
+            self.warn("SelectorRequired", "selector is required".to_owned());
+            return Err("selector is required".into());
+        }
+
+        let (reason, why) = match LabelSelector::parse(text) {
+            Ok(selector) => {
+                self.past.selector = Some(selector);
+                if self.lookups.rivals.is_empty() {
+                    return Ok(());
+                }
+                (
+                    "AmbiguousSelector",
+                    format!("pods by selector {text} are controlled by multiple HPAs: [{}]", self.sharing()),
+                )
+            }
+            Err(error) => (
+                "InvalidSelector",
+                format!("couldn't convert selector into a corresponding internal selector object: {error}"),
+            ),
+        };
+        self.set("ScalingActive", false, reason, &why);
+        self.warn(reason, why.clone());
+        Err(why.into())
+    }
+
+    /// The keys of this autoscaler and its rivals.
+    fn sharing(&self) -> String {
+        let autoscaler = &*self.observed.autoscaler;
+        let names = self.lookups.rivals.iter().map(String::as_str).chain([meta::name(autoscaler)]);
+        let mut keys: Vec<String> = names.map(|name| format!("{}/{name}", meta::namespace(autoscaler))).collect();
+        keys.sort();
+        keys.join(" ")
+    }
+
+    /// The highest recommendation and its metric's description. An unavailable metric only prevents scaling down.
+    fn propose(&mut self, current: i32) -> Result<(i32, String), Unavailable> {
+        let spec = self.spec;
+        let all = spec.metrics.as_deref().unwrap_or_default();
+        let mut best: Option<(i32, String)> = None;
+        let mut failures = Vec::new();
+        for (index, metric) in all.iter().enumerate() {
+            let status = match metrics::recommend(self.observed, metric, self.lookups.metrics.get(&index), current) {
+                Ok((replicas, name, status)) => {
+                    if best.as_ref().is_none_or(|(most, _)| *most == 0 || replicas > *most) {
+                        best = Some((replicas, name));
+                    }
+                    status
+                }
+                Err(Unavailable(why)) => {
+                    failures.push((metric, why));
+                    // Clients match `currentMetrics` with `spec.metrics` by position.
+                    MetricStatus::default()
+                }
+            };
+            self.status.current_metrics.get_or_insert_default().push(status);
+        }
+
+        let Some((metric, why)) = failures.first() else { return best.ok_or_else(|| "no metrics are given".into()) };
+        let (reason, name) = metrics::failure_names(metric);
+        self.warn(reason, why.clone());
+        if let Some(best) = best
+            && best.0 >= current
+        {
+            return Ok(best);
+        }
+
+        self.set("ScalingActive", false, reason, &format!("the HPA was unable to compute the replica count: {why}"));
+        let counts = format!("{} invalid out of {}", failures.len(), all.len());
+        Err(format!("invalid metrics ({counts}), first error is: failed to get {name} metric value: {why}").into())
+    }
+
+    fn warn(&mut self, reason: &'static str, message: String) {
+        self.actions.push(Action::event(&*self.observed.autoscaler, true, reason, message));
+    }
+
+    /// Sets a condition in place. Its time changes only if its value differs from the stored one.
     fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
         let value = if holds { "True" } else { "False" };
-        let status = self.observed.autoscaler.status.as_ref();
-        let before = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
-        let since: Option<Time> = before
+        let stored = self.observed.autoscaler.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let since = stored
             .filter(|condition| condition.type_ == kind && condition.status == value)
             .find_map(|condition| condition.last_transition_time.clone());
-        self.conditions.retain(|condition| condition.type_ != kind);
-        self.conditions.push(HorizontalPodAutoscalerCondition {
+        let next = HorizontalPodAutoscalerCondition {
             type_: kind.to_owned(),
             status: value.to_owned(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
             last_transition_time: since.or_else(|| Some(meta::wire_time(self.observed.now))),
-        });
+        };
+
+        let conditions = self.status.conditions.get_or_insert_default();
+        match conditions.iter_mut().find(|condition| condition.type_ == kind) {
+            Some(condition) => *condition = next,
+            None => conditions.push(next),
+        }
     }
 }
 

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use jiff::Timestamp;
 use k8s_openapi::api::{
     autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
-    core::v1::{Pod, ResourceRequirements},
+    core::v1::{Container, Pod, ResourceRequirements},
 };
-use xebec_api::{Quantity, quantity::Format};
+use xebec_api::Quantity;
 
-use super::Observed;
+use super::{Observed, Unavailable};
 use crate::{meta, pods};
 
 /// Fraction by which usage may differ from the target without scaling, unless `behavior` sets a `tolerance`.
@@ -39,27 +39,38 @@ pub(super) struct Sample {
     /// Of whom nothing is known.
     missing: Vec<String>,
     requests: BTreeMap<String, f64>,
+    /// The first request that is missing. No utilization can then be computed.
+    missing_request: Option<Unavailable>,
 }
 
-pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str>) -> Sample {
+pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str>) -> Result<Sample, Unavailable> {
+    if !observed.pods.iter().any(|pod| observed.usage.contains_key(meta::uid(&**pod))) {
+        let why = "no metrics returned from resource metrics API";
+        return Err(format!("unable to get metrics for resource {resource}: {why}").into());
+    }
+
     let mut sample = Sample::default();
     for pod in counted_pods(observed) {
         let name = meta::name(pod).to_owned();
-        if let Some(request) = request(pod, resource, container) {
-            sample.requests.insert(name.clone(), request);
-        }
-        let used = observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container));
-        match used {
-            _ if pods::phase(pod) == "Pending" || is_starting(pod, resource, observed.now) => {
-                sample.starting.push(name)
+        match request(pod, resource, container) {
+            Ok(request) => {
+                sample.requests.insert(name.clone(), request);
             }
+            Err(why) => {
+                sample.missing_request.get_or_insert(why);
+            }
+        }
+
+        match observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container)) {
+            _ if pods::phase(pod) == "Pending" => sample.starting.push(name),
+            None => sample.missing.push(name),
+            Some(_) if is_starting(pod, resource, observed.now) => sample.starting.push(name),
             Some(used) => {
                 sample.ready.insert(name, used);
             }
-            None => sample.missing.push(name),
         }
     }
-    sample
+    Ok(sample)
 }
 
 /// The sample of a custom metric, from its values in thousandths by the pods' names.
@@ -98,37 +109,50 @@ fn is_starting(pod: &Pod, resource: &str, now: Timestamp) -> bool {
 }
 
 fn used(containers: &BTreeMap<String, Usage>, resource: &str, container: Option<&str>) -> Option<f64> {
-    let of = |usage: &Usage| if resource == "cpu" { usage.cpu_milli } else { Some(usage.memory_bytes * 1000.0) };
+    let of = |usage: &Usage| match resource {
+        "cpu" => usage.cpu_milli.map(f64::ceil),
+        "memory" => Some(usage.memory_bytes * 1000.0),
+        _ => None,
+    };
     match container {
         Some(name) => of(containers.get(name)?),
         None => containers.values().map(of).sum(),
     }
 }
 
-/// What the running containers request, in thousandths; `None` unless each of them has a request.
-fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Option<f64> {
+/// What the running containers request, in thousandths. Each of them must have a request.
+fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, Unavailable> {
     let of = |resources: &Option<ResourceRequirements>| milli(&resources.as_ref()?.requests.as_ref()?.get(resource)?.0);
-    let spec = pod.spec.as_ref()?;
+    let pod_name = meta::name(pod);
+    let required = |Container { name, resources, .. }: &Container| {
+        of(resources)
+            .ok_or_else(|| Unavailable(format!("missing request for {resource} in container {name} of Pod {pod_name}")))
+    };
+
+    let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
     let sidecars =
         spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
     let mut running = spec.containers.iter().chain(sidecars);
-    match container {
-        Some(name) => of(&running.find(|container| container.name == name)?.resources),
-        None => of(&spec.resources).or_else(|| running.map(|container| of(&container.resources)).sum()),
+    match (container, of(&spec.resources)) {
+        (Some(name), _) => {
+            let found = running.find(|container| container.name == name);
+            required(found.ok_or_else(|| format!("container {name} not found in Pod {pod_name}"))?)
+        }
+        (None, Some(of_pod)) => Ok(of_pod),
+        (None, None) => running.map(required).sum(),
     }
 }
 
 /// A quantity in thousandths.
 pub(super) fn milli(text: &str) -> Option<f64> {
-    Some(text.parse::<Quantity>().ok()?.as_f64() * 1000.0)
+    Some(text.parse::<Quantity>().ok()?.milli_value() as f64)
 }
 
 /// One metric's recommendation.
 pub(super) struct Found {
     pub(super) replicas: i32,
     pub(super) utilization: Option<i32>,
-    pub(super) average: String,
-    pub(super) words: &'static str,
+    pub(super) average_milli: f64,
 }
 
 /// The ratios of usage to target at which nothing is scaled.
@@ -148,35 +172,32 @@ pub(super) fn replicas(
     target: &MetricTarget,
     current: i32,
     tolerated: &RangeInclusive<f64>,
-) -> Result<Found, String> {
+) -> Result<Found, Unavailable> {
     if sample.ready.is_empty() {
-        return Err("did not receive metrics for any ready pods".to_owned());
+        return Err("did not receive metrics for targeted pods (pods might be unready)".into());
     }
-    let value = target.average_value.as_ref().and_then(|value| value.0.parse::<Quantity>().ok());
-    let goal = match (target.average_utilization, value) {
-        (Some(percent), _) => Goal::Utilization(f64::from(percent)),
-        (None, Some(value)) => Goal::Value(value.as_f64() * 1000.0),
-        (None, None) => {
-            return Err(
-                "invalid resource metric source: neither a utilization target nor a value target was set".to_owned()
-            );
-        }
+    let goal = match (target.average_value.as_ref().and_then(|value| milli(&value.0)), &sample.missing_request) {
+        (Some(value), _) => Goal::Value(value),
+        (None, Some(why)) => return Err(why.clone()),
+        (None, None) => Goal::Utilization(f64::from(target.average_utilization.ok_or("the target has no value")?)),
     };
+
     let ratio = |used: &BTreeMap<String, f64>| goal.ratio(used, &sample.requests);
     let first = ratio(&sample.ready)?;
     let average = sample.ready.values().sum::<f64>() / sample.ready.len() as f64;
     let found = |replicas: i32| Found {
         replicas,
         utilization: matches!(goal, Goal::Utilization(_)).then(|| (first * goal.amount() + 1e-6) as i32),
-        average: Quantity::from_milli(average as i64, Format::DecimalSi).to_string(),
-        words: if matches!(goal, Goal::Utilization(_)) { " utilization (percentage of request)" } else { "" },
+        average_milli: average.floor(),
     };
+
     let is_near = |ratio: f64| tolerated.contains(&ratio);
     let rounded = |ratio: f64, pods: usize| (ratio * pods as f64).ceil() as i32;
     let starts_count = !sample.starting.is_empty() && first > 1.0;
-    if !starts_count && sample.missing.is_empty() {
+    if first == 1.0 || !starts_count && sample.missing.is_empty() {
         return Ok(found(if is_near(first) { current } else { rounded(first, sample.ready.len()) }));
     }
+
     // Missing metrics dampen the change, in either direction.
     let mut all = sample.ready.clone();
     for name in &sample.missing {
@@ -214,21 +235,14 @@ impl Goal {
         }
     }
 
-    fn ratio(self, used: &BTreeMap<String, f64>, requests: &BTreeMap<String, f64>) -> Result<f64, String> {
+    /// Usage is rounded down to whole percents or thousandths, as the status shows it.
+    fn ratio(self, used: &BTreeMap<String, f64>, requests: &BTreeMap<String, f64>) -> Result<f64, Unavailable> {
         let sum: f64 = used.values().sum();
+        let requested: f64 = used.keys().filter_map(|name| requests.get(name)).sum();
         match self {
-            Self::Value(value) => Ok(sum / used.len() as f64 / value),
-            Self::Utilization(percent) => {
-                let mut requested = 0.0;
-                for name in used.keys() {
-                    requested += requests.get(name).ok_or_else(|| format!("missing request in pod {name}"))?;
-                }
-                if requested > 0.0 {
-                    Ok(sum * 100.0 / requested / percent)
-                } else {
-                    Err("no metrics returned matched known pods".to_owned())
-                }
-            }
+            Self::Value(value) => Ok((sum / used.len() as f64).floor() / value),
+            Self::Utilization(percent) if requested > 0.0 => Ok((sum * 100.0 / requested).floor() / percent),
+            Self::Utilization(_) => Err("no metrics returned matched known pods".into()),
         }
     }
 }

@@ -99,7 +99,7 @@ fn pods_follow_their_use() {
     }]});
     let (replicas, status) = outcome(&observed(memory, &[Some(1.0)]));
     assert_eq!(replicas, Some(2));
-    assert_eq!(status["currentMetrics"][0]["containerResource"]["current"], json!({"averageValue": "83886080"}));
+    assert_eq!(status["currentMetrics"][0]["containerResource"]["current"], json!({"averageValue": "80Mi"}));
 }
 
 #[test]
@@ -134,10 +134,10 @@ fn shrinking_waits_and_growth_has_a_pace() {
     assert_eq!((replicas, reason(&status, "AbleToScale")), (None, "ScaleDownStabilized"));
     assert_eq!(outcome(&idle(&past, 301)).0, Some(1));
     // Four pods or twice as many in a quarter of a minute.
-    let (replicas, status) = outcome(&observed(json!({}), &[Some(900.0)]));
+    let (replicas, status) = outcome(&observed(json!({"behavior": {}}), &[Some(900.0)]));
     assert_eq!((replicas, reason(&status, "ScalingLimited")), (Some(5), "ScaleUpLimit"));
-    let past = reconcile(&observed(json!({}), &[Some(900.0)])).1;
-    let soon = Observed { past, now: at(10), ..observed(json!({}), &[Some(900.0); 5]) };
+    let past = reconcile(&observed(json!({"behavior": {}}), &[Some(900.0)])).1;
+    let soon = Observed { past, now: at(10), ..observed(json!({"behavior": {}}), &[Some(900.0); 5]) };
     assert_eq!(outcome(&soon).0, None, "the pods of this quarter are spent");
     let never = json!({"behavior": {"scaleUp": {"selectPolicy": "Disabled"}}});
     assert_eq!(outcome(&observed(never, &[Some(900.0)])).0, None);
@@ -185,11 +185,11 @@ fn metrics_of_adapters_scale_unless_the_target_is_shared() {
         ("external", json!({"type": "Value", "value": "39"}), None),
         ("object", json!({"type": "AverageValue", "averageValue": "8"}), Some(5)),
     ] {
-        let observed = observed(json!({"metrics": [{field: {"target": target}}]}), &[None, None]);
-        let mut lookups = Lookups { metrics: [(0, Ok(json!({"items": items})))].into(), rival: None };
+        let observed = observed(json!({"behavior": {}, "metrics": [{field: {"target": target}}]}), &[None, None]);
+        let mut lookups = Lookups { metrics: [(0, Ok(json!({"items": items})))].into(), ..Lookups::default() };
         assert_eq!(scaled_to(&observed, &lookups), replicas, "{field}");
 
-        lookups.rival = Some("other".to_owned());
+        lookups.rivals = vec!["other".to_owned()];
         assert_eq!(scaled_to(&observed, &lookups), None);
     }
 }
@@ -212,5 +212,71 @@ fn only_running_containers_of_pods_that_have_been_ready_count() {
         pod["status"] = json!({"phase": "Running", "startTime": at(started), "conditions": conditions});
         observed.pods = vec![crate::testing::parse(pod.clone())];
         assert_eq!(outcome(&observed).0, replicas, "{pod}");
+    }
+}
+
+fn resource_metric(name: &str) -> Value {
+    json!({"type": "Resource", "resource": {"name": name, "target": {"averageUtilization": 50}}})
+}
+
+#[test]
+fn replica_counts_are_those_of_upstream() {
+    for (rule, cpu, replicas) in [
+        ("one step ends at four", vec![Some(900.0)], Some(4)),
+        ("or at twice as many", vec![Some(900.0); 3], Some(6)),
+        ("utilization is rounded down", vec![Some(201.0)], Some(2)),
+        ("a missing metric adds no pod", vec![Some(100.0), None], None),
+    ] {
+        assert_eq!(outcome(&observed(json!({}), &cpu)).0, replicas, "{rule}");
+    }
+
+    let mut unready = observed(json!({}), &[Some(10.0), None]);
+    unready.pods[1] = pod("web-1", false);
+    assert_eq!(outcome(&unready).0, None, "an unready pod without a metric counts as busy");
+}
+
+#[test]
+fn a_failed_metric_keeps_its_position_and_only_prevents_scaling_down() {
+    let spec = json!({"metrics": [resource_metric("storage"), resource_metric("cpu")]});
+    for (cpu, active, desired) in [(100.0, "ValidMetricFound", 2), (10.0, "FailedGetResourceMetric", 0)] {
+        let (replicas, status) = outcome(&observed(spec.clone(), &[Some(cpu); 2]));
+        assert_eq!((replicas, reason(&status, "ScalingActive")), (None, active));
+        assert_eq!(status["desiredReplicas"], desired);
+        assert_eq!(status["currentMetrics"][0], json!({"type": ""}));
+    }
+}
+
+#[test]
+fn a_missing_target_changes_only_the_first_condition() {
+    let mut observed = observed(json!({}), &[Some(100.0)]);
+    let mut status = outcome(&observed).1;
+    Arc::make_mut(&mut observed.autoscaler).status = serde_json::from_value(status.clone()).unwrap();
+    observed.scale = Err("not found".to_owned());
+
+    let next = outcome(&observed).1;
+    assert_eq!(next["conditions"][0]["reason"], "FailedGetScale");
+    status["conditions"][0] = next["conditions"][0].clone();
+    assert_eq!(next, status);
+}
+
+#[test]
+fn a_failed_rescale_is_reported_and_does_not_count_against_the_policies() {
+    let mut observed = observed(json!({"behavior": {}}), &[Some(900.0)]);
+    observed.past = reconcile(&observed).1;
+    assert_eq!(outcome(&observed).0, Some(5));
+
+    let failure = Some(Failure { reason: "FailedUpdate", message: "denied".to_owned() });
+    let actions = reconcile_with(&observed, &Lookups { failure, ..Lookups::default() }).0;
+    assert_eq!(reason(&crate::testing::written(&actions)["status"], "AbleToScale"), "FailedUpdateScale");
+}
+
+#[test]
+fn only_a_valid_selector_is_kept_for_other_autoscalers() {
+    for (selector, is_valid) in [("app=web", true), ("", false), ("a in", false)] {
+        let mut observed = observed(json!({}), &[None]);
+        observed.pods.clear();
+        observed.scale.as_mut().unwrap().body["status"] = json!({"selector": selector});
+        assert_eq!(reason(&outcome(&observed).1, "ScalingActive") != "InvalidSelector", is_valid);
+        assert_eq!(reconcile(&observed).1.selector().is_some(), is_valid);
     }
 }

@@ -9,6 +9,7 @@ use crate::{Action, meta};
 /// Names the provider that has made the Service's load balancer. Nodes announce the addresses of `metal`.
 pub const ANNOTATION: &str = "xebec.io/load-balancer";
 const FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
+const AWS_TYPE: &str = "service.beta.kubernetes.io/aws-load-balancer-type";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// What a Service needs next.
@@ -37,6 +38,12 @@ pub fn wants_load_balancer(service: &Service) -> bool {
 pub fn next_step(service: &Service, provider: &str, needs_finalizer: bool) -> Step {
     let (is_named, has_finalizer) =
         (meta::annotation(service, ANNOTATION) == Some(provider), meta::has_finalizer(service, FINALIZER));
+    // The AWS Load Balancer Controller takes these Services.
+    let is_external = provider == "aws" && matches!(meta::annotation(service, AWS_TYPE), Some("external" | "nlb-ip"));
+    if is_external && wants_load_balancer(service) {
+        return Step::None;
+    }
+
     if !wants_load_balancer(service) {
         let has_class = service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_some());
         // `kubectl replace` drops the annotation.
@@ -92,6 +99,14 @@ pub fn is_target(node: &Node) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_of_another_aws_controller_is_left_alone() {
+        let service = json!({"metadata": {"annotations": {AWS_TYPE: "external"}}, "spec": {"type": "LoadBalancer"}});
+        let service = serde_json::from_value(service).unwrap();
+        assert_eq!(next_step(&service, "aws", true), Step::None);
+        assert_ne!(next_step(&service, "metal", false), Step::None);
+    }
 
     #[test]
     fn a_load_balancer_exists_only_between_the_mark_and_its_removal() {

@@ -106,7 +106,7 @@ fn replace_at_once(rollout: &mut Rollout<'_>, all: &[Arc<Pod>]) {
             && meta::controller_of(&pod.metadata)
                 .is_some_and(|owner| rollout.owns(&owner.uid) && Some(&owner.uid) != new.as_ref())
     });
-    if old_runs {
+    if old_runs || rollout.counts_old_pods() {
         return;
     }
     rollout.settle_revisions(true);

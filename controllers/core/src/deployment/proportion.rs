@@ -2,7 +2,7 @@ use super::{
     revision::{self, DESIRED_REPLICAS, MAX_REPLICAS},
     rollout::Rollout,
 };
-use crate::{meta, replicaset::saturated};
+use crate::replicaset::saturated;
 
 impl Rollout<'_> {
     /// Scales in the middle of a rollout, so that the risk stays as it was: every ReplicaSet in use gets its share
@@ -15,7 +15,10 @@ impl Rollout<'_> {
             _ => None,
         };
         if let Some(index) = only {
-            self.scale(index, self.replicas());
+            // A stale annotation is corrected even at the right size, or the rollout would never resume.
+            if self.members[index].size() != self.replicas() || self.is_scaling() {
+                self.scale(index, self.replicas());
+            }
             return;
         }
         if active.is_empty() {
@@ -85,7 +88,7 @@ impl Rollout<'_> {
         }
         let status = || self.deployment().status.as_ref().and_then(|status| status.replicas).unwrap_or(0);
         let before = revision::size_annotation(&member.set, MAX_REPLICAS).unwrap_or_else(status);
-        if before <= 0 || meta::is_deleting(&member.set) {
+        if before <= 0 {
             return 0;
         }
         let after = i64::from(self.size_max());

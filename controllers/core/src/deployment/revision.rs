@@ -8,8 +8,9 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use sha2::{Digest, Sha256};
+use xebec_api::Quantity;
 
-use crate::meta;
+use crate::{meta, pods::NAME_BYTES_MAX};
 
 /// Annotation of the revision a ReplicaSet is, and a Deployment is at.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -67,18 +68,25 @@ pub(super) fn revision_of<K: meta::Object>(object: &K) -> i64 {
 /// the one named for its hash (whose template the API server may have completed since).
 pub(super) fn find_new(deployment: &Deployment, sets: &[ReplicaSet]) -> Option<usize> {
     let template = &deployment.spec.as_ref()?.template;
-    let bare = without_hash(template);
+    let bare = comparable(template);
     let equal = sets.iter().position(|set| {
         let theirs = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-        theirs.is_some_and(|theirs| without_hash(theirs) == bare)
+        theirs.is_some_and(|theirs| comparable(theirs) == bare)
     });
     equal.or_else(|| {
-        let name = format!("{}-{}", meta::name(deployment), hash_for(deployment, template));
+        let name = set_name(deployment, &hash_for(deployment, template));
         sets.iter().position(|set| meta::name(set) == name)
     })
 }
 
-fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
+fn set_name(deployment: &Deployment, hash: &str) -> String {
+    let name = meta::name(deployment);
+    let prefix = name.get(..NAME_BYTES_MAX - 1 - HASH_LENGTH).unwrap_or(name);
+    format!("{}-{hash}", prefix.trim_end_matches('.'))
+}
+
+/// The template without what makes no difference to its pods.
+fn comparable(template: &PodTemplateSpec) -> PodTemplateSpec {
     let mut template = template.clone();
     let meta = template.metadata.get_or_insert_default();
     meta.creation_timestamp = None;
@@ -87,6 +95,17 @@ fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     }
     meta.labels = meta.labels.take().filter(|labels| !labels.is_empty());
     meta.annotations = meta.annotations.take().filter(|annotations| !annotations.is_empty());
+
+    // `1Gi` and `1073741824` are the same request.
+    let Some(pod) = &mut template.spec else { return template };
+    let containers = pod.containers.iter_mut().chain(pod.init_containers.iter_mut().flatten());
+    for resources in containers.filter_map(|container| container.resources.as_mut()) {
+        for (_, amount) in resources.requests.iter_mut().chain(&mut resources.limits).flatten() {
+            if let Ok(parsed) = amount.0.parse::<Quantity>() {
+                amount.0 = format!("{}m", parsed.milli_value());
+            }
+        }
+    }
     template
 }
 
@@ -102,7 +121,7 @@ pub(super) fn new_set(deployment: &Deployment, replicas: i32) -> ReplicaSet {
     selector.match_labels.get_or_insert_default().insert(POD_TEMPLATE_HASH.to_owned(), hash.clone());
     ReplicaSet {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", meta::name(deployment))),
+            name: Some(set_name(deployment, &hash)),
             namespace: deployment.metadata.namespace.clone(),
             labels: Some(labels),
             owner_references: Some(vec![meta::controller_reference(deployment)]),

@@ -1,10 +1,9 @@
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use k8s_openapi::{
-    api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet},
+    api::apps::v1::{Deployment, DeploymentSpec, DeploymentStatus, ReplicaSet},
     apimachinery::pkg::util::intstr::IntOrString,
 };
-use serde_json::json;
 
 use super::{
     Observed,
@@ -160,10 +159,7 @@ impl<'a> Rollout<'a> {
         let mut set = revision::new_set(deployment, size);
         revision::annotate(deployment, &mut set, next);
         revision::annotate_size(&mut set, self.replicas(), self.size_max());
-        match &self.observed.failure {
-            None => self.conditions.created_new(self.spec, meta::name(&set)),
-            Some(failure) => self.conditions.not_created(self.spec, &failure.message),
-        }
+        self.conditions.created_new(self.spec, meta::name(&set));
         if size > 0 {
             self.announce(&set, 0, size);
         }
@@ -188,11 +184,8 @@ impl<'a> Rollout<'a> {
             return true;
         }
         let size = self.members[index].size();
-        match size.cmp(&self.replicas()) {
-            std::cmp::Ordering::Equal => false,
-            std::cmp::Ordering::Greater => self.scale(index, self.replicas()),
-            std::cmp::Ordering::Less => self.scale(index, self.new_size(size)),
-        }
+        let wanted = if size < self.replicas() { self.new_size(size) } else { self.replicas() };
+        wanted != size && self.scale(index, wanted)
     }
 
     /// Shrinks old ReplicaSets as far as availability allows, unhealthy pods first. Returns whether it did.
@@ -225,6 +218,11 @@ impl<'a> Rollout<'a> {
             }
         }
         scaled
+    }
+
+    /// Whether an old ReplicaSet's status counts pods, which the pod cache may not show yet.
+    pub(super) fn counts_old_pods(&self) -> bool {
+        self.old().any(|index| self.members[index].set.status.as_ref().is_some_and(|status| status.replicas > 0))
     }
 
     /// Scales every old ReplicaSet to 0. Returns whether any had pods.
@@ -294,58 +292,63 @@ impl<'a> Rollout<'a> {
 
     /// Ends a rollout step, and updates the Progressing condition.
     pub(super) fn finish(mut self) -> Vec<Action> {
-        let status = status::counts(&self);
+        if let Some(new) = self.new_member()
+            && new.before.is_none()
+            && let Some(report) = status::report_create_error(self.observed, self.spec, meta::name(&new.set))
+        {
+            return vec![report];
+        }
+
+        let status = self.count();
         let wake = self.conditions.update_progress(
             self.deployment(),
             self.spec,
             &status,
             self.new_member().map(|member| meta::name(&member.set).to_owned()),
         );
-        self.conditions.pass_on_failure(self.members.iter().map(|member| &member.set));
+        let new_first = self.new.into_iter().chain(self.old());
+        self.conditions.pass_on_failure(new_first.map(|index| &self.members[index].set));
+
         let mut actions = self.close(status);
         actions.extend(wake.map(|after| Action::Wake { after }));
         actions
     }
 
     /// Ends a step outside a rollout: deleted, paused or being scaled.
-    pub(super) fn finish_with_counts_only(self) -> Vec<Action> {
-        let status = status::counts(&self);
+    pub(super) fn finish_with_counts_only(mut self) -> Vec<Action> {
+        let status = self.count();
         self.close(status)
     }
 
-    fn close(mut self, status: k8s_openapi::api::apps::v1::DeploymentStatus) -> Vec<Action> {
+    /// Counts the pods and sets `Available`. It comes before `Progressing`, which gives the conditions upstream's order.
+    fn count(&mut self) -> DeploymentStatus {
+        let status = status::counts(self);
+        let is_available = status.available_replicas.unwrap_or(0) >= self.replicas() - self.max_unavailable();
+        self.conditions.set_available(is_available);
+        status
+    }
+
+    fn close(mut self, status: DeploymentStatus) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        let deployment = self.deployment();
-        let deleting: BTreeSet<String> = self
-            .members
-            .iter()
-            .filter(|member| meta::is_deleting(&member.set))
-            .map(|member| meta::name(&member.set).to_owned())
-            .collect();
         for member in &self.members {
             match &member.before {
                 None => actions.push(Action::create(&member.set)),
-                Some(before) if **before != member.set => {
-                    if !deleting.contains(meta::name(&member.set)) {
-                        actions.push(Action::update(&member.set));
-                    }
-                }
+                Some(before) if **before != member.set => actions.push(Action::update(&member.set)),
                 Some(_) => {}
             }
         }
-        if let Some(revision) = self.revision
-            && revision::revision_of(deployment) != revision
-        {
-            actions.push(Action::patch(
-                deployment,
-                json!({ "metadata": { "annotations": { REVISION: revision.to_string() } } }),
-            ));
-        }
         actions.append(&mut self.events);
         actions.append(&mut self.removals);
-        let status = self.conditions.put_into(status);
-        if Some(&status) != deployment.status.as_ref() {
-            actions.push(status::write(deployment, &status));
+
+        let before = self.deployment();
+        let mut after = before.clone();
+        after.status = Some(self.conditions.put_into(status));
+        // Through the status subresource, the annotation makes no new generation.
+        if let Some(revision) = self.revision {
+            after.metadata.annotations.get_or_insert_default().insert(REVISION.to_owned(), revision.to_string());
+        }
+        if after != *before {
+            actions.push(Action::update_status(&after));
         }
         actions
     }

@@ -3,12 +3,16 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentSpec, DeploymentStatus, ReplicaSet};
 
-use super::rollout::{Member, Rollout};
+use super::{
+    Observed,
+    rollout::{Member, Rollout},
+};
 use crate::{action::Action, meta};
 
 const PROGRESSING: &str = "Progressing";
 const NEW_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+const CREATE_ERROR: &str = "ReplicaSetCreateError";
 const PAUSED: &str = "DeploymentPaused";
 /// `progressDeadlineSeconds` of a Deployment that has none.
 const NO_DEADLINE: i32 = i32::MAX;
@@ -38,6 +42,10 @@ pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
     let positive = |n: i32| Some(n).filter(|n| *n > 0);
     let before = rollout.deployment().status.clone().unwrap_or_default();
     let terminating = sum(|set| set.status.as_ref().and_then(|s| s.terminating_replicas).unwrap_or(0));
+    // The sum is unknown if a reconciled ReplicaSet lacks the field, which an older API server drops.
+    let mut statuses = rollout.members.iter().filter_map(|member| member.set.status.as_ref());
+    let is_known = statuses.all(|s| s.terminating_replicas.is_some() || s.observed_generation.unwrap_or(0) == 0);
+
     DeploymentStatus {
         observed_generation: rollout.deployment().metadata.generation,
         replicas: positive(rollout.members.iter().map(|member| made(&member.set)).fold(0, i32::saturating_add)),
@@ -45,29 +53,25 @@ pub(super) fn counts(rollout: &Rollout<'_>) -> DeploymentStatus {
         ready_replicas: positive(ready),
         available_replicas: positive(available),
         unavailable_replicas: positive(size - available),
-        terminating_replicas: before.terminating_replicas.or(positive(terminating)).map(|_| terminating),
+        terminating_replicas: is_known.then_some(terminating),
         collision_count: before.collision_count,
-        conditions: Some(vec![availability(rollout, available)]),
+        conditions: None,
     }
 }
 
-fn availability(rollout: &Rollout<'_>, available: i32) -> DeploymentCondition {
-    let enough = available >= rollout.replicas() - rollout.max_unavailable();
-    if enough {
-        rollout.conditions.make(
-            "Available",
-            "True",
-            "MinimumReplicasAvailable",
-            "Deployment has minimum availability.".to_owned(),
-        )
-    } else {
-        rollout.conditions.make(
-            "Available",
-            "False",
-            "MinimumReplicasUnavailable",
-            "Deployment does not have minimum availability.".to_owned(),
-        )
+/// The write that reports a rejected ReplicaSet, unless it is reported. It takes a step of its own, because a rejected
+/// creation ends its step before the status is written.
+pub(super) fn report_create_error(observed: &Observed, spec: &DeploymentSpec, name: &str) -> Option<Action> {
+    let failure = observed.failure.as_ref().filter(|failure| failure.reason == "FailedCreate")?;
+    let mut conditions = Conditions::of(&observed.deployment, observed.now);
+    if deadline(spec).is_none() || conditions.progressing_reason() == Some(CREATE_ERROR) {
+        return None;
     }
+
+    let message = format!("Failed to create new replica set \"{name}\": {}", failure.message);
+    conditions.progress("False", CREATE_ERROR, message);
+    let status = conditions.before.clone();
+    Some(write(&observed.deployment, &conditions.put_into(status)))
 }
 
 /// Writes a status without rewriting the rest, removed fields included.
@@ -162,10 +166,14 @@ impl Conditions {
         }
     }
 
-    pub(super) fn not_created(&mut self, spec: &DeploymentSpec, message: &str) {
-        if deadline(spec).is_some() {
-            self.progress("False", "ReplicaSetCreateError", message.to_owned());
-        }
+    pub(super) fn set_available(&mut self, is_available: bool) {
+        let (status, reason, message) = if is_available {
+            ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
+        } else {
+            ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
+        };
+        let condition = self.make("Available", status, reason, message.to_owned());
+        self.set(condition);
     }
 
     /// Complete, progressing or stuck. Returns when to look again for the deadline's sake.
@@ -184,13 +192,7 @@ impl Conditions {
             || format!("Deployment \"{}\"", meta::name(deployment)),
             |name| format!("ReplicaSet \"{name}\""),
         );
-        let was_available = self
-            .before
-            .conditions
-            .iter()
-            .flatten()
-            .any(|c| c.type_ == PROGRESSING && c.reason.as_deref() == Some(NEW_AVAILABLE));
-        if was_available && status.replicas == status.updated_replicas {
+        if self.progressing_reason() == Some(NEW_AVAILABLE) && status.replicas == status.updated_replicas {
             return None;
         }
         if is_complete(deployment, status) {
@@ -241,22 +243,18 @@ impl Conditions {
             .find(|condition| condition.type_ == "ReplicaFailure" && condition.status == "True");
         match failure {
             None => self.remove("ReplicaFailure"),
-            Some(failure) => {
-                let condition = self.make(
-                    "ReplicaFailure",
-                    "True",
-                    failure.reason.as_deref().unwrap_or("FailedCreate"),
-                    failure.message.clone().unwrap_or_default(),
-                );
-                self.set(condition);
-            }
+            Some(failure) => self.set(DeploymentCondition {
+                type_: failure.type_.clone(),
+                status: failure.status.clone(),
+                reason: failure.reason.clone(),
+                message: failure.message.clone(),
+                last_update_time: failure.last_transition_time.clone(),
+                last_transition_time: failure.last_transition_time.clone(),
+            }),
         }
     }
 
-    pub(super) fn put_into(mut self, mut status: DeploymentStatus) -> DeploymentStatus {
-        for condition in status.conditions.take().into_iter().flatten() {
-            self.set(condition);
-        }
+    pub(super) fn put_into(self, mut status: DeploymentStatus) -> DeploymentStatus {
         status.conditions = Some(self.list);
         status
     }

@@ -15,6 +15,8 @@ struct World {
     serial: u64,
     now: Timestamp,
     events: Vec<String>,
+    /// Why the Deployment's last step failed.
+    failure: Option<Failure>,
 }
 
 impl World {
@@ -30,7 +32,7 @@ impl World {
         .unwrap();
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
         let (sets, pods) = (BTreeMap::new(), BTreeMap::new());
-        Self { deployment, sets, pods, serial: 0, now, events: Vec::new() }
+        Self { deployment, sets, pods, serial: 0, now, events: Vec::new(), failure: None }
     }
 
     fn change(&mut self, change: impl FnOnce(&mut DeploymentSpec)) {
@@ -48,7 +50,7 @@ impl World {
             deployment: Arc::new(self.deployment.clone()),
             replica_sets: self.sets.values().cloned().map(Arc::new).collect(),
             pods: self.pods.values().cloned().map(Arc::new).collect(),
-            failure: None,
+            failure: self.failure.clone(),
             now: self.now,
         };
         self.carry_out(reconcile(&observed))
@@ -121,15 +123,10 @@ impl World {
                     ("deployments", Some("status")) => {
                         let deployment: Deployment = serde_json::from_value(body).unwrap();
                         self.deployment.status = deployment.status;
+                        self.deployment.metadata.annotations = deployment.metadata.annotations;
                     }
                     other => panic!("{other:?}"),
                 },
-                Action::Patch { target, body, .. } => {
-                    assert_eq!(target.resource.plural, "deployments");
-                    let revision = body["metadata"]["annotations"][REVISION].as_str().unwrap();
-                    let annotations = self.deployment.metadata.annotations.get_or_insert_default();
-                    annotations.insert(REVISION.to_owned(), revision.to_owned());
-                }
                 Action::Delete { target, .. } if target.resource.plural == "pods" => {
                     self.pods.remove(&target.name);
                 }
@@ -212,6 +209,8 @@ fn a_deployment_comes_up_and_says_so() {
     let status = world.deployment.status.clone().unwrap();
     assert_eq!(status.observed_generation, Some(1));
     assert_eq!(status.updated_replicas, Some(3));
+    assert_eq!(status.terminating_replicas, Some(0));
+    assert_eq!(status.conditions.unwrap()[0].type_, "Available");
 }
 
 #[test]
@@ -352,4 +351,76 @@ fn a_taken_name_is_counted_and_avoided() {
     let counted = crate::testing::written(&step(Arc::new(deployment))).clone();
     assert_eq!(counted["status"]["collisionCount"], 1);
     assert!(matches!(&step(crate::testing::parse(counted))[0], Action::Create { target, .. } if target.name != taken));
+}
+
+#[test]
+fn a_rejected_replica_set_is_reported_and_tried_again() {
+    let mut world = World::new(1, rolling(1, 0));
+    world.failure = Some(Failure { reason: "FailedCreate", message: "quota".to_owned() });
+    for (sets, reason) in [(0, "ReplicaSetCreateError"), (1, "NewReplicaSetCreated")] {
+        world.step_deployment();
+        assert_eq!((world.sets.len(), world.condition("Progressing").1.as_str()), (sets, reason));
+    }
+}
+
+#[test]
+fn another_spelling_of_a_quantity_starts_no_rollout() {
+    let mut world = World::new(1, rolling(1, 0));
+    for (memory, sets) in [("1Gi", 1), ("1073741824", 1), ("1G", 2)] {
+        let mut template = template("one");
+        template["spec"]["containers"][0]["resources"] = json!({ "limits": { "memory": memory } });
+        world.change(|spec| spec.template = serde_json::from_value(template).unwrap());
+        world.settle();
+        assert_eq!(world.sets.len(), sets, "{memory}");
+    }
+}
+
+#[test]
+fn the_longest_name_gives_valid_names() {
+    let mut world = World::new(1, rolling(1, 0));
+    world.deployment.metadata.name = Some("x".repeat(253));
+    world.settle();
+    assert_eq!(world.sets.keys().next().unwrap().len(), 253);
+    assert_eq!(world.pods.values().next().unwrap().metadata.generate_name.as_ref(), world.sets.keys().next());
+}
+
+#[test]
+fn recreate_waits_for_an_old_sets_status_but_not_for_its_finalizer() {
+    let mut world = World::new(2, json!({ "type": "Recreate" }));
+    world.settle();
+    world.sets.values_mut().next().unwrap().metadata.deletion_timestamp = Some(meta::wire_time(world.now));
+    world.pods.clear();
+    world.roll_out("two");
+
+    world.step_deployment();
+    world.step_deployment();
+    assert_eq!(world.sets.len(), 1);
+    world.settle();
+    assert_eq!((world.available(), world.sizes()), (2, vec![2]));
+}
+
+#[test]
+fn the_new_sets_failure_comes_first() {
+    let mut world = World::new(1, rolling(1, 0));
+    world.settle();
+    world.roll_out("two");
+    world.settle();
+    for set in world.sets.values_mut() {
+        let reason = meta::annotation(&*set, REVISION);
+        let conditions = json!([{ "type": "ReplicaFailure", "status": "True", "reason": reason }]);
+        set.status.as_mut().unwrap().conditions = serde_json::from_value(conditions).unwrap();
+    }
+
+    world.step_deployment();
+    assert_eq!(world.condition("ReplicaFailure").1, "2");
+}
+
+#[test]
+fn a_set_that_is_not_scaled_keeps_its_size_annotations() {
+    let mut world = World::new(2, rolling(1, 0));
+    world.settle();
+    world.change(|spec| spec.paused = Some(true));
+    world.change(|spec| spec.strategy = serde_json::from_value(rolling(5, 0)).unwrap());
+    world.settle();
+    assert_eq!(meta::annotation(world.sets.values().next().unwrap(), MAX_REPLICAS), Some("3"));
 }

@@ -5,7 +5,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 
-use super::{Port, addresses, hostname, is_endpoint, labels, ports, reference, selects_pods};
+use super::{Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods};
 use crate::{action::Action, meta, pods, selector};
 
 /// Addresses in one Endpoints object; the rest is in EndpointSlices only (upstream's `maxCapacity`).
@@ -32,9 +32,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let Some(spec) = service.spec.as_ref().filter(|spec| selects_pods(spec)) else {
         return Vec::new();
     };
-    if meta::is_deleting(service) {
-        return Vec::new();
-    }
+
     let published = spec.publish_not_ready_addresses == Some(true);
     let wanted = spec.selector.clone().unwrap_or_default();
     let family_is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|f| f == "IPv6");
@@ -62,8 +60,13 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let (ready, not_ready) = groups.entry(ports(spec, pod)).or_default();
         if published || pods::is_ready(pod) { ready.push(address) } else { not_ready.push(address) }
     }
+
+    // A pod that has none of the Service's named ports is left out.
+    if spec.ports.as_ref().is_some_and(|ports| !ports.is_empty()) {
+        groups.retain(|ports, _| !ports.is_empty());
+    }
     let subsets: Vec<EndpointSubset> = groups.into_iter().map(subset).collect();
-    let subsets = Some(subsets).filter(|subsets| !subsets.is_empty());
+    let subsets = Some(repack(&subsets)).filter(|subsets| !subsets.is_empty());
     let labels = labels(service, spec, &[(MANAGED_BY, MANAGER)]);
     write(observed, subsets, labels, over_capacity)
 }
@@ -105,7 +108,10 @@ fn write(
         }
         Some(have) => {
             let mut copy = (**have).clone();
-            copy.subsets = subsets;
+            // Upstream orders subsets and ports by their hashes. Another order alone is no reason to write.
+            if have.subsets != subsets && have.subsets.as_deref().map(repack) != subsets {
+                copy.subsets = subsets;
+            }
             copy.metadata.labels = Some(labels);
             mark(&mut copy.metadata.annotations);
             if copy == **have { Vec::new() } else { vec![Action::update(&copy)] }

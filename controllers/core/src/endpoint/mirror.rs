@@ -11,13 +11,19 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 
-use super::{MANAGED_BY, SERVICE_NAME, slice::ENDPOINTS_PER_SLICE_MAX};
+use super::{
+    MANAGED_BY, Port, SERVICE_NAME,
+    repack::{repack, with_readiness},
+    slice::ports_of,
+};
 use crate::{action::Action, batch::Batch, meta};
 
 /// Our value of the `managed-by` label.
 pub const MIRROR: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
+/// Endpoints in one slice (upstream's `--mirroring-max-endpoints-per-subset`).
+const ENDPOINTS_PER_SLICE_MAX: usize = 1000;
 /// Annotations that are about the Endpoints object itself.
 const OWN_ANNOTATIONS: [&str; 2] =
     ["kubectl.kubernetes.io/last-applied-configuration", "endpoints.kubernetes.io/last-change-trigger-time"];
@@ -44,69 +50,110 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
             && meta::label(&***endpoints, SKIP) != Some("true")
             && meta::annotation(&***endpoints, LEADER).is_none()
     });
-    let mut wanted = mirrored.into_iter().flat_map(|endpoints| slices(endpoints)).peekable();
-    let mut changes = Batch::default();
-    let mut have: Vec<_> = observed.slices.iter().filter(|slice| !meta::is_deleting(&***slice)).collect();
-    have.sort_by_key(|slice| meta::name(&***slice).to_owned());
-    for slice in have {
-        // The family of a slice's addresses is for life.
-        let next = wanted.peek().filter(|next| next.address_type == slice.address_type);
-        if next.is_none() {
-            changes.fill([Action::delete(&**slice)]);
-            continue;
-        }
-        let Some(next) = wanted.next() else { continue };
-        let mut copy = (**slice).clone();
-        (copy.endpoints, copy.ports) = (next.endpoints, next.ports);
-        (copy.metadata.labels, copy.metadata.annotations) = (next.metadata.labels, next.metadata.annotations);
-        if copy != **slice {
-            changes.fill([Action::update(&copy)]);
-        }
-    }
-    let mut actions = Batch::first_of(wanted.map(|slice| Action::create(&slice)));
-    actions.extend(changes.finish());
-    actions
+    let mut have: Vec<&EndpointSlice> =
+        observed.slices.iter().map(Arc::as_ref).filter(|slice| !meta::is_deleting(*slice)).collect();
+    have.sort_by_key(|slice| meta::name(*slice).to_owned());
+    let Some(endpoints) = mirrored else { return Batch::first_of(have.into_iter().map(Action::delete)) };
+
+    let subsets = repack(endpoints.subsets.as_deref().unwrap_or_default());
+    let mut parts = parts(&subsets);
+    let unneeded = assign(have, &mut parts);
+
+    // Lazy, since every slice copies the labels, the annotations and its subset's ports.
+    let writes = parts.into_iter().filter_map(|part| write(endpoints, part));
+    Batch::first_of(writes.chain(unneeded.into_iter().map(Action::delete)))
 }
 
-/// Lazy, since every slice copies the labels, the annotations and its subset's ports.
-fn slices(endpoints: &Endpoints) -> impl Iterator<Item = EndpointSlice> {
+/// The content of one slice.
+struct Part<'a> {
+    family: &'static str,
+    subset: &'a EndpointSubset,
+    endpoints: Vec<Endpoint>,
+    /// The existing slice that is to hold it.
+    slice: Option<&'a EndpointSlice>,
+}
+
+fn parts(subsets: &[EndpointSubset]) -> Vec<Part<'_>> {
+    let mut parts = Vec::new();
+    for subset in subsets {
+        let mut families: BTreeMap<&'static str, Vec<Endpoint>> = BTreeMap::new();
+        for (address, ready) in with_readiness(subset) {
+            let Ok(ip) = address.ip.parse::<IpAddr>().map(|ip| ip.to_canonical()) else { continue };
+            families.entry(if ip.is_ipv4() { "IPv4" } else { "IPv6" }).or_default().push(endpoint(address, ip, ready));
+        }
+        for (family, endpoints) in families {
+            for chunk in endpoints.chunks(ENDPOINTS_PER_SLICE_MAX) {
+                parts.push(Part { family, subset, endpoints: chunk.to_vec(), slice: None });
+            }
+        }
+    }
+    parts
+}
+
+/// Gives each part a slice with its family and ports, or else any of its family. Returns the slices that are left.
+fn assign<'a>(slices: Vec<&'a EndpointSlice>, parts: &mut [Part<'a>]) -> Vec<&'a EndpointSlice> {
+    let mut free: BTreeMap<(&str, Vec<Port>), Vec<&EndpointSlice>> = BTreeMap::new();
+    for slice in slices {
+        free.entry((slice.address_type.as_str(), ports_of(slice))).or_default().push(slice);
+    }
+    for part in parts.iter_mut() {
+        let wanted = EndpointSlice { ports: Some(ports(part.subset)), ..EndpointSlice::default() };
+        part.slice = free.get_mut(&(part.family, ports_of(&wanted))).and_then(Vec::pop);
+    }
+
+    let mut left: Vec<&EndpointSlice> = free.into_values().flatten().collect();
+    for part in parts.iter_mut().filter(|part| part.slice.is_none()) {
+        if let Some(at) = left.iter().position(|slice| slice.address_type == part.family) {
+            part.slice = Some(left.remove(at));
+        }
+    }
+    left
+}
+
+/// Endpoints that are being deleted get no new dependents, which would block a foreground deletion again.
+fn write(endpoints: &Endpoints, part: Part<'_>) -> Option<Action> {
+    let is_deleting = meta::is_deleting(endpoints);
+    let Some(old) = part.slice else { return (!is_deleting).then(|| Action::create(&make(endpoints, part))) };
+
+    let new = make(endpoints, part);
+    let mut copy = old.clone();
+    if ports_of(old) != ports_of(&new) {
+        copy.ports = new.ports;
+    }
+    copy.endpoints = new.endpoints;
+    copy.metadata.labels = new.metadata.labels;
+    copy.metadata.annotations = new.metadata.annotations;
+    if !is_deleting && !meta::is_controlled_by(old, endpoints) {
+        copy.metadata.owner_references = new.metadata.owner_references;
+    }
+    (copy != *old).then(|| Action::update(&copy))
+}
+
+fn make(endpoints: &Endpoints, part: Part<'_>) -> EndpointSlice {
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(MANAGED_BY.to_owned(), MIRROR.to_owned());
     labels.insert(SERVICE_NAME.to_owned(), meta::name(endpoints).to_owned());
     let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
     annotations.retain(|name, _| !OWN_ANNOTATIONS.contains(&name.as_str()));
-    let make = move |family: &str, subset: &EndpointSubset, chunk: Vec<Endpoint>| EndpointSlice {
+
+    EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", meta::name(endpoints))),
             namespace: endpoints.metadata.namespace.clone(),
-            labels: Some(labels.clone()),
-            annotations: Some(annotations.clone()).filter(|annotations| !annotations.is_empty()),
+            labels: Some(labels),
+            annotations: Some(annotations).filter(|annotations| !annotations.is_empty()),
             owner_references: Some(vec![meta::controller_reference(endpoints)]),
             ..ObjectMeta::default()
         },
-        address_type: family.to_owned(),
-        endpoints: chunk,
-        ports: Some(ports(subset)),
-    };
-    let mut chunks = Vec::new();
-    for subset in endpoints.subsets.iter().flatten() {
-        let mut families: BTreeMap<&str, Vec<Endpoint>> = BTreeMap::new();
-        let ready = subset.addresses.iter().flatten().map(|address| (address, true));
-        for (address, ready) in ready.chain(subset.not_ready_addresses.iter().flatten().map(|address| (address, false)))
-        {
-            let Ok(ip) = address.ip.parse::<IpAddr>() else { continue };
-            families.entry(if ip.is_ipv4() { "IPv4" } else { "IPv6" }).or_default().push(endpoint(address, ready));
-        }
-        for (family, endpoints) in families {
-            chunks.extend(endpoints.chunks(ENDPOINTS_PER_SLICE_MAX).map(|chunk| (family, subset, chunk.to_vec())));
-        }
+        address_type: part.family.to_owned(),
+        endpoints: part.endpoints,
+        ports: Some(ports(part.subset)),
     }
-    chunks.into_iter().map(move |(family, subset, chunk)| make(family, subset, chunk))
 }
 
-fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
+fn endpoint(address: &EndpointAddress, ip: IpAddr, ready: bool) -> Endpoint {
     Endpoint {
-        addresses: vec![address.ip.clone()],
+        addresses: vec![ip.to_string()],
         conditions: Some(EndpointConditions { ready: Some(ready), ..EndpointConditions::default() }),
         hostname: address.hostname.clone(),
         node_name: address.node_name.clone(),
@@ -156,5 +203,19 @@ mod tests {
         check(service, subsets("10.1.2.4"), std::slice::from_ref(&slice), &update);
         let selecting = json!({ "metadata": { "name": "s" }, "spec": { "selector": { "a": "b" } } });
         check(selecting, subsets("10.1.2.3"), &[slice], &["delete endpointslices.discovery.k8s.io a/s-1"]);
+    }
+
+    #[test]
+    fn slices_keep_their_content_in_any_order_and_follow_a_new_owner() {
+        let subsets = json!([{ "addresses": [{ "ip": "10.0.0.1" }, { "ip": "FD00:0::1" }] }]);
+        let mut slices: Vec<EndpointSlice> = Vec::new();
+        for action in check(json!({}), subsets.clone(), &[], &["create endpointslices.discovery.k8s.io a/s-"; 2]) {
+            slices.insert(0, serde_json::from_value(crate::testing::written(&[action]).clone()).unwrap());
+        }
+        assert_eq!(slices[0].endpoints[0].addresses, ["fd00::1"]);
+        check(json!({}), subsets.clone(), &slices, &[]);
+
+        slices[0].metadata.owner_references.as_mut().unwrap()[0].uid = "earlier".into();
+        check(json!({}), subsets, &slices, &["update endpointslices.discovery.k8s.io a/s-"]);
     }
 }

@@ -3,6 +3,7 @@
 mod hints;
 mod legacy;
 mod mirror;
+mod repack;
 mod slice;
 
 use std::{collections::BTreeMap, net::IpAddr};

@@ -18,7 +18,7 @@ pub const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Label that names the Service of a slice.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Endpoints in one slice (upstream's `--max-endpoints-per-slice`).
-pub(super) const ENDPOINTS_PER_SLICE_MAX: usize = 100;
+const ENDPOINTS_PER_SLICE_MAX: usize = 100;
 
 /// What is seen of one Service.
 #[derive(Debug)]
@@ -45,9 +45,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let Some(spec) = service.spec.as_ref().filter(|spec| selects_pods(spec)) else {
         return Vec::new();
     };
-    if meta::is_deleting(service) {
-        return Vec::new();
-    }
+
     let mut wanted = wanted(observed, spec);
     for family in families(spec) {
         if !wanted.keys().any(|(have, _)| *have == family) {
@@ -56,8 +54,19 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     }
     let labels = labels(service, spec, &[(MANAGED_BY, MANAGER), (SERVICE_NAME, meta::name(service))]);
 
-    let (mut creates, mut updates, mut deletes) = (Vec::new(), Vec::new(), Vec::new());
-    let mut slices: Vec<_> = observed.slices.iter().filter(|slice| !meta::is_deleting(&***slice)).collect();
+    let mut missing = Vec::new();
+    let mut updates = Vec::new();
+    let mut unneeded = Vec::new();
+    let present = observed.slices.iter().filter(|slice| !meta::is_deleting(&***slice));
+    // An orphaned empty slice serves for as long as an empty one is needed.
+    let is_placeholder = |slice: &EndpointSlice| {
+        slice.metadata.owner_references.is_none()
+            && slice.metadata.labels.as_ref() == Some(&labels)
+            && slice.endpoints.is_empty()
+            && wanted.values().all(BTreeMap::is_empty)
+    };
+    let (mut slices, foreign): (Vec<&Arc<EndpointSlice>>, _) =
+        present.partition(|slice| is_owned_by(slice, service) || is_placeholder(slice));
     slices.sort_by_key(|slice| meta::name(&***slice).to_owned());
     for ((family, ports), mut endpoints) in wanted {
         let (here, others) =
@@ -81,7 +90,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let nothing = rest.is_empty() && kept.iter().all(Vec::is_empty);
         for (index, (slice, list)) in here.iter().zip(kept).enumerate() {
             if list.is_empty() && !(nothing && index == 0) {
-                deletes.push(Action::delete(&***slice));
+                unneeded.push(*slice);
                 continue;
             }
             if slice.endpoints != list || slice.metadata.labels.as_ref() != Some(&labels) {
@@ -94,22 +103,45 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let chunks: Vec<&[Endpoint]> =
             if nothing && created_none { vec![&[]] } else { rest.chunks(ENDPOINTS_PER_SLICE_MAX).collect() };
         for chunk in chunks {
-            creates.push(make(service, family, &ports, chunk, &labels));
+            missing.push(make(service, family, &ports, chunk, &labels));
         }
     }
-    // The placeholder is filled rather than replaced, so that no reader sees it beside a slice with endpoints.
-    let mut fill_or_create = |new: EndpointSlice| {
-        let placeholder =
-            slices.iter().position(|old| old.address_type == new.address_type && old.endpoints.is_empty());
-        let Some(old) = placeholder.map(|at| slices.remove(at)) else { return Action::create(&new) };
-        let mut metadata = old.metadata.clone();
-        metadata.labels = new.metadata.labels;
-        Action::update(&EndpointSlice { metadata, ..new })
-    };
-    let creates: Vec<_> = creates.into_iter().map(&mut fill_or_create).collect();
-    deletes.extend(slices.into_iter().map(|slice| Action::delete(&**slice)));
+    unneeded.extend(slices);
+
     // New places first, so that no reader sees fewer endpoints than there are.
-    creates.into_iter().chain(updates).chain(deletes).collect()
+    let mut actions = reuse_or_create(service, missing, &mut unneeded);
+    actions.extend(updates);
+    // The slices of a Service that is being deleted may have been orphaned on purpose.
+    if !meta::is_deleting(service) {
+        unneeded.extend(foreign);
+    }
+    actions.extend(unneeded.into_iter().map(|slice| Action::delete(&**slice)));
+    actions
+}
+
+/// A slice of an earlier Service of this name is not used: the garbage collector is about to delete it.
+fn is_owned_by(slice: &EndpointSlice, service: &Service) -> bool {
+    slice.metadata.owner_references.iter().flatten().any(|owner| owner.uid == meta::uid(service))
+}
+
+/// Writes each missing slice over an unneeded one if it can, so that no reader sees both.
+fn reuse_or_create(
+    service: &Service,
+    missing: Vec<EndpointSlice>,
+    unneeded: &mut Vec<&Arc<EndpointSlice>>,
+) -> Vec<Action> {
+    let mut actions = Vec::new();
+    for new in missing {
+        if let Some(at) = unneeded.iter().position(|old| old.address_type == new.address_type) {
+            let mut metadata = unneeded.remove(at).metadata.clone();
+            metadata.labels = new.metadata.labels;
+            actions.push(Action::update(&EndpointSlice { metadata, ..new }));
+        } else if !meta::is_deleting(service) {
+            // A new slice would block a foreground deletion again.
+            actions.push(Action::create(&new));
+        }
+    }
+    actions
 }
 
 fn families(spec: &ServiceSpec) -> Vec<&'static str> {
@@ -183,6 +215,7 @@ fn endpoint(observed: &Observed, spec: &ServiceSpec, pod: &Pod, addresses: Vec<S
         zone: node
             .and_then(|node| observed.nodes.get(node))
             .and_then(|node| meta::label(&**node, ZONE))
+            .filter(|zone| !zone.is_empty())
             .map(str::to_owned),
         ..Endpoint::default()
     }
@@ -194,7 +227,7 @@ fn identity(endpoint: &Endpoint) -> (String, String) {
     (uid.unwrap_or_default(), endpoint.addresses.first().cloned().unwrap_or_default())
 }
 
-fn ports_of(slice: &EndpointSlice) -> Vec<Port> {
+pub(super) fn ports_of(slice: &EndpointSlice) -> Vec<Port> {
     let mut ports: Vec<Port> = slice
         .ports
         .iter()

@@ -151,3 +151,35 @@ fn endpoints_split_ready_from_not_ready_and_leave_out_terminating() {
     let again = LegacyObserved { endpoints: Some(written), ..observed };
     assert!(reconcile_legacy(&again).is_empty());
 }
+
+#[test]
+fn a_slice_is_reused_unless_it_belongs_to_an_earlier_service() {
+    for (uid, port, expected) in [("s", 80, ""), ("s", 81, "update"), ("new", 80, "create delete")] {
+        let mut service = service(json!({}));
+        let mut world = slices();
+        world.run(&service, &[pod(0, true, false, 80)]);
+
+        Arc::make_mut(&mut service).metadata.uid = Some(uid.to_owned());
+        assert_eq!(world.run(&service, &[pod(0, true, false, port)]).join(" "), expected);
+    }
+}
+
+#[test]
+fn a_service_that_a_finalizer_holds_follows_its_pods_without_new_slices() {
+    let mut service = service(json!({}));
+    let mut world = slices();
+    world.run(&service, &[pod(0, true, false, 80)]);
+    Arc::make_mut(&mut service).metadata.deletion_timestamp = Some(meta::wire_time(jiff::Timestamp::UNIX_EPOCH));
+
+    let pods = vec![pod(0, false, false, 80)];
+    assert_eq!(world.run(&service, &pods), ["update"]);
+    assert!(slices().run(&service, &pods).is_empty());
+    assert_eq!(reconcile_legacy(&LegacyObserved { service, pods, endpoints: Some(Arc::default()) }).len(), 1);
+}
+
+#[test]
+fn endpoints_leave_out_a_pod_without_the_named_port() {
+    let service = service(json!({ "ports": [{ "port": 80, "targetPort": "other" }] }));
+    let actions = reconcile_legacy(&LegacyObserved { service, pods: vec![pod(0, true, false, 80)], endpoints: None });
+    assert!(crate::testing::written(&actions)["subsets"].is_null());
+}

@@ -166,3 +166,12 @@ fn a_deleted_owner_is_remembered_while_it_has_dependents() {
         assert_eq!(graph.saw_deleted("o"), is_remembered);
     }
 }
+
+#[test]
+fn an_unknown_owner_does_not_hold_up_a_finalizer() {
+    for finalizer in [ORPHAN, FOREGROUND] {
+        let graph = graph(vec![item("child", &["unknown"], true, &[finalizer])]);
+        assert!(graph.unknown_owners("child").is_empty());
+        assert_eq!(settle(&graph, "child", &[]), ["child finalizers []"]);
+    }
+}

@@ -1,200 +1,226 @@
-//! What of a Job has ended so far, each pod counted exactly once.
+//! A Job's finished pods, each counted exactly once.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use jiff::Timestamp;
 use k8s_openapi::api::{
     batch::v1::{Job, JobSpec, UncountedTerminatedPods},
     core::v1::Pod,
 };
 
 use super::{
-    TRACKING, index_of,
+    INDEX,
+    backoff::ended_at,
+    end::End,
     indexes::Indexes,
+    is_tracked,
     policy::{self, PolicyAction},
 };
-use crate::{meta, pods, replicaset::count};
+use crate::{meta, pods};
 
 /// How often pods of an index have failed before this one.
 pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
+/// The same for failures that the `podFailurePolicy` ignores.
+pub(super) const INDEX_IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 /// UIDs in `status.uncountedTerminatedPods` (upstream's `MaxUncountedPods`).
 const UNCOUNTED_MAX: usize = 500;
 
-/// Ends of pods, and what they mean.
+/// The counters of a Job's next status.
 pub(super) struct PodCounts<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a JobSpec,
-    /// Pods of the Job.
     pub(super) owned: &'a [Arc<Pod>],
-    /// Counted for good.
+    /// Pods whose finalizer has been removed.
     pub(super) succeeded: i32,
     pub(super) failed: i32,
-    /// Noted, to be counted when their finalizer is off.
+    /// Finished pods that still have their finalizer.
+    tracked_succeeded: i32,
+    tracked_failed: i32,
     pub(super) uncounted: UncountedTerminatedPods,
+    /// The UIDs in `uncounted`.
+    pub(super) recorded: BTreeSet<String>,
     pub(super) completed: Indexes,
     pub(super) failed_indexes: Indexes,
-    pub(super) to_untrack: Vec<Arc<Pod>>,
-    /// The Job's outcome is known, and its pods are going.
-    ending: bool,
+    /// With `backoffLimitPerIndex`: the failed pod of each index that is kept until a replacement has its failure count.
+    pub(super) unreplaced: BTreeMap<i32, &'a Arc<Pod>>,
+    pub(super) to_untrack: Vec<&'a Arc<Pod>>,
 }
 
 impl<'a> PodCounts<'a> {
     pub(super) fn of(job: &'a Job, spec: &'a JobSpec, owned: &'a [Arc<Pod>]) -> Self {
         let status = job.status.clone().unwrap_or_default();
-        let ending = status.conditions.iter().flatten().any(|condition| {
-            matches!(condition.type_.as_str(), "FailureTarget" | "SuccessCriteriaMet") && condition.status == "True"
-        });
+        let indexes = |text: Option<&str>| Indexes::parse(text.unwrap_or_default(), spec.completions.unwrap_or(0));
         let mut counts = Self {
             job,
             spec,
             owned,
             succeeded: status.succeeded.unwrap_or(0),
             failed: status.failed.unwrap_or(0),
+            tracked_succeeded: 0,
+            tracked_failed: 0,
             uncounted: UncountedTerminatedPods::default(),
-            completed: Indexes::parse(
-                status.completed_indexes.as_deref().unwrap_or_default(),
-                spec.completions.unwrap_or(0),
-            ),
-            failed_indexes: Indexes::parse(
-                status.failed_indexes.as_deref().unwrap_or_default(),
-                spec.completions.unwrap_or(0),
-            ),
+            recorded: BTreeSet::new(),
+            completed: indexes(status.completed_indexes.as_deref()),
+            failed_indexes: indexes(status.failed_indexes.as_deref()),
+            unreplaced: BTreeMap::new(),
             to_untrack: Vec::new(),
-            ending,
         };
-        let noted = status.uncounted_terminated_pods.unwrap_or_default();
-        let tracked =
-            |uid: &str| owned.iter().any(|pod| meta::uid(&**pod) == uid && meta::has_finalizer(&**pod, TRACKING));
-        // Those whose finalizer is off are counted for good.
-        let mut known: BTreeSet<String> = BTreeSet::new();
-        for uid in noted.succeeded.into_iter().flatten() {
-            if tracked(&uid) {
-                counts.uncounted.succeeded.get_or_insert_default().push(uid.clone());
-            } else if !counts.is_indexed() {
-                counts.succeeded = counts.succeeded.saturating_add(1);
-            }
-            known.insert(uid);
+
+        counts.count_recorded(status.uncounted_terminated_pods.unwrap_or_default());
+        for pod in owned.iter().filter(|pod| is_tracked(pod)) {
+            counts.count_new(pod);
         }
-        for uid in noted.failed.into_iter().flatten() {
-            if tracked(&uid) {
-                counts.uncounted.failed.get_or_insert_default().push(uid.clone());
-            } else {
-                counts.failed = counts.failed.saturating_add(1);
-            }
-            known.insert(uid);
-        }
-        for pod in owned {
-            counts.note(pod, &known);
-        }
+
         if counts.is_indexed() {
             counts.succeeded = counts.completed.count();
         }
+        if spec.backoff_limit_per_index.is_some() {
+            counts.unreplaced = counts.find_unreplaced();
+        }
         counts
+    }
+
+    /// Moves the pods that have lost their finalizer from `uncountedTerminatedPods` to the counters.
+    fn count_recorded(&mut self, stored: UncountedTerminatedPods) {
+        let owned = self.owned;
+        let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| meta::uid(&**pod)).collect();
+        for (uids, counter, still_tracked, uncounted) in [
+            (stored.succeeded, &mut self.succeeded, &mut self.tracked_succeeded, &mut self.uncounted.succeeded),
+            (stored.failed, &mut self.failed, &mut self.tracked_failed, &mut self.uncounted.failed),
+        ] {
+            for uid in uids.into_iter().flatten() {
+                if tracked.contains(uid.as_str()) {
+                    *still_tracked += 1;
+                    uncounted.get_or_insert_default().push(uid.clone());
+                    self.recorded.insert(uid);
+                } else {
+                    *counter = counter.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    fn count_new(&mut self, pod: &Pod) {
+        if !self.is_new(pod) {
+            return;
+        }
+
+        // The API rejects an index that is in both sets.
+        let index = self.index_of(pod).filter(|index| !self.is_finished(*index));
+        if pods::phase(pod) == "Succeeded" {
+            self.tracked_succeeded += 1;
+            self.completed.extend(index);
+        } else if self.has_failed(pod) && self.verdict(pod) != PolicyAction::Ignore {
+            self.tracked_failed += 1;
+            let limit = self.spec.backoff_limit_per_index;
+            let is_last_attempt = limit.is_some_and(|limit| annotated_count(pod, INDEX_FAILURES) >= limit);
+            if is_last_attempt || self.verdict(pod) == PolicyAction::FailIndex {
+                self.failed_indexes.extend(index);
+            }
+        }
+    }
+
+    fn find_unreplaced(&self) -> BTreeMap<i32, &'a Arc<Pod>> {
+        let owned = self.owned;
+        let active: BTreeSet<i32> =
+            owned.iter().filter(|pod| pods::is_active(pod)).filter_map(|pod| self.index_of(pod)).collect();
+        let mut failed: Vec<_> = owned.iter().filter(|pod| is_tracked(pod) && self.has_failed(pod)).collect();
+        failed.sort_by_cached_key(|pod| (earlier_attempts(pod), ended_at(pod)));
+
+        let mut last = BTreeMap::new();
+        for pod in failed {
+            if let Some(index) = self.index_of(pod)
+                && !active.contains(&index)
+                && !self.is_finished(index)
+            {
+                last.insert(index, pod);
+            }
+        }
+        last
+    }
+
+    /// Chooses the pods that lose their finalizer, and records those that count in `uncountedTerminatedPods`. A pod that
+    /// still runs counts as failed when its Job fails, and not at all when its Job succeeds or is deleted.
+    pub(super) fn record(&mut self, end: Option<&End>) {
+        let releases_all = end.is_some() || meta::is_deleting(self.job);
+        let owned = self.owned;
+        for pod in owned.iter().filter(|pod| is_tracked(pod)) {
+            let succeeded = pods::phase(pod) == "Succeeded";
+            let failed = !succeeded && (self.has_failed(pod) || end.is_some_and(|end| end.failed));
+            let unreplaced = self.index_of(pod).and_then(|index| self.unreplaced.get(&index));
+            let is_kept = unreplaced.is_some_and(|last| last.metadata.uid == pod.metadata.uid);
+            let is_released = releases_all || succeeded || failed && !is_kept;
+            if !is_released {
+                continue;
+            }
+
+            // The successes of an Indexed Job are recorded in `completedIndexes`.
+            let counts =
+                if succeeded { !self.is_indexed() } else { failed && self.verdict(pod) != PolicyAction::Ignore };
+            if counts && self.is_new(pod) {
+                if self.recorded.len() >= UNCOUNTED_MAX {
+                    continue;
+                }
+                let uids = if succeeded { &mut self.uncounted.succeeded } else { &mut self.uncounted.failed };
+                uids.get_or_insert_default().push(meta::uid(&**pod).to_owned());
+                self.recorded.insert(meta::uid(&**pod).to_owned());
+            }
+            self.to_untrack.push(pod);
+        }
+    }
+
+    /// Whether a tracked pod has yet to be recorded. In an Indexed Job, a pod without a valid index never is.
+    fn is_new(&self, pod: &Pod) -> bool {
+        !self.recorded.contains(meta::uid(pod)) && (!self.is_indexed() || self.index_of(pod).is_some())
+    }
+
+    fn is_finished(&self, index: i32) -> bool {
+        self.completed.contains(index) || self.failed_indexes.contains(index)
     }
 
     pub(super) fn is_indexed(&self) -> bool {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
 
-    /// Whether a pod is replaced only when it has ended for good, not as soon as it is being deleted.
+    /// The pod's completion index, if the Job has that index.
+    pub(super) fn index_of(&self, pod: &Pod) -> Option<i32> {
+        let index: i32 = meta::annotation(pod, INDEX)?.parse().ok()?;
+        (self.is_indexed() && (0..self.spec.completions?).contains(&index)).then_some(index)
+    }
+
+    /// Whether a pod is replaced only when it has terminated, not as soon as it is being deleted.
     pub(super) fn waits_for_ends(&self) -> bool {
-        self.spec.pod_replacement_policy.as_deref() == Some("Failed")
+        self.spec.pod_replacement_policy.as_deref() == Some("Failed") || self.spec.pod_failure_policy.is_some()
     }
 
     /// A deleted pod counts at once where it is replaced at once: it may never get to report its end.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
-        let gone = meta::is_deleting(pod) && (self.ending || !self.waits_for_ends());
+        let gone = meta::is_deleting(pod) && !self.waits_for_ends();
         pods::phase(pod) == "Failed" || gone && pods::phase(pod) != "Succeeded"
     }
 
-    fn note(&mut self, pod: &Arc<Pod>, known: &BTreeSet<String>) {
-        let (succeeded, failed) = (pods::phase(pod) == "Succeeded", self.has_failed(pod));
-        if !(succeeded || failed) || !meta::has_finalizer(&**pod, TRACKING) {
-            return;
-        }
-        let uid = meta::uid(&**pod).to_owned();
-        if !known.contains(&uid) {
-            let noted = [&self.uncounted.succeeded, &self.uncounted.failed].into_iter().flatten().map(Vec::len);
-            if noted.sum::<usize>() >= UNCOUNTED_MAX {
-                return;
-            }
-            self.evaluate(pod, uid, succeeded);
-        }
-        if !(failed && self.is_remembered(pod)) {
-            self.to_untrack.push(Arc::clone(pod));
-        }
-    }
-
-    fn evaluate(&mut self, pod: &Pod, uid: String, succeeded: bool) {
-        let index = index_of(pod).filter(|index| self.is_indexed() && *index < self.spec.completions.unwrap_or(0));
-        if succeeded {
-            self.uncounted.succeeded.get_or_insert_default().push(uid);
-            self.completed.extend(index);
-            return;
-        }
-        let verdict = policy::evaluate(self.spec.pod_failure_policy.as_ref(), pod);
-        let worn_out = self.spec.backoff_limit_per_index.is_some_and(|limit| failures_before(pod) >= limit);
-        if verdict == PolicyAction::FailIndex || verdict == PolicyAction::Count && worn_out {
-            self.failed_indexes.extend(index.filter(|index| !self.completed.contains(*index)));
-        }
-        if verdict != PolicyAction::Ignore {
-            self.uncounted.failed.get_or_insert_default().push(uid);
-        }
-    }
-
-    /// Whether a failed pod's index failure count has yet to be copied to its replacement.
-    fn is_remembered(&self, pod: &Pod) -> bool {
-        let Some(index) = index_of(pod).filter(|_| self.spec.backoff_limit_per_index.is_some() && !self.ending) else {
-            return false;
-        };
-        let replaced = self.owned.iter().any(|other| {
-            index_of(other) == Some(index)
-                && meta::created(&**other) >= meta::created(pod)
-                && meta::uid(&**other) != meta::uid(pod)
-                && !self.has_failed(other)
-        });
-        !replaced && !self.completed.contains(index) && !self.failed_indexes.contains(index)
-    }
-
-    /// Failures, without the pods that were taken away because they were not needed: those lose their finalizer first.
-    fn failures(&self) -> impl Iterator<Item = &Arc<Pod>> {
-        let counts = |pod: &&Arc<Pod>| pods::phase(pod) == "Failed" || meta::has_finalizer(&***pod, TRACKING);
-        self.owned.iter().filter(|pod| self.has_failed(pod)).filter(counts)
-    }
-
-    /// The pod of an index that failed last.
-    pub(super) fn last_failed(&self, index: i32) -> Option<&Arc<Pod>> {
-        let failed = self.failures().filter(|pod| index_of(pod) == Some(index));
-        failed.max_by_key(|pod| (failures_before(pod), meta::created(&***pod)))
+    pub(super) fn verdict(&self, pod: &Pod) -> PolicyAction {
+        policy::evaluate(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
     pub(super) fn all_succeeded(&self) -> i32 {
-        let uncounted = self.uncounted.succeeded.as_ref().map_or(0, |list| count(list.len()));
-        if self.is_indexed() { self.succeeded } else { self.succeeded.saturating_add(uncounted) }
+        if self.is_indexed() { self.succeeded } else { self.succeeded.saturating_add(self.tracked_succeeded) }
     }
 
     pub(super) fn all_failed(&self) -> i32 {
-        self.failed.saturating_add(self.uncounted.failed.as_ref().map_or(0, |list| count(list.len())))
-    }
-
-    /// Pods that failed since the last one succeeded, and when the last of them did.
-    pub(super) fn failures_in_a_row(&self) -> (u32, Option<Timestamp>) {
-        let succeeded = self.owned.iter().filter(|pod| pods::phase(pod) == "Succeeded").map(|pod| ended_at(pod)).max();
-        let failures = self.failures().map(|pod| ended_at(pod));
-        let failures: Vec<Timestamp> = failures.filter(|at| succeeded.is_none_or(|last| *at > last)).collect();
-        (u32::try_from(failures.len()).unwrap_or(u32::MAX), failures.into_iter().max())
+        self.failed.saturating_add(self.tracked_failed)
     }
 }
 
-/// How often pods of the same index failed before this one.
-pub(super) fn failures_before(pod: &Pod) -> i32 {
-    meta::annotation(pod, INDEX_FAILURES).and_then(|count| count.parse().ok()).unwrap_or(0)
+/// The count in an annotation; 0 if it is missing or invalid.
+pub(super) fn annotated_count(pod: &Pod, annotation: &str) -> i32 {
+    meta::annotation(pod, annotation).and_then(|count| count.parse::<i32>().ok()).unwrap_or(0).max(0)
 }
 
-/// When the last container ended; for a pod that does not say, when it stopped being ready, or was made.
-pub(super) fn ended_at(pod: &Pod) -> Timestamp {
-    let containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at.clone());
-    let unready = || pods::condition(pod, "Ready").and_then(|ready| ready.last_transition_time.clone());
-    ends.max().or_else(unready).map_or_else(|| meta::created(pod), |time| time.0)
+/// How many pods of the same index failed before this one, ignored failures included.
+pub(super) fn earlier_attempts(pod: &Pod) -> usize {
+    let attempts = annotated_count(pod, INDEX_FAILURES).saturating_add(annotated_count(pod, INDEX_IGNORED_FAILURES));
+    usize::try_from(attempts).unwrap_or(0)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::{
-    batch::v1::{Job, JobCondition, JobStatus, UncountedTerminatedPods},
+    batch::v1::{Job, JobCondition, JobStatus},
     core::v1::Pod,
 };
 
@@ -20,7 +20,7 @@ const SUSPENDED: &str = "Suspended";
 
 /// The way a Job ends.
 pub(super) struct End {
-    failed: bool,
+    pub(super) failed: bool,
     reason: String,
     message: String,
 }
@@ -33,7 +33,7 @@ impl End {
 
 impl PodCounts<'_> {
     pub(super) fn end(&self, observed: &Observed, active: &[Arc<Pod>]) -> Option<End> {
-        self.decided().or_else(|| self.failure(observed, active)).or_else(|| self.success(active))
+        self.decided().or_else(|| self.failure(observed)).or_else(|| self.success(active))
     }
 
     /// What an earlier look has settled: pods that went since do not change it.
@@ -50,22 +50,19 @@ impl PodCounts<'_> {
         })
     }
 
-    fn failure(&self, observed: &Observed, active: &[Arc<Pod>]) -> Option<End> {
+    fn failure(&self, observed: &Observed) -> Option<End> {
         let spec = self.spec;
         let failed = self.owned.iter().filter(|pod| self.has_failed(pod));
         for pod in failed {
-            if let PolicyAction::FailJob(message) = policy::evaluate(spec.pod_failure_policy.as_ref(), pod) {
+            if let PolicyAction::FailJob(message) = self.verdict(pod) {
                 return Some(End::new(true, "PodFailurePolicy", message));
             }
         }
         let limit = spec.backoff_limit.unwrap_or(BACKOFF_LIMIT);
-        if self.all_failed() > limit || self.restarted_too_often(active, limit) {
+        if self.all_failed() > limit || self.restarted_too_often(limit) {
             return Some(End::new(true, "BackoffLimitExceeded", "Job has reached the specified backoff limit"));
         }
-        let started = self.job.status.as_ref().and_then(|status| status.start_time.as_ref());
-        if let (Some(seconds), Some(started), false) = (spec.active_deadline_seconds, started, self.is_suspended())
-            && meta::after_seconds(started.0, seconds) <= observed.now
-        {
+        if self.is_past_deadline(observed) {
             return Some(End::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"));
         }
         let failed = self.failed_indexes.count();
@@ -77,13 +74,25 @@ impl PodCounts<'_> {
         over.then(|| End::new(true, "FailedIndexes", "Job has failed indexes"))
     }
 
+    fn is_past_deadline(&self, observed: &Observed) -> bool {
+        // The start time of a Job that resumes is about to be reset.
+        if self.is_suspended() || is_suspended(self.job.status.as_ref()) {
+            return false;
+        }
+
+        let started = self.job.status.as_ref().and_then(|status| status.start_time.as_ref());
+        let started = started.map_or(observed.now, |time| time.0);
+        self.spec.active_deadline_seconds.is_some_and(|seconds| meta::after_seconds(started, seconds) <= observed.now)
+    }
+
     /// Containers that restart in place fail without their pod failing.
-    fn restarted_too_often(&self, active: &[Arc<Pod>], limit: i32) -> bool {
+    fn restarted_too_often(&self, limit: i32) -> bool {
         let policy = self.spec.template.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
         if policy != Some("OnFailure") {
             return false;
         }
-        let statuses = active.iter().filter_map(|pod| pod.status.as_ref());
+        let running = self.owned.iter().filter(|pod| matches!(pods::phase(pod), "Pending" | "Running"));
+        let statuses = running.filter_map(|pod| pod.status.as_ref());
         let containers = statuses.flat_map(|status| {
             status.container_statuses.iter().flatten().chain(status.init_container_statuses.iter().flatten())
         });
@@ -98,12 +107,12 @@ impl PodCounts<'_> {
         let done = match self.spec.completions {
             Some(wanted) => self.all_succeeded() >= wanted,
             // A work queue is done when one pod succeeded and no other runs.
-            None => self.all_succeeded() > 0 && active.is_empty(),
+            None => self.all_succeeded() > 0 && (active.is_empty() || self.is_suspended()),
         };
         done.then(|| End::new(false, "CompletionsReached", "Reached expected number of succeeded pods"))
     }
 
-    fn is_suspended(&self) -> bool {
+    pub(super) fn is_suspended(&self) -> bool {
         self.spec.suspend == Some(true)
     }
 
@@ -126,10 +135,13 @@ impl PodCounts<'_> {
                 last_transition_time: Some(now.clone()),
             });
         };
+
         let going = self.owned.iter().filter(|pod| meta::is_deleting(&***pod) && !pods::is_terminated(pod)).count();
         // The Job ends for good only when every end is counted and nothing runs.
-        let settled = self.uncounted == UncountedTerminatedPods::default() && active.is_empty() && going == 0;
-        let (mut completion_time, mut start_time) = (before.completion_time, before.start_time);
+        let settled = self.recorded.is_empty() && self.to_untrack.is_empty() && active.is_empty() && going == 0;
+        let mut completion_time = before.completion_time;
+        let mut start_time = before.start_time;
+        let is_deleting = meta::is_deleting(self.job);
         let resumes = !self.is_suspended() && is_suspended(self.job.status.as_ref());
         if let Some(end) = end {
             let (early, last) =
@@ -141,15 +153,16 @@ impl PodCounts<'_> {
                     completion_time = completion_time.or(Some(now.clone()));
                 }
             }
-        } else if self.is_suspended() {
+        } else if self.is_suspended() && !is_deleting {
             set(SUSPENDED, "True", "JobSuspended", "Job suspended");
-            start_time = None;
-        } else if resumes {
+        } else if resumes && !is_deleting {
             set(SUSPENDED, "False", "JobResumed", "Job resumed");
+            start_time = Some(now.clone());
         }
-        if !self.is_suspended() && (start_time.is_none() || resumes) {
+        if !self.is_suspended() && start_time.is_none() {
             start_time = Some(now);
         }
+
         let ready = active.iter().filter(|pod| pods::is_ready(pod)).count();
         let per_index = self.spec.backoff_limit_per_index.is_some();
         JobStatus {

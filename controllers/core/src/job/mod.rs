@@ -3,13 +3,17 @@
 //! Ends are counted exactly once although a pod and the Job are two objects (KEP-2307): a pod carries a finalizer, its UID
 //! goes into `status.uncountedTerminatedPods`, the finalizer comes off, and only then the counter moves.
 
+mod backoff;
 mod counts;
 mod end;
+mod excess;
 mod indexes;
 mod policy;
+#[cfg(test)]
+mod rules_tests;
 mod start;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -21,9 +25,10 @@ use serde_json::json;
 use crate::{
     Failure,
     action::{Action, DeleteOptions, Propagation, Target},
-    claim::claim,
+    claim::{Claim, claim},
     meta, pods, protection,
 };
+pub use backoff::Backoff;
 use counts::PodCounts;
 
 const TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -45,42 +50,67 @@ pub struct Observed {
 /// Counts what ended, decides whether the Job has, and keeps as many pods running as are still needed.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_with(observed, &mut Backoff::default())
+}
+
+/// [`reconcile`] with a back-off that the caller keeps, so that it outlasts the failed pods.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
     let job = &*observed.job;
     let Some(spec) = &job.spec else { return Vec::new() };
     let Some(selector) = &spec.selector else { return Vec::new() };
     if is_managed_elsewhere(job) {
         // The TTL applies whichever controller ran the Job.
-        return time_to_live(observed, spec).filter(|_| !meta::is_deleting(job)).into_iter().collect();
+        return time_to_live(observed, spec).into_iter().collect();
     }
+    if ended(job).is_some() {
+        let controlled = observed.pods.iter().filter(|pod| meta::is_controlled_by(&***pod, job));
+        return controlled.filter_map(|pod| untrack(pod)).chain(time_to_live(observed, spec)).collect();
+    }
+
     let claimed = claim(job, selector, observed.pods.iter().cloned());
-    let owned = claimed.owned;
-    let mut actions = claimed.actions;
-    if meta::is_deleting(job) || ended(job).is_some() {
-        actions.extend(owned.iter().filter(|pod| meta::has_finalizer(&***pod, TRACKING)).map(untrack));
-        actions.extend(time_to_live(observed, spec).filter(|_| !meta::is_deleting(job)));
-        return actions;
+    if !claimed.actions.is_empty() {
+        // The pods' watch events bring the key back.
+        return track_adopted(claimed);
     }
-    let counts = PodCounts::of(job, spec, &owned);
-    let active: Vec<Arc<Pod>> = owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
-    // An adopted pod has no finalizer, and would never be counted.
-    actions.extend(active.iter().filter(|pod| !is_tracked(pod)).map(|pod| set_tracking(pod, true)));
+
+    let active: Vec<Arc<Pod>> = claimed.owned.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
+    let mut counts = PodCounts::of(job, spec, &claimed.owned);
     let end = counts.end(observed, &active);
+    counts.record(end.as_ref());
+    backoff.observe(&counts);
+
+    let mut actions = Vec::new();
     let status = counts.status(observed, end.as_ref(), &active);
     if job.status.as_ref() != Some(&status) {
-        actions.extend(end::events(job, &status));
-        let mut copy = job.clone();
-        copy.status = Some(status);
-        actions.push(Action::update_status(&copy));
+        let event = end::events(job, &status);
+        actions.push(Action::update_status(&Job { status: Some(status), ..job.clone() }));
+        actions.extend(event);
     }
-    actions.extend(counts.to_untrack.iter().map(untrack));
+    actions.extend(counts.to_untrack.iter().filter_map(|pod| untrack(pod)));
+
     if end.is_some() {
-        actions.extend(active.iter().map(|pod| Action::delete(&**pod)));
-    } else if spec.suspend == Some(true) {
-        actions.extend(start::delete_excess(&active));
-    } else {
-        actions.extend(counts.run(observed, &active));
+        actions.extend(active.iter().flat_map(|pod| delete(job, pod)));
+    } else if !meta::is_deleting(job) {
+        actions.extend(counts.run(observed, &active, backoff));
     }
     actions
+}
+
+/// The claim's actions. Each adoption also adds the finalizer, without which the pod would not be counted.
+fn track_adopted(mut claimed: Claim<Pod>) -> Vec<Action> {
+    let untracked = claimed.owned.iter().filter(|pod| !is_tracked(pod));
+    let untracked: BTreeMap<&str, &Arc<Pod>> = untracked.map(|pod| (meta::name(&**pod), pod)).collect();
+    for action in &mut claimed.actions {
+        if let Action::Patch { target, body, .. } = action
+            && let Some(pod) = untracked.get(target.name.as_str())
+        {
+            let mut finalizers = pod.metadata.finalizers.clone().unwrap_or_default();
+            finalizers.push(TRACKING.to_owned());
+            body["metadata"]["finalizers"] = json!(finalizers);
+        }
+    }
+    claimed.actions
 }
 
 /// When and how the Job ended, if it has.
@@ -105,20 +135,23 @@ pub fn is_tracked(pod: &Pod) -> bool {
 /// is the Job with the name in their owner reference.
 #[must_use]
 pub fn release<'p>(job: Option<&Job>, pods: impl IntoIterator<Item = &'p Arc<Pod>>) -> Vec<Action> {
-    let is_orphan = |pod: &&Arc<Pod>| is_tracked(pod) && job.is_none_or(|job| !meta::is_controlled_by(&***pod, job));
-    pods.into_iter().filter(is_orphan).map(|pod| set_tracking(pod, false)).collect()
+    let is_orphan = |pod: &&Arc<Pod>| job.is_none_or(|job| !meta::is_controlled_by(&***pod, job));
+    pods.into_iter().filter(is_orphan).filter_map(|pod| untrack(pod)).collect()
 }
 
-fn set_tracking(pod: &Pod, is_tracked: bool) -> Action {
-    protection::set_finalizer(pod, TRACKING, is_tracked)
+fn untrack(pod: &Pod) -> Option<Action> {
+    is_tracked(pod).then(|| protection::set_finalizer(pod, TRACKING, false))
 }
 
-fn untrack(pod: &Arc<Pod>) -> Action {
-    let kept: Vec<_> = pod.metadata.finalizers.iter().flatten().filter(|have| *have != TRACKING).collect();
-    Action::patch(&**pod, json!({ "metadata": { "finalizers": kept } }))
+fn delete(job: &Job, pod: &Pod) -> [Action; 2] {
+    [Action::delete(pod), Action::event(job, false, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)))]
 }
 
 fn time_to_live(observed: &Observed, spec: &JobSpec) -> Option<Action> {
+    if meta::is_deleting(&*observed.job) {
+        return None;
+    }
+
     let seconds = spec.ttl_seconds_after_finished?;
     let at = ended(&observed.job)?.last_transition_time.as_ref()?.0;
     let end = meta::after_seconds(at, i64::from(seconds));
@@ -134,10 +167,6 @@ fn time_to_live(observed: &Observed, spec: &JobSpec) -> Option<Action> {
             },
         },
     })
-}
-
-fn index_of(pod: &Pod) -> Option<i32> {
-    meta::annotation(pod, INDEX)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -252,29 +281,6 @@ mod tests {
     }
 
     #[test]
-    fn scaling_an_indexed_job_down_deletes_the_highest_indexes() {
-        let job = json!({
-            "metadata": { "name": "j", "namespace": "a", "uid": "j" },
-            "spec": { "selector": { "matchLabels": { "job": "j" } }, "template": {},
-                "completionMode": "Indexed", "completions": 1, "parallelism": 1 },
-        });
-        let pod = |index: &str, phase: &str| {
-            let metadata = json!({ "name": index, "namespace": "a", "uid": index, "labels": { "job": "j" },
-                "annotations": { INDEX: index } });
-            Arc::new(serde_json::from_value(json!({ "metadata": metadata, "status": { "phase": phase } })).unwrap())
-        };
-        let actions = reconcile(&Observed {
-            job: Arc::new(serde_json::from_value(job).unwrap()),
-            pods: vec![pod("0", "Pending"), pod("1", "Running")],
-            failure: None,
-            now: Timestamp::UNIX_EPOCH,
-        });
-        let deleted: Vec<_> =
-            actions.iter().map(ToString::to_string).filter(|text| text.starts_with("delete")).collect();
-        assert_eq!(deleted, ["delete pods a/1"]);
-    }
-
-    #[test]
     fn a_pod_has_the_finalizer_exactly_while_a_job_controls_it() {
         use crate::testing::{parse, written};
         let job: Arc<Job> = parse(json!({ "metadata": { "name": "j", "namespace": "a", "uid": "j" },
@@ -288,9 +294,9 @@ mod tests {
         assert!(release(Some(&job), [&pod(&[&job], &[TRACKING])]).is_empty());
         let released = release(None, [&pod(&[], &[TRACKING, "other"])]);
         assert_eq!(written(&released)["metadata"]["finalizers"], json!(["other"]));
-        let pods = vec![pod(&[&job], &[])];
+        let pods = vec![pod(&[], &[])];
         let actions = reconcile(&Observed { job, pods, failure: None, now: Timestamp::UNIX_EPOCH });
-        assert_eq!(written(&actions[..1])["metadata"]["finalizers"], json!([TRACKING]));
+        assert_eq!(written(&actions)["metadata"]["finalizers"], json!([TRACKING]));
     }
 
     #[test]

@@ -1,6 +1,5 @@
-use serde_json::Value;
-
 use super::*;
+use crate::testing::{parse, printed, written};
 
 const NOW: &str = "2026-01-01T00:01:00Z";
 
@@ -116,15 +115,14 @@ fn an_eviction_that_has_begun_follows_the_condition_until_it_is_cancelled() {
 
 #[test]
 fn a_node_without_a_status_is_not_tainted_within_its_grace_period() {
-    let new = || crate::testing::parse(json!({ "metadata": { "name": "n1" } }));
+    let new = || parse(json!({ "metadata": { "name": "n1" } }));
     assert_eq!(taints_with(new(), "2026-01-01T00:00:50Z", Eviction::Start), [""; 0]);
     assert_eq!(taints_with(new(), "2026-01-01T00:00:00Z", Eviction::Hold), ["unreachable:NoSchedule"]);
 }
 
 #[test]
 fn a_node_that_a_finalizer_holds_is_still_monitored() {
-    let node =
-        crate::testing::parse(json!({ "metadata": { "name": "n", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
+    let node = parse(json!({ "metadata": { "name": "n", "deletionTimestamp": "2026-01-01T00:00:00Z" } }));
     let observed = Observed {
         node,
         heard: Timestamp::UNIX_EPOCH,
@@ -133,5 +131,73 @@ fn a_node_that_a_finalizer_holds_is_still_monitored() {
         pods: Vec::new(),
         now: Timestamp::constant(1, 0),
     };
-    assert!(crate::testing::printed(&reconcile(&observed)).contains(&"update nodes n status".to_owned()));
+    assert!(printed(&reconcile(&observed)).contains(&"update nodes n status".to_owned()));
+}
+
+#[test]
+fn only_the_ready_condition_is_a_heartbeat() {
+    for (kind, expected) in [("Ready", Some(at(NOW))), ("KernelDeadlock", None)] {
+        let condition = json!({ "type": kind, "status": "True", "lastHeartbeatTime": NOW });
+        assert_eq!(posted(&parse(json!({ "status": { "conditions": [condition] } }))), expected);
+    }
+}
+
+#[test]
+fn a_taint_does_not_outlive_its_condition() {
+    let pressed = node("Unknown", json!([{ "key": PRESSURE_TAINTS[0].1, "effect": NO_SCHEDULE }]));
+    assert_eq!(taints_with(pressed, NOW, Eviction::Hold), ["unreachable:NoSchedule"]);
+
+    let new = parse(json!({ "spec": { "taints": [{ "key": NOT_READY, "effect": NO_SCHEDULE }] } }));
+    assert_eq!(written(&observe(new, NOW, true))["spec"]["taints"], json!([]));
+}
+
+#[test]
+fn only_a_node_that_was_ready_is_reported_as_lost() {
+    for (ready, is_reported) in [("True", true), ("False", false)] {
+        let actions = printed(&observe(node(ready, json!([])), "2026-01-01T00:00:00Z", true)).concat();
+        assert_eq!(actions.contains("status is now"), is_reported);
+        assert!(actions.contains("event NodeNotReady: Node is not ready"));
+    }
+}
+
+#[test]
+fn beta_labels_follow_the_stable_ones() {
+    let actions = observe(parse(json!({ "metadata": { "labels": { "kubernetes.io/os": "linux" } } })), NOW, true);
+    assert_eq!(written(&actions)["metadata"]["labels"], json!({ "beta.kubernetes.io/os": "linux" }));
+}
+
+/// A pod on a node that was tainted a minute ago.
+fn on_tainted_node(pod: Value) -> EvictionObserved {
+    let taint = Taint { key: UNREACHABLE.to_owned(), effect: NO_EXECUTE.to_owned(), ..Taint::default() };
+    EvictionObserved { pod: parse(pod), taints: vec![(taint, at("2026-01-01T00:00:00Z"))], now: at(NOW) }
+}
+
+#[test]
+fn the_first_matching_toleration_counts_from_the_pods_arrival() {
+    for (seconds, created, timer, expected) in [
+        ([None, Some(5)], None, None, ""),
+        ([Some(100), Some(5)], None, None, "wake after 40s"),
+        ([Some(30), None], Some(NOW), None, "wake after 30s"),
+        ([Some(300), None], None, Some(7), "wake after 7s"),
+        ([None, None], None, Some(7), "event TaintManagerEviction: Cancelling deletion of Pod a/p"),
+    ] {
+        let tolerations = seconds.map(|seconds| json!({ "operator": "Exists", "tolerationSeconds": seconds }));
+        let metadata = json!({ "name": "p", "namespace": "a", "creationTimestamp": created });
+        let observed = on_tainted_node(json!({ "metadata": metadata, "spec": { "tolerations": tolerations } }));
+        assert_eq!(printed(&evict_with(&observed, timer.map(Duration::from_secs))).concat(), expected);
+    }
+}
+
+#[test]
+fn finished_and_terminating_pods_are_evicted_too_and_once() {
+    for (phase, deleted, is_deleted) in [("Succeeded", None, true), ("Running", Some(NOW), false)] {
+        let metadata = json!({ "generation": 3, "deletionTimestamp": deleted });
+        let actions = evict(&on_tainted_node(json!({ "metadata": metadata, "status": { "phase": phase } })));
+        assert_eq!(matches!(actions.last(), Some(Action::Delete { .. })), is_deleted);
+
+        let status = &written(&actions)["status"];
+        assert_eq!(status["conditions"][0]["observedGeneration"], 3);
+        let evicted = json!({ "metadata": { "deletionTimestamp": NOW }, "status": status });
+        assert!(evict(&on_tainted_node(evicted)).is_empty());
+    }
 }

@@ -13,6 +13,11 @@ use crate::meta;
 /// Fewer unhealthy nodes than this never count as a partial disruption, as upstream.
 const UNHEALTHY_NODES_MIN: u32 = 3;
 const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
+/// The labels of a region and of a zone. The deprecated ones take precedence, as upstream.
+const ZONE_LABELS: [[&str; 2]; 2] = [
+    ["failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"],
+    ["failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"],
+];
 
 /// How fast unhealthy nodes get their `NoExecute` taint.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,8 +43,7 @@ impl Default for EvictionLimits {
 type Zone = [String; 2];
 
 fn zone(node: &Node) -> Zone {
-    ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"]
-        .map(|key| meta::label(node, key).unwrap_or_default().to_owned())
+    ZONE_LABELS.map(|keys| keys.iter().find_map(|key| meta::label(node, key)).unwrap_or_default().to_owned())
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -187,5 +191,11 @@ mod tests {
         assert_eq!(acquire("n2", "a", 0.1, 110), Err(5));
         assert_eq!(acquire("n2", "a", 0.1, 115), Ok(()));
         assert_eq!(acquire("n2", "a", 0.0, 999), Err(u64::MAX));
+    }
+
+    #[test]
+    fn the_deprecated_zone_label_takes_precedence() {
+        let labels = json!({ "failure-domain.beta.kubernetes.io/zone": "a", "topology.kubernetes.io/zone": "b" });
+        assert_eq!(zone(&parse(json!({ "metadata": { "labels": labels } }))), ["", "a"]);
     }
 }

@@ -1,8 +1,6 @@
 //! The owner of a StatefulSet's claims (`persistentVolumeClaimRetentionPolicy`, KEP-1847): none, a pod that is scaled down, or
 //! the set. The garbage collector deletes them.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::apis::meta::v1::OwnerReference,
@@ -13,27 +11,33 @@ use super::Plan;
 use crate::{action::Action, meta};
 
 impl Plan<'_> {
-    /// Gives every pod's claims the owner that they are to go with.
-    pub(super) fn retention(&self) -> Vec<Action> {
-        let mut actions = Vec::new();
-        let templates: BTreeSet<&str> = self.spec.volume_claim_templates.iter().flatten().map(meta::name).collect();
-        for (ordinal, pod) in &self.pods {
-            let owner = self.claims_owner(*ordinal, pod);
-            for template in &templates {
-                let name = format!("{template}-{}", meta::name(&**pod));
-                let claim = self.claims.get(name.as_str());
-                actions.extend(claim.and_then(|claim| self.hand(claim, pod, owner.as_ref())));
-            }
-        }
-        actions
+    /// Gives a pod's claims the owner that they are to go with.
+    pub(super) fn retention(&self, ordinal: i64, pod: &Pod) -> Vec<Action> {
+        let owner = self.claims_owner(ordinal, pod);
+        self.claims_of(meta::name(pod)).into_iter().filter_map(|claim| self.hand(claim, pod, owner.as_ref())).collect()
+    }
+
+    /// Whether this ordinal's claims are to be deleted with its pod.
+    pub(super) fn takes_claims(&self, ordinal: i64) -> bool {
+        self.deletes_when_scaled() && self.is_surplus(ordinal)
+    }
+
+    /// Whether a missing pod's claim belongs to its predecessor, so that the garbage collector is about to delete it.
+    pub(super) fn is_stale(&self, claim: &PersistentVolumeClaim, pod: &str) -> bool {
+        let mut owners = claim.metadata.owner_references.iter().flatten();
+        self.deletes_when_scaled() && owners.any(|owner| owner.kind == "Pod" && owner.name == pod)
+    }
+
+    fn deletes_when_scaled(&self) -> bool {
+        let policy = self.spec.persistent_volume_claim_retention_policy.as_ref();
+        policy.is_some_and(|policy| policy.when_scaled.as_deref() == Some("Delete"))
     }
 
     fn claims_owner(&self, ordinal: i64, pod: &Pod) -> Option<OwnerReference> {
-        let policy = self.spec.persistent_volume_claim_retention_policy.as_ref()?;
-        let surplus = !(self.start..self.end).contains(&ordinal);
-        if surplus && policy.when_scaled.as_deref() == Some("Delete") {
+        if self.takes_claims(ordinal) {
             return Some(meta::controller_reference(pod));
         }
+        let policy = self.spec.persistent_volume_claim_retention_policy.as_ref()?;
         let with_set = policy.when_deleted.as_deref() == Some("Delete");
         with_set.then(|| meta::controller_reference(&*self.observed.set))
     }

@@ -17,7 +17,8 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     indexes::CONTROLLER,
-    informers::{Informer, Informers, owner_key},
+    informer::Informer,
+    informers::{Informers, owner_key},
     work_queue::WorkQueue,
 };
 

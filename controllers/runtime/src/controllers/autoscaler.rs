@@ -7,13 +7,13 @@ use futures::{FutureExt, StreamExt, stream};
 use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler};
-use serde_json::Value;
+use serde_json::{Value, json};
 use xebec_api::selector::LabelSelector;
-use xebec_client::{ObjectKey, failure};
+use xebec_client::ObjectKey;
 use xebec_controllers_core::{
-    Action, Target,
+    Action, Failure, Target,
     autoscaler::{self, Scale},
-    pods,
+    meta, pods,
 };
 
 use super::synced;
@@ -43,11 +43,16 @@ pub(crate) static AUTOSCALER: Controller = Controller {
         });
     },
     keys: |context| context.informers.autoscalers.keys(),
-    decide: Decide::Live(|context, executor, key| look(context, executor, key).boxed()),
+    decide: Decide::LiveWithFailure(|context, executor, key, failure| look(context, executor, key, failure).boxed()),
     concurrent: true,
 };
 
-async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+async fn look(
+    context: &Context,
+    executor: &Executor,
+    key: &ObjectKey,
+    failure: Option<Failure>,
+) -> Result<Vec<Action>, kube::Error> {
     let Some(autoscaler) = context.informers.autoscalers.get(key) else {
         context.term.lock().scale_history.remove(key);
         return Ok(Vec::new());
@@ -72,7 +77,8 @@ async fn look(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
         past = autoscaler::ScaleHistory::starting_at(Timestamp::now(), replicas);
     }
     let observed = autoscaler::Observed { autoscaler, scale, pods, usage, past, now: Timestamp::now() };
-    let lookups = look_up(context, executor, key, &observed).await?;
+    let mut lookups = look_up(context, executor, key, &observed).await?;
+    lookups.failure = failure;
     let (actions, past) = autoscaler::reconcile_with(&observed, &lookups);
     context.term.lock().scale_history.insert(key.clone(), past);
     Ok(actions)
@@ -88,20 +94,20 @@ async fn look_up(
     let (Some(spec), Ok(scale)) = (&observed.autoscaler.spec, &observed.scale) else { return Ok(lookups) };
     let catalog = context.discovery.catalog(&executor.client).await?;
 
-    let is_rival = |other: &Arc<HorizontalPodAutoscaler>| {
-        let Some(target) = other.spec.as_ref().map(|spec| &spec.scale_target_ref) else { return false };
-        other.metadata.name.as_ref() != Some(&key.name)
-            && target.name == scale.target.name
-            && catalog.find(target.api_version.as_deref().unwrap_or_default(), &target.kind)
-                == Some(&scale.target.resource)
-    };
-    lookups.rival = context
-        .informers
-        .autoscalers
-        .namespace(&key.namespace)
-        .into_iter()
-        .find(is_rival)
-        .and_then(|rival| rival.metadata.name.clone());
+    let labels: Vec<Value> = observed.pods.iter().map(|pod| json!(pod.metadata.labels)).collect();
+    for other in context.informers.autoscalers.namespace(&key.namespace) {
+        // The other's selector is known only after its first reconcile, so its target is compared too.
+        let has_same_target = other.spec.as_ref().map(|spec| &spec.scale_target_ref).is_some_and(|target| {
+            let version = target.api_version.as_deref().unwrap_or_default();
+            target.name == scale.target.name && catalog.find(version, &target.kind) == Some(&scale.target.resource)
+        });
+        let other_key = ObjectKey::of(&*other);
+        let selector = context.term.lock().scale_history.get(&other_key).and_then(|past| past.selector().cloned());
+        let selects = |labels: &Value| selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()));
+        if other_key != *key && labels.iter().any(|labels| has_same_target || selects(labels)) {
+            lookups.rivals.push(meta::name(&*other).to_owned());
+        }
+    }
 
     let pods = scale.body["status"]["selector"].as_str().unwrap_or_default();
     let adapters = AdapterMetrics { client: &executor.client, catalog: &catalog, namespace: &key.namespace, pods };
@@ -119,7 +125,8 @@ async fn scale(
     let catalog = context.discovery.catalog(&executor.client).await?;
     let version = reference.api_version.as_deref().unwrap_or_default();
     let Some(resource) = catalog.find(version, &reference.kind).cloned() else {
-        return Ok(Err(format!("no matches for kind {:?} in version {version:?}", reference.kind)));
+        let group = version.rsplit_once('/').map_or("", |(group, _)| group);
+        return Ok(Err(format!("no matches for kind {:?} in group {group:?}", reference.kind)));
     };
     let path = resource.path(Some(namespace), Some(&reference.name), Some("scale"));
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
@@ -128,7 +135,7 @@ async fn scale(
             let target = Target { resource, namespace: Some(namespace.to_owned()), name: reference.name.clone() };
             Ok(Ok(Scale { target, body }))
         }
-        Err(error) if failure::is_not_found(&error) => Ok(Err(error.to_string())),
+        Err(kube::Error::Api(status)) => Ok(Err(status.message.clone())),
         Err(error) => Err(error),
     }
 }

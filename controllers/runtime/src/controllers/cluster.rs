@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
@@ -12,6 +12,9 @@ use crate::{
     execute::Executor,
     garbage,
 };
+
+/// Requeue delay for a namespace that was found empty with an outdated list of kinds.
+const KINDS_CHANGED: Duration = Duration::from_secs(1);
 
 /// `default` ServiceAccounts and root certificates.
 pub(crate) static SERVICE_ACCOUNT: Controller = Controller {
@@ -66,9 +69,23 @@ fn empty_namespace<'a>(
         if !meta::is_deleting(&*namespace) {
             return Ok(Vec::new());
         }
+
+        let listed = context.discovery.catalog(&executor.client).await?;
         let (remaining, failures) = context.discovery.contents(&executor.client, &key.name).await?;
         let observed = namespace::Observed { namespace, remaining, failures, now: Timestamp::now() };
-        Ok(namespace::reconcile_after(&observed, failure.as_ref()))
+        let failure =
+            failure.or_else(|| namespace::overdue_pods(&observed, &context.informers.pods.namespace(&key.name)));
+        let actions = namespace::reconcile_after(&observed, failure.as_ref());
+
+        // Objects of a kind that is newer than the cached discovery would outlive their namespace.
+        if matches!(actions.last(), Some(Action::Update { subresource: Some("finalize"), .. })) {
+            context.discovery.forget();
+            let served = context.discovery.catalog(&executor.client).await?;
+            if served.kinds.iter().any(|kind| !listed.kinds.contains(kind)) {
+                return Ok(vec![Action::Wake { after: KINDS_CHANGED }]);
+            }
+        }
+        Ok(actions)
     }
     .boxed()
 }

@@ -43,7 +43,7 @@ pub(crate) static ENDPOINT_SLICE: Controller = Controller {
         let mut pods = selected(informers, &service);
         // The pods of a deleted Node still say that they are ready.
         if service.spec.as_ref().is_none_or(|spec| spec.publish_not_ready_addresses != Some(true)) {
-            let exists = |node: &str| node.is_empty() || informers.nodes.get(&ObjectKey::cluster(node)).is_some();
+            let exists = |node: &str| informers.nodes.get(&ObjectKey::cluster(node)).is_some();
             pods.retain(|pod| exists(pods::node_name(pod)));
         }
         let nodes = if endpoint::is_topology_aware(&service) {

@@ -115,15 +115,26 @@ pub(crate) static EVICTION: Controller = Controller {
         });
     },
     keys: |context| context.informers.pods.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let Some(pod) = informers.pods.get(key) else { return Vec::new() };
-        let now = Timestamp::now();
-        let taints = informers.taints(pods::node_name(&pod), now);
-        node::evict(&node::EvictionObserved { pod, taints, now })
-    }),
+    decide: Decide::Cached(|context, key, _| evict_pod(context, key)),
     concurrent: true,
 };
+
+fn evict_pod(context: &Context, key: &ObjectKey) -> Vec<Action> {
+    let recorded = context.term.lock().eviction_deadlines.remove(key);
+    let Some(pod) = context.informers.pods.get(key) else { return Vec::new() };
+    let instant = Instant::now();
+    let recorded = recorded.filter(|(uid, _)| uid == meta::uid(&*pod));
+    let timer = recorded.map(|(_, deadline)| deadline.saturating_duration_since(instant));
+
+    let now = Timestamp::now();
+    let taints = context.informers.taints(pods::node_name(&pod), now);
+    let observed = node::EvictionObserved { pod, taints, now };
+    if let Some(deadline) = node::time_to_eviction(&observed, timer).and_then(|left| instant.checked_add(left)) {
+        let uid = meta::uid(&*observed.pod).to_owned();
+        context.term.lock().eviction_deadlines.insert(key.clone(), (uid, deadline));
+    }
+    node::evict_with(&observed, timer)
+}
 
 /// Ranges of pod addresses.
 pub(crate) static NODE_IPAM: Controller = Controller {
@@ -131,9 +142,12 @@ pub(crate) static NODE_IPAM: Controller = Controller {
     synced: synced!(nodes),
     wake: |context, queue| {
         // One key for all nodes: two at once could be given the same range.
-        context.informers.nodes.feed_with(queue, |node| {
-            let has = node.spec.as_ref().is_some_and(|spec| spec.pod_cidr.is_some());
-            if has { Vec::new() } else { vec![ObjectKey::cluster(ALL)] }
+        let queue = queue.clone();
+        context.informers.nodes.on_change(move |change| {
+            // A deleted node frees a range that another may be waiting for.
+            if change.new.as_ref().and_then(|node| node.spec.as_ref()?.pod_cidr.as_ref()).is_none() {
+                queue.add(ObjectKey::cluster(ALL));
+            }
         });
     },
     keys: |_| vec![ObjectKey::cluster(ALL)],

@@ -9,7 +9,6 @@ use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action, Resource,
     meta::Object,
-    pods,
     quota::{self, Found, Need},
 };
 
@@ -18,7 +17,8 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
-    informers::{Informer, Informers},
+    informer::Informer,
+    informers::Informers,
     work_queue::WorkQueue,
 };
 
@@ -47,15 +47,7 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
                 .flat_map(|informers| informers.quotas.keys())
                 .for_each(|quota| quotas.add(quota));
         });
-        wake_by(
-            context,
-            queue,
-            |informers| &informers.pods,
-            |old, new| {
-                pods::is_terminated(old) != pods::is_terminated(new)
-                    || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
-            },
-        );
+        wake_by(context, queue, |informers| &informers.pods, quota::may_use_less);
         wake_by(context, queue, |informers| &informers.services, |old, new| old.spec != new.spec);
         wake_by(
             context,

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{cron_job, daemonset, job, meta, node, statefulset};
+use xebec_controllers_core::{Action, cron_job, daemonset, job, meta, node, statefulset};
 
 use super::{apps::wake_by_pods, synced};
 use crate::{
     engine::{Controller, Decide},
-    indexes::CLAIM,
-    informers::owner_key,
+    informers::{Informers, owner_key},
+    injected_bugs,
 };
 
 /// DaemonSets.
@@ -19,6 +19,7 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     synced: synced!(daemon_sets, pods, nodes, revisions),
     wake: |context, queue| {
         context.informers.daemon_sets.feed(queue);
+        context.informers.revisions.feed_with(queue, |revision| owner_key(revision, "DaemonSet").into_iter().collect());
         wake_by_pods(
             context,
             queue,
@@ -45,14 +46,15 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(set) = informers.daemon_sets.get(key) else { return Vec::new() };
-        daemonset::reconcile(&daemonset::Observed {
+        let actions = daemonset::reconcile(&daemonset::Observed {
             pods: informers.pods.claimable_by(&*set),
             nodes: informers.nodes.list(),
             revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
             now: Timestamp::now(),
-        })
+        });
+        skip_existing_revision(informers, key, actions)
     }),
     concurrent: true,
 };
@@ -63,35 +65,66 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
     synced: synced!(stateful_sets, pods, revisions, claims),
     wake: |context, queue| {
         context.informers.stateful_sets.feed(queue);
+        context
+            .informers
+            .revisions
+            .feed_with(queue, |revision| owner_key(revision, "StatefulSet").into_iter().collect());
         wake_by_pods(
             context,
             queue,
             |informers| &informers.stateful_sets,
             |set| Some(set.spec.as_ref()?.selector.clone()),
         );
-        // A pending pod's deleted claim is created again.
-        let (informers, queue) = (Arc::downgrade(&context.informers), queue.clone());
+        // A deleted claim is created again, and a missing pod may wait for a claim to go or to lose its owner.
+        let informers = Arc::downgrade(&context.informers);
+        let queue = queue.clone();
         context.informers.claims.on_change(move |change| {
-            let (None, Some(informers)) = (&change.new, informers.upgrade()) else { return };
-            let users = informers.pods.indexed(CLAIM, &change.key.to_string());
-            users.iter().filter_map(|pod| owner_key(&**pod, "StatefulSet")).for_each(|set| queue.add(set));
+            let (Some(old), Some(informers)) = (&change.old, informers.upgrade()) else { return };
+            if change.new.as_ref().is_some_and(|new| {
+                new.metadata.uid == old.metadata.uid && new.metadata.owner_references == old.metadata.owner_references
+            }) {
+                return;
+            }
+
+            let Some((prefix, _ordinal)) = meta::name(&**old).rsplit_once('-') else { return };
+            for set in informers.stateful_sets.namespace(meta::namespace(&**old)) {
+                if prefix.ends_with(meta::name(&*set)) {
+                    queue.add(ObjectKey::of(&*set));
+                }
+            }
         });
     },
     keys: |context| context.informers.stateful_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(set) = informers.stateful_sets.get(key) else { return Vec::new() };
-        statefulset::reconcile(&statefulset::Observed {
+        let observed = statefulset::Observed {
             pods: informers.pods.claimable_by(&*set),
             volume_claims: informers.claims.namespace(&key.namespace),
             revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
             now: Timestamp::now(),
-        })
+        };
+
+        let mut actions = statefulset::reconcile(&observed);
+        injected_bugs::delete_unready_pods(&observed, &mut actions);
+        skip_existing_revision(informers, key, actions)
     }),
     concurrent: true,
 };
+
+/// Drops the creation of a ControllerRevision that exists outside the set's control, which would fail every reconcile.
+/// The name has the template's hash, so that revision serves as well.
+fn skip_existing_revision(informers: &Informers, set: &ObjectKey, mut actions: Vec<Action>) -> Vec<Action> {
+    actions.retain(|action| match action {
+        Action::Create { target, .. } if target.resource.plural == "controllerrevisions" => {
+            informers.revisions.get(&ObjectKey::new(&set.namespace, &target.name)).is_none()
+        }
+        _ => true,
+    });
+    actions
+}
 
 /// Jobs.
 pub(crate) static JOB: Controller = Controller {
@@ -104,8 +137,15 @@ pub(crate) static JOB: Controller = Controller {
     keys: |context| context.informers.jobs.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
+        let mut backoff = context.term.lock().job_backoffs.remove(key).unwrap_or_default();
         let Some(job) = informers.jobs.get(key) else { return Vec::new() };
-        job::reconcile(&job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() })
+
+        let observed = job::Observed { pods: informers.pods.claimable_by(&*job), job, failure, now: Timestamp::now() };
+        let mut actions = job::reconcile_with(&observed, &mut backoff);
+        context.term.lock().job_backoffs.insert(key.clone(), backoff);
+
+        injected_bugs::count_pods_before_release(&mut actions);
+        actions
     }),
     concurrent: true,
 };
@@ -142,7 +182,14 @@ pub(crate) static CRON_JOB: Controller = Controller {
     name: "cronjob-controller",
     synced: synced!(cron_jobs, jobs),
     wake: |context, queue| {
-        context.informers.cron_jobs.feed(queue);
+        let cron_jobs = queue.clone();
+        context.informers.cron_jobs.on_change(move |change| {
+            let edit = change.old.as_ref().zip(change.new.as_ref());
+            match edit.and_then(|(old, new)| cron_job::delay_after_edit(old, new, Timestamp::now())) {
+                Some(delay) => cron_jobs.add_after(change.key.clone(), delay),
+                None => cron_jobs.add(change.key.clone()),
+            }
+        });
         context.informers.jobs.feed_with(queue, |job| owner_key(job, "CronJob").into_iter().collect());
     },
     keys: |context| context.informers.cron_jobs.keys(),

@@ -32,7 +32,9 @@ pub(crate) static ATTACH_DETACH: Controller = Controller {
         informers
             .pods
             .feed_with(queue, |pod| if protection::claims_of(pod).is_empty() { Vec::new() } else { node_key(pod) });
-        informers.nodes.feed_with(queue, |node| if has_volumes(node) { vec![ObjectKey::of(node)] } else { Vec::new() });
+        informers.nodes.feed_with(queue, |node| {
+            if attach_detach::is_managed(node) || has_volumes(node) { vec![ObjectKey::of(node)] } else { Vec::new() }
+        });
         let weak = Arc::downgrade(informers);
         informers.volumes.feed_with(queue, move |volume| {
             weak.upgrade().map(|informers| users_of(&informers, volume)).unwrap_or_default()
@@ -103,14 +105,18 @@ fn observe(context: &Context, key: &ObjectKey) -> Observed {
     let node = informers.nodes.get(key);
     let (mut term, mut needed) = (context.term.lock(), Vec::new());
     term.attaching.retain(|_, (_, since)| since.elapsed() < crate::engine::WRITE_REMEMBERED_MAX);
-    let pods = if node.as_deref().is_some_and(attach_detach::is_managed) {
+    let pods = if node.as_deref().is_none_or(attach_detach::is_managed) {
         informers.pods.indexed(NODE, &name)
     } else {
         Vec::new()
     };
-    for pod in pods.into_iter().filter(|pod| !pods::is_terminated(pod)) {
+    for pod in pods.into_iter().filter(|pod| attach_detach::needs_volumes(pod)) {
         for volume in attachable(informers, &pod) {
             let attachments = informers.attachments.indexed(VOLUME, meta::name(&*volume));
+            // The pods of a deleted Node may still be writing. They keep their attachments, and get no new ones.
+            if node.is_none() && attachments.iter().all(|attachment| attachment.spec.node_name != name) {
+                continue;
+            }
             let mut is_attached_elsewhere = attachments.iter().any(|attachment| attachment.spec.node_name != name);
             // The cache may not have an attachment yet that was just created for another node.
             if attachments.is_empty() {
@@ -145,6 +151,17 @@ pub(crate) static LOCAL_VOLUMES: Controller = Controller {
     wake: |context, queue| {
         context.informers.claims.feed(queue);
         context.informers.volumes.feed(queue);
+
+        // A released volume waits for its Node to return.
+        let informers = Arc::downgrade(&context.informers);
+        let queue = queue.clone();
+        context.informers.nodes.on_change(move |change| {
+            if let (None, Some(informers)) = (&change.old, informers.upgrade()) {
+                for volume in informers.volumes.indexed(NODE, &change.key.name) {
+                    queue.add(ObjectKey::of(&*volume));
+                }
+            }
+        });
     },
     keys: |context| {
         let informers = &context.informers;

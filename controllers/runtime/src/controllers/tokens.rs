@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+use kube::Api;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{Action, bootstrap_signer, legacy_token, meta, token};
 
@@ -11,6 +13,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
     work_queue::WorkQueue,
 };
 
@@ -31,9 +34,8 @@ fn account_of(context: &Context, secret: &Secret) -> Option<Arc<ServiceAccount>>
     context.informers.accounts.get(&ObjectKey::new(meta::namespace(secret), token::account_name(secret)?))
 }
 
-fn reconcile_token(context: &Context, secret: Option<Arc<Secret>>) -> Vec<Action> {
-    let Some(secret) = secret else { return Vec::new() };
-    let (account, root_ca) = (account_of(context, &secret), context.settings.root_ca.clone());
+fn reconcile_token(context: &Context, secret: Arc<Secret>, account: Option<Arc<ServiceAccount>>) -> Vec<Action> {
+    let root_ca = context.settings.root_ca.clone();
     token::reconcile(&token::Observed { secret, account, root_ca, now: Timestamp::now() })
 }
 
@@ -43,6 +45,7 @@ pub(crate) static TOKENS: Controller = Controller {
     synced: synced!(secrets, accounts),
     wake: |context, queue| {
         wake_by_secrets(context, queue, is_legacy_token);
+        wake_by_deleted_tokens(context, queue);
         let informers = Arc::downgrade(&context.informers);
         context.informers.accounts.feed_with(queue, move |account| {
             let Some(informers) = informers.upgrade() else { return Vec::new() };
@@ -53,12 +56,59 @@ pub(crate) static TOKENS: Controller = Controller {
         });
     },
     keys: |context| context.informers.secrets.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let secret = context.informers.secrets.get(key).filter(|secret| is_legacy_token(secret));
-        reconcile_token(context, secret.filter(|_| context.settings.fills_tokens))
-    }),
+    decide: Decide::Live(|context, executor, key| sync_token(context, executor, key).boxed()),
     concurrent: true,
 };
+
+/// Enqueues `SECRET/ACCOUNT` for a deleted token, since no cache tells afterwards whose it was.
+fn wake_by_deleted_tokens(context: &Context, queue: &WorkQueue) {
+    let queue = queue.clone();
+    context.informers.secrets.on_change(move |change| {
+        if change.new.is_none()
+            && let Some(secret) = &change.old
+            && is_legacy_token(secret)
+            && let Some(account) = token::account_name(secret)
+        {
+            queue.add(ObjectKey::new(&change.key.namespace, format!("{}/{account}", change.key.name)));
+        }
+    });
+}
+
+async fn sync_token(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+    if !context.settings.fills_tokens {
+        return Ok(Vec::new());
+    }
+    if let Some((secret, account)) = key.name.split_once('/') {
+        return Ok(remove_reference(context, &key.namespace, secret, account).into_iter().collect());
+    }
+    let Some(secret) = context.informers.secrets.get(key).filter(|secret| is_legacy_token(secret)) else {
+        return Ok(Vec::new());
+    };
+
+    // A token without a ServiceAccount is deleted, and the cache of ServiceAccounts may lag behind that of Secrets.
+    let mut account = account_of(context, &secret).filter(|account| token::belongs_to(&secret, account));
+    if account.is_none()
+        && let Some(name) = token::account_name(&secret)
+        && is_account_name(name)
+    {
+        let accounts = Api::<ServiceAccount>::namespaced(executor.client.clone(), &key.namespace);
+        account = accounts.get_opt(name).await?.map(Arc::new);
+    }
+    Ok(reconcile_token(context, secret, account))
+}
+
+/// The name comes from an annotation, and must not address another URL.
+fn is_account_name(name: &str) -> bool {
+    name.split('.').all(|label| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
+}
+
+fn remove_reference(context: &Context, namespace: &str, secret: &str, account: &str) -> Option<Action> {
+    if context.informers.secrets.get(&ObjectKey::new(namespace, secret)).is_some() {
+        return None;
+    }
+    let account = context.informers.accounts.get(&ObjectKey::new(namespace, account))?;
+    token::remove_reference(&account, secret)
+}
 
 /// Invalidates and deletes unused legacy tokens.
 pub(crate) static LEGACY_TOKEN_CLEANER: Controller = Controller {
@@ -92,7 +142,8 @@ pub(crate) static TOKEN_CLEANER: Controller = Controller {
     wake: |context, queue| wake_by_secrets(context, queue, token::is_bootstrap),
     keys: |context| context.informers.secrets.keys(),
     decide: Decide::Cached(|context, key, _| {
-        reconcile_token(context, context.informers.secrets.get(key).filter(|secret| token::is_bootstrap(secret)))
+        let secret = context.informers.secrets.get(key).filter(|secret| token::is_bootstrap(secret));
+        secret.map(|secret| reconcile_token(context, secret, None)).unwrap_or_default()
     }),
     concurrent: true,
 };

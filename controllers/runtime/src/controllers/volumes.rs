@@ -1,12 +1,14 @@
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::api::ListParams;
 use xebec_api::typed::volume::held_by;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, ephemeral_volume, meta, protection,
     volume::{self, ClaimObserved, VolumeObserved},
 };
+use xebec_failpoints::control_loops::Bug;
 
 use super::synced;
 use crate::{
@@ -15,6 +17,12 @@ use crate::{
     execute::Executor,
     indexes::{ATTRIBUTES_CLASS, CLAIM},
 };
+
+/// When to look again at a claim that is used by a pod which the cache lacks, and after a relist may never show.
+const POD_RECHECK: Duration = Duration::from_secs(10);
+
+/// Requeue delay of a volume that waits to be taken back by its claim, which may be deleted first.
+const HOLDER_RECHECK: Duration = Duration::from_secs(15);
 
 /// PersistentVolumes and their claims. Keys without a namespace are volumes.
 pub(crate) static BINDER: Controller = Controller {
@@ -60,6 +68,13 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     let informers = &context.informers;
     if key.namespace.is_empty() {
         let Some(volume) = informers.volumes.get(key) else { return Ok(Vec::new()) };
+        if volume::has_lost_its_claim_ref(&volume) && !Bug::VolumeForgetsItsClaim.is_enabled() {
+            let claims = kube::Api::all(executor.client.clone()).list(&kube::api::ListParams::default()).await?;
+            if claims.iter().any(|claim| volume::is_bound_to(claim, &volume)) {
+                return Ok(vec![Action::Wake { after: HOLDER_RECHECK }]);
+            }
+        }
+
         let named = claim_of(&volume);
         let mut claim = named.as_ref().and_then(|claim| informers.claims.get(claim));
         let is_released = volume.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Released"));
@@ -77,7 +92,9 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
     let class = informers.classes.get(&ObjectKey::cluster(volume::class_of(&claim)));
     let mut observed = ClaimObserved { claim, class, volumes: informers.volumes.list() };
-    volume::hide_held_volumes(&mut observed, &informers.claims.list());
+    if !Bug::VolumeForgetsItsClaim.is_enabled() {
+        volume::hide_held_volumes(&mut observed, &informers.claims.list());
+    }
     Ok(match volume::assign_default_class(&observed, &informers.classes.list()) {
         Some(action) => vec![action],
         None => volume::reconcile_claim(&observed),
@@ -105,6 +122,14 @@ pub(crate) static EPHEMERAL: Controller = Controller {
             .informers
             .pods
             .feed_with(queue, |pod| if ephemeral_volume::has_any(pod) { vec![ObjectKey::of(pod)] } else { Vec::new() });
+
+        // The claim of an earlier pod with the same name has to go before this pod's can be created.
+        let informers = Arc::downgrade(&context.informers);
+        context.informers.claims.feed_with(queue, move |claim| {
+            let key = ObjectKey::of(claim).to_string();
+            let pods = informers.upgrade().map(|informers| informers.pods.indexed(CLAIM, &key));
+            pods.iter().flatten().map(|pod| ObjectKey::of(&**pod)).collect()
+        });
     },
     keys: |context| context.informers.pods.keys(),
     decide: Decide::Cached(|context, key, _| {
@@ -129,13 +154,22 @@ pub(crate) static CLAIM_PROTECTION: Controller = Controller {
         });
     },
     keys: |context| context.informers.claims.keys(),
-    decide: Decide::Cached(|context, key, _| {
-        let informers = &context.informers;
-        let pods = informers.pods.indexed(CLAIM, &key.to_string());
-        informers.claims.get(key).and_then(|claim| protection::keep_claim(&claim, &pods)).into_iter().collect()
-    }),
+    decide: Decide::Live(|context, executor, key| Box::pin(protect_claim(context, executor, key))),
     concurrent: true,
 };
+
+async fn protect_claim(context: &Context, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, kube::Error> {
+    let Some(claim) = context.informers.claims.get(key) else { return Ok(Vec::new()) };
+    let mut action = protection::keep_claim(&claim, &context.informers.pods.indexed(CLAIM, &key.to_string()));
+
+    // The volume's data may be deleted with the claim, and the cache may lack a pod that has just got its node.
+    if action.is_some() && meta::is_deleting(&*claim) {
+        let api: kube::Api<Pod> = kube::Api::namespaced(executor.client.clone(), &key.namespace);
+        let pods: Vec<_> = api.list(&ListParams::default()).await?.items.into_iter().map(Arc::new).collect();
+        action = protection::keep_claim(&claim, &pods).or(Some(Action::Wake { after: POD_RECHECK }));
+    }
+    Ok(action.into_iter().collect())
+}
 
 /// Volumes that are bound.
 pub(crate) static VOLUME_PROTECTION: Controller = Controller {

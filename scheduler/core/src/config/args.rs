@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{ConfigError, decode, invalid, require};
-use crate::profile::{POD_AFFINITY, Profile, RESOURCES_FIT, TOPOLOGY_SPREAD};
+use crate::profile::{POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -123,14 +123,14 @@ fn resources_fit(args: ResourcesFitArgs, profile: &mut Profile, field: &str) -> 
     }
     match (strategy.kind, strategy.requested_to_capacity_ratio) {
         (StrategyType::LeastAllocated, None) => {}
-        (StrategyType::MostAllocated, None) => profile.utilization_shape = vec![(0, 0), (100, 100)],
+        (StrategyType::MostAllocated, None) => profile.strategy = Strategy::MostAllocated,
         (StrategyType::RequestedToCapacityRatio, Some(Ratio { shape })) => {
             let is_valid = !shape.is_empty()
                 && shape.is_sorted_by(|a, b| a.utilization < b.utilization)
                 && shape.iter().all(|point| point.utilization <= 100 && point.score <= 10);
             require(is_valid, field, "shape needs increasing utilizations from 0 to 100, with scores from 0 to 10")?;
-            profile.utilization_shape =
-                shape.iter().map(|point| (point.utilization.into(), i64::from(point.score) * 10)).collect();
+            let points = shape.iter().map(|point| (i64::from(point.utilization), i64::from(point.score) * 10));
+            profile.strategy = Strategy::Ratio(points.collect());
         }
         _ => return Err(invalid(field, "requestedToCapacityRatio must be set exactly for the type of that name")),
     }

@@ -30,6 +30,8 @@ pub(super) struct Ec2Instance {
     instance_type: String,
     pub(super) placement: Placement,
     pub(super) subnet_id: String,
+    pub(super) vpc_id: String,
+    tag_set: List<Tag>,
     private_ip_address: String,
     ipv6_address: String,
     ip_address: String,
@@ -47,6 +49,12 @@ struct State {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Placement {
     pub(super) availability_zone: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Tag {
+    pub(super) key: String,
 }
 
 impl Ec2Instance {
@@ -116,7 +124,17 @@ impl Aws {
             (None, None) => ("private-dns-name", meta::name(node)),
         };
         let mut found = self.instances(filter, &[value]).await?;
-        ensure!(found.len() <= 1, "{} instances have the {filter} {value}; give the node --provider-id", found.len());
+
+        // Private addresses and names are unique only within a VPC.
+        let count = found.len();
+        if count > 1 {
+            found.retain(|instance| instance.tag_set.item.iter().any(|tag| tag.key == self.cluster_tag));
+            ensure!(
+                found.len() == 1,
+                "{count} instances have the {filter} {value}; tag the node's with {}, or give it --provider-id",
+                self.cluster_tag
+            );
+        }
         Ok(found.pop())
     }
 }

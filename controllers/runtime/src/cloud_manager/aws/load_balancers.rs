@@ -14,6 +14,7 @@ use super::{
     Aws,
     instances::{Ec2Instance, instance_id},
     query::{List, Parameters, Rejection, parameters},
+    subnets,
 };
 
 const ANNOTATIONS: &str = "service.beta.kubernetes.io/aws-load-balancer-";
@@ -61,6 +62,13 @@ struct Listener {
 #[serde(default, rename_all = "PascalCase")]
 struct TargetHealth {
     target: Target,
+    target_health: Health,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Health {
+    state: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -190,11 +198,21 @@ impl Aws {
         let existing = self.find_balancer(service).await?;
         let zones = existing.iter().flat_map(|balancer| &balancer.availability_zones.item);
         let have: BTreeSet<_> = zones.clone().map(|zone| zone.subnet_id.clone()).collect();
-        let of_nodes = instances.iter().map(|instance| (&instance.placement.availability_zone, &instance.subnet_id));
-        // One subnet for each zone; the later entry wins.
-        let by_zone: BTreeMap<_, _> = of_nodes.chain(zones.map(|zone| (&zone.zone_name, &zone.subnet_id))).collect();
-        let subnets = wanted.subnets.clone().unwrap_or_else(|| by_zone.into_values().cloned().collect());
-        ensure!(!subnets.is_empty(), "no node is running, so the load balancer has no subnet");
+
+        let subnets = match &wanted.subnets {
+            Some(named) => named.clone(),
+            None => {
+                let is_internal = wanted.scheme == "internal";
+                let mut by_zone =
+                    if is_internal { subnets::of_instances(instances) } else { self.public_subnets(instances).await? };
+                // A zone keeps the subnet that it has.
+                by_zone.extend(zones.map(|zone| (zone.zone_name.clone(), zone.subnet_id.clone())));
+                by_zone.into_values().collect()
+            }
+        };
+        ensure!(!subnets.is_empty() || !instances.is_empty(), "no node is running, so the load balancer has no subnet");
+        ensure!(!subnets.is_empty(), "the nodes' zones have no public subnet; add one, or set {ANNOTATIONS}internal");
+
         let request = members("Subnets", "", &subnets);
         let Some(balancer) = existing else {
             let settings =
@@ -233,11 +251,14 @@ impl Aws {
             .with_context(|| format!("{action}: the response is empty"))
     }
 
-    async fn set_targets(&self, group: &str, wanted: &BTreeSet<String>) -> Result<()> {
+    pub(super) async fn set_targets(&self, group: &str, wanted: &BTreeSet<String>) -> Result<()> {
         let request = parameters!["TargetGroupArn" => group];
         let listed: Vec<TargetHealth> =
             self.elb.list("DescribeTargetHealth", request.clone(), "TargetHealthDescriptions").await?;
-        let have: BTreeSet<_> = listed.into_iter().map(|health| health.target.id).collect();
+
+        // A deregistered target stays listed for minutes.
+        let registered = listed.into_iter().filter(|listed| listed.target_health.state != "draining");
+        let have: BTreeSet<_> = registered.map(|health| health.target.id).collect();
         for (action, ids) in [("RegisterTargets", wanted - &have), ("DeregisterTargets", &have - wanted)] {
             if !ids.is_empty() {
                 self.elb.call(action, [request.clone(), members("Targets", ".Id", &ids)].concat()).await?;

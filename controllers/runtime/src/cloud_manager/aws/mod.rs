@@ -6,6 +6,7 @@ mod load_balancers;
 mod moto_tests;
 mod query;
 mod routes;
+mod subnets;
 #[cfg(test)]
 mod tests;
 

@@ -62,6 +62,17 @@ async fn instances_routes_and_load_balancers_work_against_moto() {
         .unwrap()
     };
     let first = service(json!([{"port": 80, "nodePort": 30080}, {"port": 53, "protocol": "UDP", "nodePort": 30053}]));
+    assert!(aws.ensure_balancer(&first, &nodes).await.unwrap_err().to_string().contains("no public subnet"));
+    let gateway = text(&ec2("CreateInternetGateway", vec![]).await, "internetGatewayId");
+    ec2(
+        "CreateRoute",
+        parameters!["RouteTableId" => table, "DestinationCidrBlock" => "0.0.0.0/0", "GatewayId" => gateway],
+    )
+    .await;
+    for instance in aws.instances("vpc-id", &[&vpc]).await.unwrap() {
+        ec2("AssociateRouteTable", parameters!["RouteTableId" => table, "SubnetId" => instance.subnet_id]).await;
+    }
+
     let host = aws.ensure_balancer(&first, &nodes[..1]).await.unwrap();
     let second = service(json!([{"port": 80, "nodePort": 30081}]));
     for nodes in [&nodes[..], &nodes[1..]] {

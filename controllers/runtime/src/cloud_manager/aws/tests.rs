@@ -22,7 +22,7 @@ async fn scripted(responses: Vec<(u16, String)>) -> (Aws, Arc<Mutex<Vec<String>>
     let (seen, responses) = (requests.clone(), Mutex::new(VecDeque::from(responses)));
     tokio::spawn(async move {
         let respond = hyper::service::service_fn(|request: http::Request<Incoming>| async {
-            assert!(request.headers()["authorization"].to_str().unwrap().contains("/eu-west-1/ec2/aws4_request"));
+            assert!(request.headers()["authorization"].to_str().unwrap().contains("/eu-west-1/"));
             let body = request.into_body().collect().await.unwrap().to_bytes();
             seen.lock().push(String::from_utf8_lossy(&body).into_owned());
             let (status, xml) = responses.lock().pop_front().unwrap();
@@ -94,4 +94,59 @@ fn what_a_network_load_balancer_cannot_do_is_rejected() {
         let error = load_balancers::Wanted::of(&serde_json::from_value(service).unwrap()).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_draining_target_is_registered_again() {
+    let member = "<member><Target><Id>i-1</Id></Target><TargetHealth><State>draining</State></TargetHealth></member>";
+    let listed = format!(
+        "<DescribeTargetHealthResponse><TargetHealthDescriptions>{member}</TargetHealthDescriptions></DescribeTargetHealthResponse>"
+    );
+    let (aws, requests) = scripted(vec![(200, listed), (200, "<RegisterTargetsResponse/>".into())]).await;
+
+    aws.set_targets("group", &["i-1".to_owned()].into()).await.unwrap();
+    assert!(requests.lock()[1].contains("Action=RegisterTargets"), "{requests:?}");
+}
+
+#[tokio::test]
+async fn the_clusters_tag_decides_between_instances_of_one_address() {
+    let tagged = "<instanceId>i-1</instanceId><tagSet><item><key>kubernetes.io/cluster/c</key></item></tagSet>";
+    let both = format!("<instancesSet><item>{tagged}</item><item><instanceId>i-2</instanceId></item></instancesSet>");
+    let page = format!(
+        "<DescribeInstancesResponse><reservationSet><item>{both}</item></reservationSet></DescribeInstancesResponse>"
+    );
+    let (aws, _) = scripted(vec![(200, page)]).await;
+
+    assert_eq!(aws.find_instance(&node(json!({}))).await.unwrap().unwrap().instance_id, "i-1");
+}
+
+#[tokio::test]
+async fn an_internet_facing_balancer_gets_a_public_subnet_and_prefers_a_tagged_one() {
+    let subnet = |id: &str, tag: &str| {
+        format!("<item><subnetId>{id}</subnetId><tagSet><item><key>{tag}</key></item></tagSet></item>")
+    };
+    let table = |with: &str, gateway: &str| {
+        format!(
+            "<item><associationSet><item>{with}</item></associationSet><routeSet><item><gatewayId>{gateway}</gatewayId></item></routeSet></item>"
+        )
+    };
+    let subnets =
+        [subnet("a", "kubernetes.io/role/elb"), subnet("b", "x"), subnet("c", "kubernetes.io/role/elb")].concat();
+    let tables = table("<main>true</main>", "igw-1") + &table("<subnetId>c</subnetId>", "local");
+    let (aws, _) = scripted(vec![
+        (200, format!("<DescribeSubnetsResponse><subnetSet>{subnets}</subnetSet></DescribeSubnetsResponse>")),
+        (
+            200,
+            format!(
+                "<DescribeRouteTablesResponse><routeTableSet>{tables}</routeTableSet></DescribeRouteTablesResponse>"
+            ),
+        ),
+        (403, rejection("UnauthorizedOperation")),
+    ])
+    .await;
+    let mut instances = [instances::Ec2Instance::default()];
+    instances[0].subnet_id = "c".into();
+
+    assert_eq!(aws.public_subnets(&instances).await.unwrap()[""], "a");
+    assert_eq!(aws.public_subnets(&instances).await.unwrap()[""], "c", "an older role keeps working");
 }

@@ -1,0 +1,47 @@
+//! The active pods that a Job deletes without counting them as failed.
+
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+
+use super::{counts::PodCounts, delete, untrack};
+use crate::{action::Action, batch::Batch, meta, pods};
+
+impl PodCounts<'_> {
+    /// Keeps the `wanted` pods that have come furthest; in an Indexed Job, at most one for each valid index.
+    pub(super) fn delete_excess(&self, active: &[Arc<Pod>], wanted: usize) -> Vec<Action> {
+        let mut ranked = active.to_vec();
+        ranked.sort_by_cached_key(|pod| progress(pod));
+
+        let mut indexes = BTreeSet::new();
+        let mut kept = 0;
+        let mut excess = Vec::new();
+        for pod in ranked.iter().rev() {
+            let is_needed = !self.is_indexed() || self.index_of(pod).is_some_and(|index| indexes.insert(index));
+            if is_needed && kept < wanted {
+                kept += 1;
+            } else {
+                excess.push(pod);
+            }
+        }
+
+        Batch::first_of(excess.into_iter().rev().flat_map(|pod| untrack(pod).into_iter().chain(delete(self.job, pod))))
+    }
+}
+
+/// Upstream's `ActivePods` order. Unlike a ReplicaSet's, it compares exact times and ignores the deletion cost.
+fn progress(pod: &Pod) -> impl Ord + use<> {
+    let phase: u8 = match pods::phase(pod) {
+        "Running" => 2,
+        "Unknown" => 1,
+        _ => 0,
+    };
+    let ready = pods::condition(pod, "Ready").filter(|ready| ready.status == "True");
+    let ready_since = ready.map(|ready| ready.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0));
+    let most =
+        |list: &Option<Vec<ContainerStatus>>| list.iter().flatten().map(|one| one.restart_count).fold(0, i32::max);
+    let restarts = pod.status.as_ref().map_or(0, |status| most(&status.container_statuses));
+
+    (!pods::node_name(pod).is_empty(), phase, ready_since.map(Reverse), Reverse(restarts), Reverse(meta::created(pod)))
+}

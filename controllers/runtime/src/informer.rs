@@ -1,0 +1,116 @@
+//! The cache of one kind.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::{FutureExt, future::BoxFuture};
+use serde::Serialize;
+use serde_json::Value;
+use tokio::sync::watch;
+use xebec_client::{Cache, ObjectKey, cache::Cached};
+use xebec_controllers_core::meta::{self, Object};
+
+use crate::{
+    execute::PendingWrite,
+    indexes::{self, CONTROLLER},
+    work_queue::WorkQueue,
+};
+
+/// A cache that knows how far it has come.
+pub(crate) struct Informer<K> {
+    cache: Cache<K>,
+    /// Highest version seen. Marked changed by every change, deletions included.
+    seen: watch::Sender<u64>,
+}
+
+impl<K> std::ops::Deref for Informer<K> {
+    type Target = Cache<K>;
+    fn deref(&self) -> &Cache<K> {
+        &self.cache
+    }
+}
+
+/// An informer of any kind.
+pub(crate) trait AnyInformer: Send + Sync {
+    /// Waits until the cache shows what this process wrote.
+    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()>;
+    /// An object as the API server sent it, and as our types have it.
+    fn stored_and_known(&self, key: &ObjectKey) -> Option<(Value, Value)>;
+}
+
+impl<K: Cached + Object> Informer<K> {
+    pub(crate) fn new(cache: Cache<K>) -> Arc<Self> {
+        let kind = Arc::new(Self { cache, seen: watch::Sender::new(0) });
+        let seen = kind.seen.clone();
+        kind.cache.on_change(move |change| {
+            let version = change.new.as_ref().and_then(|object| version(&**object));
+            seen.send_modify(|highest| *highest = version.unwrap_or(0).max(*highest));
+        });
+        kind
+    }
+
+    /// Enqueues the key of every object that exists or changes.
+    pub(crate) fn feed(&self, queue: &WorkQueue) {
+        let queue = queue.clone();
+        self.on_change(move |change| queue.add(change.key.clone()));
+    }
+
+    /// Enqueues the keys that `keys` derives from the old and the new object of every change.
+    pub(crate) fn feed_with(&self, queue: &WorkQueue, keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static) {
+        let queue = queue.clone();
+        self.on_change(move |change| {
+            change.old.iter().chain(&change.new).flat_map(|object| keys(object)).for_each(|key| queue.add(key));
+        });
+    }
+
+    /// The objects that `owner` controls.
+    pub(crate) fn controlled_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
+        let mut objects = self.indexed(CONTROLLER, meta::uid(owner));
+        // An owner reference cannot cross namespaces, whatever UID it has.
+        objects.retain(|object| meta::namespace(&**object) == meta::namespace(owner));
+        objects
+    }
+
+    /// The objects that `owner` controls, and those in its namespace that have no controller.
+    pub(crate) fn claimable_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
+        // In this order, an object that is adopted between the two reads is found twice instead of never.
+        let orphans = self.indexed(CONTROLLER, &indexes::orphans_of(meta::namespace(owner)));
+        let all = orphans.into_iter().chain(self.controlled_by(owner));
+        let by_name: BTreeMap<_, _> = all.map(|object| (meta::name(&*object).to_owned(), object)).collect();
+        by_name.into_values().collect()
+    }
+
+    fn shows(&self, written: &PendingWrite) -> bool {
+        let now = self.cache.get(&written.key);
+        let gone = || {
+            now.as_deref()
+                .is_none_or(|object| meta::is_deleting(object) || Some(meta::uid(object)) != written.uid.as_deref())
+        };
+        match written.version {
+            Some(version) if !written.removed => *self.seen.borrow() >= version,
+            Some(version) => *self.seen.borrow() >= version || gone(),
+            None => gone(),
+        }
+    }
+}
+
+fn version<K: Object>(object: &K) -> Option<u64> {
+    object.metadata().resource_version.as_ref()?.parse().ok()
+}
+
+impl<K: Cached + Object + Serialize> AnyInformer for Informer<K> {
+    fn catches_up<'a>(&'a self, written: &'a PendingWrite) -> BoxFuture<'a, ()> {
+        async move {
+            let mut changes = self.seen.subscribe();
+            // The sender lives as long as `self`, so waiting cannot fail.
+            while !self.shows(written) && changes.changed().await.is_ok() {}
+        }
+        .boxed()
+    }
+
+    fn stored_and_known(&self, key: &ObjectKey) -> Option<(Value, Value)> {
+        // Not the cached object, which may be older than its JSON.
+        let json = self.cache.json(key)?;
+        let known = serde_json::to_value(serde_json::from_str::<K>(&json).ok()?).ok()?;
+        Some((serde_json::from_str(&json).ok()?, known))
+    }
+}

@@ -1,0 +1,89 @@
+//! The Events that depend on how a write ended, in upstream's words.
+
+use k8s_openapi::api::core::v1::ObjectReference;
+use serde_json::Value;
+use xebec_api::meta;
+use xebec_controllers_core::Action;
+
+use crate::execute::Error;
+
+/// The Event for the controller of an object that was created, or rejected with `error`.
+pub(crate) fn of_creation(kind: &str, object: &Value, error: Option<&str>) -> Option<Action> {
+    let owner = meta::controller_of(object)?;
+    let name = meta::name(object);
+    let member = format!("Create Pod {name} in StatefulSet {}", owner.name);
+
+    let (reason, message) = match (owner.kind, kind, error) {
+        ("StatefulSet", "Pod", None) => ("SuccessfulCreate", format!("{member} successful")),
+        ("StatefulSet", "Pod", Some(error)) => ("FailedCreate", format!("{member} failed error: {error}")),
+        (_, "Pod", None) => ("SuccessfulCreate", format!("Created pod: {name}")),
+        (_, "Job", None) => ("SuccessfulCreate", format!("Created job {name}")),
+        (_, "Job", Some(error)) => ("FailedCreate", format!("Error creating job: {error}")),
+        (_, "ReplicaSet", Some(error)) => {
+            ("ReplicaSetCreateError", format!("Failed to create new replica set {name:?}: {error}"))
+        }
+        (_, "EndpointSlice", Some(error)) => ("FailedToUpdateEndpointSlices", format!("Error creating: {error}")),
+        ("Pod", "PersistentVolumeClaim", Some(error)) => ("FailedBinding", format!("create PVC {name}: {error}")),
+        (_, _, Some(error)) => ("FailedCreate", format!("Error creating: {error}")),
+        (_, _, None) => return None,
+    };
+
+    let involved = ObjectReference {
+        api_version: Some(owner.api_version.to_owned()),
+        kind: Some(owner.kind.to_owned()),
+        name: Some(owner.name.to_owned()),
+        uid: Some(owner.uid.to_owned()),
+        namespace: object["metadata"]["namespace"].as_str().map(str::to_owned),
+        ..ObjectReference::default()
+    };
+    Some(Action::Event { involved: Box::new(involved), warning: error.is_some(), reason, message })
+}
+
+/// What becomes of an Event if the deletion before it ended with `error`.
+pub(crate) fn after_deletion(event: Action, error: Option<&Error>) -> Option<Action> {
+    match (event, error) {
+        (Action::Event { involved, reason: "SuccessfulDelete", .. }, Some(error)) => {
+            let Error::Request { failure: Some(failure), .. } = error else { return None };
+            let message = format!("Error deleting: {}", failure.message);
+            Some(Action::Event { involved, warning: true, reason: "FailedDelete", message })
+        }
+        (event, _) => Some(event),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use xebec_controllers_core::Failure;
+
+    use super::*;
+
+    #[test]
+    fn each_owner_reports_a_creation_in_its_own_words() {
+        for (owner, kind, error, expected) in [
+            ("ReplicaSet", "Pod", None, Some("event SuccessfulCreate: Created pod: x")),
+            ("ReplicaSet", "Pod", Some("no"), Some("event FailedCreate: Error creating: no")),
+            ("StatefulSet", "Pod", None, Some("event SuccessfulCreate: Create Pod x in StatefulSet o successful")),
+            ("CronJob", "Job", None, Some("event SuccessfulCreate: Created job x")),
+            ("DaemonSet", "ControllerRevision", None, None),
+        ] {
+            let object = json!({"metadata": {"name": "x", "ownerReferences": [{"kind": owner, "name": "o", "controller": true}]}});
+            assert_eq!(of_creation(kind, &object, error).map(|event| event.to_string()).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_rejected_deletion_is_not_reported_as_a_success() {
+        let event = Action::Event {
+            involved: Box::default(),
+            warning: false,
+            reason: "SuccessfulDelete",
+            message: String::new(),
+        };
+        let failure = Some(Box::new(Failure { reason: "FailedDelete", message: "no".to_owned() }));
+        let error = Error::Request { action: String::new(), failure, source: Box::new(kube::Error::TlsRequired) };
+
+        assert_eq!(after_deletion(event.clone(), None), Some(event.clone()));
+        assert_eq!(after_deletion(event, Some(&error)).unwrap().to_string(), "event FailedDelete: Error deleting: no");
+    }
+}

@@ -1,0 +1,177 @@
+//! One run of a scenario on both sides.
+//!
+//! The reference side runs first. The stock side then gets time after each step to reach the same state, and must stay there.
+
+use std::{
+    cell::Cell,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use serde_json::value::RawValue;
+use tokio::{
+    sync::Semaphore,
+    time::{self, Instant},
+};
+
+use crate::{
+    api::Api,
+    driver::Driver,
+    history,
+    scenario::{Family, Scenario, Step},
+    selection::run_child,
+    snapshot::{Difference, Snapshot},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the stock side must be quiet in the reference's state. Its Job controller collects events for a second.
+const CONFIRMATION: Duration = Duration::from_millis(1300);
+/// The same for autoscalers, which take two periods to scale down, and for volumes, which wait for a resync.
+const SLOW_CONFIRMATION: Duration = Duration::from_millis(2500);
+/// How long the stock side may be quiet in another state before its controllers are woken.
+const RESYNC_AFTER: Duration = Duration::from_secs(3);
+/// After this long a step is compared even if the writes go on.
+const STEP_MAX: Duration = Duration::from_secs(180);
+
+/// The first step after which the sides differ.
+pub struct Divergence {
+    pub step: usize,
+    pub differences: Vec<Difference>,
+    /// The file with both sides' writes.
+    pub log: PathBuf,
+}
+
+/// Snapshots stay text until their step, since hundreds of scenarios run at once.
+struct Recording {
+    snapshots: Vec<Box<RawValue>>,
+    log: String,
+}
+
+pub struct Attempts<'a> {
+    api: Api,
+    logs: &'a Path,
+    stock_twice: bool,
+    started: Cell<usize>,
+    running: Semaphore,
+    /// One at a time, so that the stock programs keep a CPU.
+    recording: Semaphore,
+}
+
+/// How long the stock side may be quiet before its state counts as final.
+fn patience(driver: &Driver, step: &Step) -> Duration {
+    let namespace = driver.objects.get("Namespace", &driver.namespace);
+    Duration::from_secs(match step {
+        // Pods of a deleted node are collected after up to a minute, and a namespace waits 5 s after each event.
+        Step::Delete(target, _) if target.kind() == "Node" => 85,
+        _ if namespace.is_some_and(|namespace| crate::driver::is_deleting(namespace)) => 25,
+        Step::Heartbeats { sent: false, .. } => 30,
+        _ => 10,
+    })
+}
+
+impl<'a> Attempts<'a> {
+    pub fn new(api: Api, logs: &'a Path, stock_twice: bool, at_once: usize) -> Self {
+        Self {
+            api,
+            logs,
+            stock_twice,
+            started: Cell::new(0),
+            running: Semaphore::new(at_once),
+            recording: Semaphore::new(1),
+        }
+    }
+
+    fn driver(&self) -> Driver {
+        self.started.set(self.started.get() + 1);
+        Driver::new(&self.api, self.started.get())
+    }
+
+    pub async fn run(&self, scenario: &Scenario, timing: u64) -> Result<Option<Divergence>> {
+        let _running = self.running.acquire().await?;
+        let reference = if self.stock_twice {
+            self.record_stock(scenario).await?
+        } else {
+            self.record_ours(scenario, timing).await?
+        };
+
+        let mut driver = self.driver();
+        let is_slow = matches!(Family::of(scenario.seed), Family::Autoscaler | Family::Volumes);
+        let confirmation = if is_slow { SLOW_CONFIRMATION } else { CONFIRMATION };
+        for ((number, step), expected) in scenario.steps(&driver.namespace).into_iter().zip(&reference.snapshots) {
+            let confirmation = if driver.apply(number, &step)? { confirmation } else { Duration::ZERO };
+            let patience = patience(&driver, &step);
+            let differences = follow(&mut driver, &serde_json::from_str(expected.get())?, confirmation, patience).await;
+            if differences.is_empty() {
+                continue;
+            }
+
+            let log = self.logs.join(format!("{}-{}.log", scenario.seed, driver.namespace));
+            let text = format!("# reference\n{}\n# stock\n{}\n", reference.log, history::describe(&driver.history));
+            fs::write(&log, text).with_context(|| format!("failed to write {}", log.display()))?;
+            return Ok(Some(Divergence { step: number, differences, log }));
+        }
+        Ok(None)
+    }
+
+    async fn record_ours(&self, scenario: &Scenario, timing: u64) -> Result<Recording> {
+        let _recording = self.recording.acquire().await?;
+        let mut arguments = scenario.flags();
+        arguments.push(format!("--timing={timing}"));
+
+        let output = run_child("record", &arguments).await?;
+        Ok(Recording { snapshots: serde_json::from_slice(&output.stdout)?, log: String::from_utf8(output.stderr)? })
+    }
+
+    async fn record_stock(&self, scenario: &Scenario) -> Result<Recording> {
+        let mut driver = self.driver();
+        let mut snapshots = Vec::new();
+        for (number, step) in scenario.steps(&driver.namespace) {
+            let started = Instant::now();
+            if driver.apply(number, &step)? {
+                let patience = patience(&driver, &step);
+                wait_until_quiet(&mut driver, started, patience - RESYNC_AFTER * 2).await;
+                driver.resync();
+                wait_until_quiet(&mut driver, Instant::now(), RESYNC_AFTER).await;
+            }
+            snapshots.push(serde_json::value::to_raw_value(&driver.snapshot())?);
+        }
+        Ok(Recording { snapshots, log: history::describe(&driver.history) })
+    }
+}
+
+async fn wait_until_quiet(driver: &mut Driver, started: Instant, quiet: Duration) {
+    while driver.quiet_since(started).elapsed() < quiet && started.elapsed() < STEP_MAX {
+        time::sleep(POLL_INTERVAL).await;
+        driver.refresh();
+    }
+}
+
+async fn follow(
+    driver: &mut Driver,
+    expected: &Snapshot,
+    confirmation: Duration,
+    patience: Duration,
+) -> Vec<Difference> {
+    let started = Instant::now();
+    loop {
+        wait_until_quiet(driver, started, confirmation).await;
+        let differences = expected.differences(&driver.snapshot());
+        if differences.is_empty() || started.elapsed() > STEP_MAX {
+            return differences;
+        }
+
+        let mut is_resynced = false;
+        while !driver.refresh() {
+            let quiet = driver.quiet_since(started).elapsed();
+            if quiet > patience {
+                return differences;
+            }
+            if quiet > RESYNC_AFTER && !std::mem::replace(&mut is_resynced, true) {
+                driver.resync();
+            }
+            time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

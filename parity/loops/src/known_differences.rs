@@ -1,0 +1,43 @@
+//! What a comparison allows. `docs/kubernetes-compatibility.md` has the reason for each.
+
+use serde_json::Value;
+use xebec_api::meta;
+
+use crate::{api::Write, snapshot::differences};
+
+/// Upstream's controllers of these kinds miss some changes until the next one, or wait out a longer back-off.
+pub const RESYNCED_KINDS: [&str; 6] =
+    ["DaemonSet", "Namespace", "PodDisruptionBudget", "ReplicaSet", "Service", "StatefulSet"];
+
+const TRIGGER_TIME: &[&str] = &["metadata", "annotations", "endpoints.kubernetes.io/last-change-trigger-time"];
+
+/// By kind. A condition is named by its type.
+const FIELDS: &[(&str, &[&str])] = &[
+    ("Pod", &["status", "conditions", "PodScheduled", "message"]),
+    ("Endpoints", TRIGGER_TIME),
+    ("EndpointSlice", TRIGGER_TIME),
+];
+
+pub fn remove(object: &mut Value) {
+    for (kind, path) in FIELDS {
+        if meta::kind(object) == *kind {
+            meta::remove(object, path);
+        }
+    }
+
+    if meta::annotations(object).is_some_and(serde_json::Map::is_empty) {
+        meta::remove(object, &["metadata", "annotations"]);
+    }
+}
+
+/// Whether a write changes nothing that is compared. A pending pod's message counts the nodes of all scenarios, and never rests.
+pub fn is_irrelevant(write: &Write) -> bool {
+    match (write.writer.as_str(), &write.old, &write.new) {
+        ("resync", ..) => true,
+        ("scheduler", Some(old), Some(new)) => {
+            let is_message = |path: &str| path.ends_with(".message") || path == "metadata.resourceVersion";
+            differences(old, new).iter().all(|changed| is_message(&changed.path))
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,51 @@
+//! Graphs of owners across kinds, deleted in each propagation mode.
+
+use serde_json::json;
+
+use super::{Builder, Step, Target, objects::object};
+
+const KINDS: [&str; 3] = ["ConfigMap", "ServiceAccount", "Pod"];
+const OBJECTS: usize = 8;
+
+fn target(number: usize) -> Target {
+    Target::named(KINDS[number % KINDS.len()], &format!("object{number}"))
+}
+
+/// Owners have lower numbers than their dependents: where the collector breaks a cycle is a tie.
+fn add_owner(builder: &mut Builder, number: usize) {
+    let owner = if number == 0 { builder.any("Node") } else { target(builder.rng.below(number)) };
+    // An owner that is not blocked races with its dependents.
+    let blocks = builder.rng.percent(60) || !builder.has_ties;
+    builder.push(Step::Own { dependent: target(number), owner, blocks });
+}
+
+fn create(builder: &mut Builder, number: usize) {
+    let name = format!("object{number}");
+    let object = match target(number).kind() {
+        "Pod" => builder.pod(&name, "web", &json!({})),
+        kind => object(kind, &name, json!({})),
+    };
+    builder.create(object);
+    add_owner(builder, number);
+}
+
+pub fn generate(builder: &mut Builder) {
+    for number in 0..OBJECTS {
+        create(builder, number);
+    }
+
+    builder.operations(|builder| {
+        let number = builder.rng.below(OBJECTS);
+        match builder.rng.below(14) {
+            0..=2 => create(builder, number),
+            3..=5 => add_owner(builder, number),
+            6..=9 => builder.delete(&target(number)),
+            10 => builder.patch(&target(number), json!({"metadata": {"finalizers": ["example.com/hold"]}})),
+            11 => {
+                let absent = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "object0", "uid": builder.scoped("absent")});
+                builder.patch(&target(number), json!({"metadata": {"ownerReferences": [absent]}}));
+            }
+            _ => builder.patch(&target(number), json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["example.com/hold"]}})),
+        }
+    });
+}

@@ -1,0 +1,91 @@
+//! Seeded scenarios: what users, kubelets and a provisioner do in one namespace, on three nodes of its own.
+//!
+//! A duration in an object is either about a second or years, since the two sides of a comparison have different clocks.
+
+mod autoscalers;
+mod builder;
+mod garbage;
+mod jobs;
+pub mod objects;
+mod quotas;
+mod scheduling;
+mod services;
+mod step;
+mod volumes;
+mod workloads;
+
+use clap::ValueEnum;
+
+use builder::Builder;
+pub use step::{PodEvent, Step, Target};
+
+/// What a scenario is mainly about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Family {
+    Deployment,
+    ReplicaSet,
+    StatefulSet,
+    DaemonSet,
+    Job,
+    CronJob,
+    Autoscaler,
+    Quota,
+    Volumes,
+    Services,
+    Garbage,
+    Scheduling,
+}
+
+impl Family {
+    pub fn of(seed: u64) -> Self {
+        let all = Self::value_variants();
+        all[(seed % all.len() as u64) as usize]
+    }
+}
+
+/// The first steps, which create the namespace and its nodes.
+pub const SETUP_STEPS: usize = 1 + objects::NODES.len();
+
+/// A seed's scenario, perhaps shrunk.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    pub seed: u64,
+    /// The numbers of the steps that are left out.
+    pub without: Vec<usize>,
+    /// Whether it may have steps whose outcome upstream leaves to chance. They can be simulated, but not compared.
+    pub has_ties: bool,
+}
+
+impl Scenario {
+    /// The steps in a namespace, with their numbers.
+    pub fn steps(&self, namespace: &str) -> Vec<(usize, Step)> {
+        let mut builder = Builder::new(self.seed, namespace, self.has_ties);
+        let generate = match Family::of(self.seed) {
+            Family::Deployment => workloads::deployment,
+            Family::ReplicaSet => workloads::replica_set,
+            Family::StatefulSet => workloads::stateful_set,
+            Family::DaemonSet => workloads::daemon_set,
+            Family::Job => jobs::job,
+            Family::CronJob => jobs::cron_job,
+            Family::Autoscaler => autoscalers::generate,
+            Family::Quota => quotas::generate,
+            Family::Volumes => volumes::generate,
+            Family::Services => services::generate,
+            Family::Garbage => garbage::generate,
+            Family::Scheduling => scheduling::generate,
+        };
+        generate(&mut builder);
+
+        builder.finish().into_iter().enumerate().filter(|(number, _)| !self.without.contains(number)).collect()
+    }
+
+    /// The flags that select this scenario.
+    pub fn flags(&self) -> Vec<String> {
+        let mut flags = vec![format!("--seed={}", self.seed)];
+        if !self.without.is_empty() {
+            let numbers: Vec<_> = self.without.iter().map(ToString::to_string).collect();
+            flags.push(format!("--without={}", numbers.join(",")));
+        }
+        flags
+    }
+}

@@ -1,0 +1,120 @@
+//! Once the faults stop, everything converges and the writes stop.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
+use xebec_api::meta;
+
+use super::{QUIET, settle};
+use crate::{
+    driver::{Driver, Objects, has_condition, has_ended, is_deleting},
+    scenario::Step,
+};
+
+/// Longer than the back-off of a Job's or a DaemonSet's failed pods, and than the wait for a scenario's last cron schedule.
+const FINAL_QUIET: Duration = Duration::from_secs(1300);
+/// Turns of the kubelets in which every rollout must end.
+const TURNS_MAX: usize = 60;
+
+pub async fn converges(driver: &mut Driver) -> Result<()> {
+    driver.heal_pods();
+
+    let first = driver.history.last().map_or(0, |write| write.step + 1);
+    for number in first..first + TURNS_MAX {
+        settle(driver, Duration::from_secs(5)).await?;
+        if driver.apply(number, &Step::Agents)? {
+            continue;
+        }
+
+        settle(driver, FINAL_QUIET).await?;
+        if !driver.apply(number, &Step::Agents)? {
+            return driver.objects.all().try_for_each(|object| {
+                check(&driver.objects, object).with_context(|| format!("{} {}", meta::kind(object), meta::name(object)))
+            });
+        }
+    }
+    bail!("pods are still being replaced after {TURNS_MAX} turns of the kubelets")
+}
+
+/// A new leader reconciles every key. If it writes, its predecessor missed an event.
+pub async fn new_leader_has_nothing_to_do(driver: &mut Driver) -> Result<()> {
+    let known = driver.history.len();
+    settle(driver, QUIET).await?;
+
+    // An autoscaler's status reports the stabilization window, which begins again.
+    match driver.history[known..].iter().find(|write| meta::kind(write.object()) != "HorizontalPodAutoscaler") {
+        Some(write) => bail!("a new leader found work left: {write}"),
+        None => Ok(()),
+    }
+}
+
+fn check(objects: &Objects, object: &Value) -> Result<()> {
+    if is_deleting(object) {
+        return check_deletion(objects, object);
+    }
+
+    let owners = meta::owner_references(object);
+    ensure!(owners.iter().all(|owner| objects.owner(owner).is_some()), "an owner is gone");
+    if let Some(observed) = meta::i64_at(object, &["status", "observedGeneration"]) {
+        ensure!(observed == meta::generation(object), "its status is of generation {observed}");
+    }
+
+    let pods: Vec<_> =
+        objects.controlled_by("Pod", object).filter(|pod| !has_ended(pod) && !is_deleting(pod)).collect();
+    let all_ready = objects.of("Pod").all(|pod| has_ended(pod) || has_condition(pod, "Ready"));
+    let spec = &object["spec"];
+    let status = |field| meta::i64_at(object, &["status", field]).unwrap_or(0);
+    let can_finish = all_ready && meta::i64_at(spec, &["minReadySeconds"]).unwrap_or(0) < 60 && spec["paused"] != true;
+
+    match meta::kind(object) {
+        "ReplicaSet" | "ReplicationController" if !has_condition(object, "ReplicaFailure") => {
+            ensure!(
+                spec["replicas"] == pods.len() && spec["replicas"] == status("replicas"),
+                "it has {} pods",
+                pods.len()
+            );
+        }
+        "Deployment" if can_finish => {
+            let counts = ["replicas", "updatedReplicas", "readyReplicas"].map(status);
+            ensure!(counts.iter().all(|count| spec["replicas"] == *count), "its rollout is stuck at {counts:?}");
+        }
+        "StatefulSet" if can_finish => ensure!(spec["replicas"] == pods.len(), "it has {} pods", pods.len()),
+        "DaemonSet" if can_finish => {
+            ensure!(status("desiredNumberScheduled") == status("numberReady"), "it lacks pods")
+        }
+        "Job" => {
+            let is_finished = has_condition(object, "Complete") || has_condition(object, "Failed");
+            let is_idle = is_finished || spec["suspend"] == true || spec["parallelism"] == 0;
+            ensure!(is_idle == pods.is_empty(), "it has {} active pods", pods.len());
+        }
+        "Pod" if has_ended(object) => {
+            ensure!(
+                !meta::finalizers(object).contains(&super::safety::JOB_TRACKING) || waits_for_index(objects, object),
+                "it is not counted"
+            );
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// A failed pod carries its index's failure count until the next pod of that index exists.
+fn waits_for_index(objects: &Objects, pod: &Value) -> bool {
+    let job = meta::controller_of(pod).and_then(|owner| objects.owner(&owner));
+    job.is_some_and(|job| !job["spec"]["backoffLimitPerIndex"].is_null() && !is_deleting(job))
+}
+
+/// An object stays only for a user's finalizer, or while it is in use.
+fn check_deletion(objects: &Objects, object: &Value) -> Result<()> {
+    let is_held =
+        objects.all().any(|other| is_deleting(other) && meta::finalizers(other).contains(&"example.com/hold"));
+    let is_in_use = match meta::kind(object) {
+        "PersistentVolume" => object["status"]["phase"] == "Bound",
+        "PersistentVolumeClaim" => objects.of("Pod").any(|pod| !pod["spec"]["nodeName"].is_null()),
+        "Pod" => waits_for_index(objects, object),
+        _ => false,
+    };
+    ensure!(is_held || is_in_use, "its deletion is stuck at {:?}", meta::finalizers(object));
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! Our controllers and scheduler, with their real caches, queues and retries.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, FromArgMatches};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_controllers::{ControllerManager, Flags};
+use xebec_scheduler::Scheduler;
+use xebec_scheduler_core::Config;
+
+use super::network::Network;
+use crate::scenario::objects;
+
+/// Long, since an idle simulation spends most of its time on heartbeats.
+pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(90);
+const FLAGS: [&str; 5] = [
+    "controllers",
+    "--kubeconfig=unused",
+    "--controllers=*,-ttl-controller",
+    "--node-monitor-grace-period=120s",
+    "--node-eviction-rate=1000",
+];
+
+struct Master {
+    controllers: ControllerManager,
+    scheduler: Scheduler,
+    _stops_caches: DropGuard,
+}
+
+impl Master {
+    fn start(network: &Network) -> Result<Self> {
+        let flags = Flags::augment_args(clap::Command::default()).try_get_matches_from(FLAGS)?;
+        let stop = CancellationToken::new();
+        let client = network.client("caches", &stop);
+
+        Ok(Self {
+            controllers: ControllerManager::start(&Flags::from_arg_matches(&flags)?, &client, &stop)?,
+            scheduler: Scheduler::start(Config::from_value(&objects::scheduler_configuration())?, &client, &stop),
+            _stops_caches: stop.drop_guard(),
+        })
+    }
+
+    /// Leads until a fault ends the term.
+    async fn lead(&self, network: &Network) {
+        let term = CancellationToken::new();
+        let _ends_with_this_future = term.clone().drop_guard();
+
+        let client_as = |account: Option<&str>| Ok(network.client(account.unwrap_or("controllers"), &term));
+        tokio::join!(
+            self.controllers.lead(&client_as, &term),
+            self.scheduler.lead(network.client("scheduler", &term), term.clone()),
+        );
+    }
+}
+
+/// Runs the masters until `work` ends. With a standby, two take turns and keep their caches; without, each term has a new one.
+pub async fn run<T>(network: &Network, has_standby: bool, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let terms = async {
+        let mut leader = Master::start(network)?;
+        let mut standby = has_standby.then(|| Master::start(network)).transpose()?;
+        loop {
+            leader.lead(network).await;
+            tracing::warn!("the leader changes");
+            match &mut standby {
+                Some(standby) => std::mem::swap(&mut leader, standby),
+                None => leader = Master::start(network)?,
+            }
+        }
+    };
+
+    tokio::select! {
+        failed = terms => failed,
+        result = work => result,
+    }
+}

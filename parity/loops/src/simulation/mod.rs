@@ -1,0 +1,130 @@
+//! Our control loops on a simulated API server and clock, in one thread.
+
+mod determinism;
+mod liveness;
+mod masters;
+mod network;
+mod rollouts;
+mod safety;
+pub mod seeds;
+
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail};
+use jiff::Timestamp;
+use tokio::time::{self, Instant};
+use xebec_store_rng::SeededRng;
+
+use crate::{
+    api::{Clock, EPOCH},
+    driver::{self, Driver},
+    history,
+    scenario::{Family, SETUP_STEPS, Scenario, Step},
+    snapshot::Snapshot,
+};
+use network::{Faults, Network};
+
+/// Longer than a work queue's back-off and the wait for a missing node, but shorter than any resync.
+const QUIET: Duration = Duration::from_secs(70);
+/// Longer than a node's grace period and an autoscaler's stabilization window.
+const LONG_QUIET: Duration = Duration::from_secs(330);
+/// Writes in one wait at which the loops count as never stopping.
+const WRITES_MAX: usize = 3000;
+/// The pauses after a step, so that some steps meet the effects of earlier ones in flight.
+const PAUSES_MILLISECONDS: [u64; 7] = [0, 10, 300, 2000, 6000, 15_000, 30_000];
+
+/// Waits until nothing has been written for `quiet`.
+async fn settle(driver: &mut Driver, quiet: Duration) -> Result<()> {
+    let started = Instant::now();
+    let known = driver.history.len();
+    let mut pause = Duration::from_secs(1);
+
+    while driver.quiet_since(started).elapsed() < quiet {
+        time::sleep(pause).await;
+        pause = if driver.refresh() { Duration::from_secs(1) } else { (pause * 2).min(quiet / 4) };
+        if let Some(write) = driver.history.get(known + WRITES_MAX) {
+            bail!("the writes do not stop: {write}");
+        }
+    }
+    Ok(())
+}
+
+/// Our side of a comparison: the settled state after each step, without faults. `timing` seeds the order of requests.
+pub fn record(scenario: &Scenario, timing: u64) -> Result<Vec<Snapshot>> {
+    determinism::run(timing, Timestamp::now(), async || {
+        let api = driver::start_cluster(Clock::Logical, masters::HEARTBEAT_PERIOD)?;
+        let mut driver = Driver::new(&api, 0);
+        let network = Network::new(&api, SeededRng::new(timing));
+        if timing % 2 == 1 {
+            network.set_faults(Faults::delays());
+        }
+        let is_autoscaled = Family::of(scenario.seed) == Family::Autoscaler;
+
+        let steps = async {
+            let mut snapshots = Vec::new();
+            for (number, step) in scenario.steps(&driver.namespace) {
+                let is_slow = is_autoscaled || matches!(step, Step::Heartbeats { .. });
+                if driver.apply(number, &step)? {
+                    let quiet = if is_slow { LONG_QUIET } else { QUIET };
+                    settle(&mut driver, quiet).await.with_context(|| format!("step {number}"))?;
+                }
+                snapshots.push(driver.snapshot());
+            }
+            Ok(snapshots)
+        };
+        let result = masters::run(&network, false, steps).await;
+
+        eprintln!("{}", history::describe(&driver.history));
+        result
+    })
+}
+
+/// Runs a scenario under faults and checks it. Returns the number of writes and their digest.
+pub fn check(scenario: &Scenario, verbose: bool) -> Result<(usize, u64)> {
+    determinism::run(scenario.seed, EPOCH, async || {
+        let started = Instant::now();
+        let mut rng = SeededRng::new(scenario.seed).split();
+        let api = driver::start_cluster(Clock::Wall, masters::HEARTBEAT_PERIOD)?;
+        let network = Network::new(&api, rng.split());
+        let mut driver = Driver::new(&api, 0);
+
+        let converged = async {
+            masters::run(&network, rng.one_in(2), under_faults(scenario, &mut driver, &network, &mut rng)).await?;
+            masters::run(&network, false, liveness::new_leader_has_nothing_to_do(&mut driver)).await
+        }
+        .await;
+
+        if verbose {
+            println!("{}", history::describe(&driver.history));
+        }
+        safety::check(&driver.history)?;
+        converged?;
+
+        let mut digest = DefaultHasher::new();
+        for write in &driver.history {
+            (write.at - started, &write.writer, &write.new).hash(&mut digest);
+        }
+        Ok((driver.history.len(), digest.finish()))
+    })
+}
+
+async fn under_faults(scenario: &Scenario, driver: &mut Driver, network: &Network, rng: &mut SeededRng) -> Result<()> {
+    for (number, step) in scenario.steps(&driver.namespace) {
+        driver.apply(number, &step)?;
+
+        if number + 1 == SETUP_STEPS {
+            settle(driver, Duration::from_secs(1)).await?;
+            network.set_faults(Faults::random(rng));
+        } else if matches!(step, Step::Heartbeats { sent: false, .. }) {
+            time::sleep(2 * masters::HEARTBEAT_PERIOD).await;
+        } else {
+            time::sleep(Duration::from_millis(*rng.pick(&PAUSES_MILLISECONDS))).await;
+        }
+    }
+
+    network.set_faults(Faults::default());
+    liveness::converges(driver).await
+}

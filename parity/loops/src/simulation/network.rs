@@ -1,0 +1,145 @@
+//! What lies between the control loops and the API server: delays, lost messages and the fence.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use futures::{Stream, stream};
+use http::{Method, Request};
+use http_body_util::BodyExt;
+use kube::client::Body;
+use parking_lot::Mutex;
+use tokio::{sync::mpsc, time};
+use tokio_util::sync::CancellationToken;
+use xebec_api::Status;
+use xebec_store_rng::SeededRng;
+
+use crate::api::{
+    Api, Writer,
+    http::{self as server, Reply},
+    watch::Event,
+};
+
+/// The longest delay of a watch event.
+pub const LAG_MAX: Duration = Duration::from_secs(4);
+/// The longest delay of a request, and of its response.
+pub const LATENCY_MAX: Duration = Duration::from_millis(200);
+
+/// How often each fault happens, in percent of the events or requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Faults {
+    lagging_event: u64,
+    slow_event: u64,
+    expired_watch: u64,
+    slow_message: u64,
+    lost_message: u64,
+    change_of_leader: u64,
+}
+
+impl Faults {
+    /// Slow messages and events, and nothing else.
+    pub fn delays() -> Self {
+        Self { slow_message: 30, slow_event: 30, ..Self::default() }
+    }
+
+    /// Each fault is absent from some runs, since one can hide what another shows.
+    pub fn random(rng: &mut SeededRng) -> Self {
+        Self {
+            lagging_event: *rng.pick(&[0, 5, 20, 50]),
+            slow_event: *rng.pick(&[0, 30]),
+            expired_watch: *rng.pick(&[0, 0, 2]),
+            slow_message: *rng.pick(&[0, 5, 20]),
+            lost_message: *rng.pick(&[0, 2, 6]),
+            change_of_leader: *rng.pick(&[0, 1, 3]),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Network {
+    api: Api,
+    rng: Arc<Mutex<SeededRng>>,
+    faults: Arc<Mutex<Faults>>,
+}
+
+impl Network {
+    pub fn new(api: &Api, rng: SeededRng) -> Self {
+        Self { api: Arc::clone(api), rng: Arc::new(Mutex::new(rng)), faults: Arc::default() }
+    }
+
+    pub fn set_faults(&self, faults: Faults) {
+        *self.faults.lock() = faults;
+    }
+
+    fn happens(&self, fault: fn(&Faults) -> u64) -> bool {
+        self.rng.lock().percent(fault(&self.faults.lock()))
+    }
+
+    /// Up to `longest` if the fault happens, and otherwise a few milliseconds, which let concurrent requests overtake each other.
+    fn delay(&self, fault: fn(&Faults) -> u64, longest: Duration) -> Duration {
+        let longest = if self.happens(fault) { longest.as_millis() as u64 } else { 4 };
+        Duration::from_millis(self.rng.lock().within(0, longest))
+    }
+
+    /// A client whose writes are rejected once `term` is cancelled. A fault may cancel it after any write.
+    pub fn client(&self, name: &str, term: &CancellationToken) -> kube::Client {
+        let connection = Arc::new(Connection { network: self.clone(), name: name.to_owned(), term: term.clone() });
+        let service = tower::service_fn(move |request| {
+            let connection = Arc::clone(&connection);
+            async move {
+                let reply = connection.exchange(request).await;
+                Ok::<_, Infallible>(server::response(reply, |events| connection.network.clone().deliver(events)))
+            }
+        });
+        kube::Client::new(service, "default")
+    }
+
+    /// An event that lags holds up the later ones of its watch, and of no other.
+    fn deliver(self, events: mpsc::Receiver<Event>) -> impl Stream<Item = Event> + use<> {
+        stream::unfold(Some((self, events)), async |watch| {
+            let (network, mut events) = watch?;
+            let event = events.recv().await?;
+            let lag = network.delay(|faults| faults.lagging_event, LAG_MAX);
+            let latency = network.delay(|faults| faults.slow_event, LATENCY_MAX);
+            time::sleep_until(event.written_at + lag.max(latency)).await;
+
+            if network.happens(|faults| faults.expired_watch) {
+                return Some((Event::expired(), None));
+            }
+            Some((event, Some((network, events))))
+        })
+    }
+}
+
+struct Connection {
+    network: Network,
+    name: String,
+    term: CancellationToken,
+}
+
+impl Connection {
+    async fn exchange(&self, request: Request<Body>) -> Result<Reply, Status> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.map_err(|error| Status::bad_request(error.to_string()))?.to_bytes();
+        let is_write = head.method != Method::GET;
+
+        self.travel().await?;
+        if is_write && self.term.is_cancelled() {
+            return Err(Status::service_unavailable("fencing token is stale"));
+        }
+
+        let reply = server::handle(&mut Writer { store: &mut self.network.api.lock(), name: &self.name }, &head, &body);
+        if is_write && self.network.happens(|faults| faults.change_of_leader) {
+            self.term.cancel();
+        }
+
+        self.travel().await?;
+        reply
+    }
+
+    async fn travel(&self) -> Result<(), Status> {
+        time::sleep(self.network.delay(|faults| faults.slow_message, LATENCY_MAX)).await;
+        if self.network.happens(|faults| faults.lost_message) {
+            return Err(Status::timeout("the message was lost", 0));
+        }
+        Ok(())
+    }
+}
