@@ -12,7 +12,6 @@ pub mod aggregation;
 pub mod audit;
 pub mod authn;
 pub mod authz;
-pub mod cel;
 pub mod components;
 pub mod config_file;
 mod context;
@@ -46,3 +45,4 @@ pub use context::{RequestContext, SYSTEM_MASTERS, User};
 #[allow(deprecated)]
 pub use deprecated::vigil;
 pub use recorder::Recorder;
+pub use xebec_cel as cel;

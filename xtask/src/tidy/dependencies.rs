@@ -1,4 +1,4 @@
-//! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no other crate of the workspace, and API
+//! Dependency directions: `core/` crates are pure, `api` and `proto` depend on no component, and API
 //! clients depend on neither the store nor the API server.
 
 use anyhow::Result;
@@ -25,6 +25,13 @@ const EFFECTS: [&str; 16] = [
     "ring",
 ];
 
+/// Pure crates that depend on no other of ours, and that every crate may use.
+const BASIC_LIBRARIES: [&str; 2] = ["xebec-duration", "xebec-neighbor"];
+
+fn is_pure(package: &str) -> bool {
+    package.ends_with("-core") || ["xebec-api", "xebec-cel"].contains(&package) || BASIC_LIBRARIES.contains(&package)
+}
+
 pub fn check() -> Result<Vec<String>> {
     let packages = dependency_tree::packages(&["--no-deps"])?;
     let mut violations = Vec::new();
@@ -41,12 +48,12 @@ pub fn check() -> Result<Vec<String>> {
 }
 
 fn violation(package: &str, dependency: &str) -> Option<String> {
-    let ours = dependency.starts_with("xebec-");
-    let pure = package.ends_with("-core") || package == "xebec-api";
+    let ours = dependency.starts_with("xebec-") && !BASIC_LIBRARIES.contains(&dependency);
+    let pure = is_pure(package);
     if pure && EFFECTS.contains(&dependency) {
         return Some(format!("{package} is pure and must not depend on {dependency}"));
     }
-    if pure && ours && !(dependency.ends_with("-core") || dependency == "xebec-api") {
+    if pure && ours && !is_pure(dependency) {
         return Some(format!("{package} is pure and must not depend on the shell crate {dependency}"));
     }
     if ["xebec-api", "xebec-proto", "xebec-pki", "xebec-failpoints", "xebec-metrics"].contains(&package) && ours {

@@ -29,7 +29,7 @@ pub fn check() -> Result<Vec<String>> {
 }
 
 fn violations_in(path: &str, text: &str) -> Vec<String> {
-    let pure = path.contains("/core/src/") || path.starts_with("api/src/");
+    let pure = path.contains("/core/src/") || ["api/src/", "cel/src/"].iter().any(|dir| path.starts_with(dir));
     let test_file = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("_tests.rs");
     let mut violations = Vec::new();
     let mut in_tests = test_file;

@@ -5,8 +5,8 @@ use std::cell::Cell;
 
 use serde_json::{Number, Value};
 use xebec_api::field::{Error, Path};
+use xebec_cel::formats;
 
-use super::formats;
 use super::limits::{ERRORS_MAX, cost_exceeded, path_key};
 use super::lists::OldItems;
 use super::schema::{Additional, Schema};

@@ -202,6 +202,43 @@ impl Schema {
     }
 }
 
+impl xebec_cel::Schema for Schema {
+    fn type_name(&self) -> &str {
+        &self.type_name
+    }
+
+    fn format(&self) -> &str {
+        Self::format(self)
+    }
+
+    fn items(&self) -> Option<&dyn xebec_cel::Schema> {
+        Some(self.items.as_deref()?)
+    }
+
+    fn is_unordered(&self) -> bool {
+        self.list_type != ListType::Atomic
+    }
+
+    fn field(&self, name: &str) -> Option<&dyn xebec_cel::Schema> {
+        Some(Self::field(self, name)?)
+    }
+
+    fn values(&self) -> Option<&dyn xebec_cel::Schema> {
+        match &self.additional {
+            Additional::Schema(values) => Some(&**values),
+            Additional::None | Additional::Anything => None,
+        }
+    }
+
+    fn is_object(&self) -> bool {
+        matches!(self.additional, Additional::None)
+    }
+
+    fn length_max(&self) -> Option<u64> {
+        self.limits.items_max.or(self.limits.properties_max)
+    }
+}
+
 /// The schema at a path of fields (`.spec.color`), for selectable fields (upstream's `cel.ValidFieldPath`).
 ///
 /// # Errors

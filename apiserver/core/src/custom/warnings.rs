@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use xebec_api::meta;
+use xebec_cel::formats;
 
-use super::formats;
 use crate::registry::loose_finalizers;
 
 /// Warns of unrecognized string formats that the old CRD did not have.

@@ -64,12 +64,12 @@ fn normalized(format: &str) -> String {
 }
 
 /// Whether strings of this format are checked.
-pub(crate) fn is_known(format: &str) -> bool {
+pub fn is_known(format: &str) -> bool {
     KNOWN.contains(&normalized(format).as_str())
 }
 
 /// Whether `text` has the format. An unknown format accepts everything.
-pub(crate) fn holds(format: &str, text: &str) -> bool {
+pub fn holds(format: &str, text: &str) -> bool {
     match normalized(format).as_str() {
         "bsonobjectid" => text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit()),
         "uri" => {

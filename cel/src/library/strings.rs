@@ -1,8 +1,8 @@
 //! String functions: CEL's own, cel-go's `ext.Strings` and Kubernetes' regex library. Indexes count characters.
 
-use crate::cel::compare::length;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::compare::length;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     contains startsWith endsWith matches(string, string) bool

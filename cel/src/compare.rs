@@ -5,7 +5,6 @@ use std::cmp::Ordering;
 use super::budget::MINOR_STEP;
 use super::value::{List, Map};
 use super::{Budget, Error, Value};
-use crate::custom::ListType;
 
 /// CEL's `==`: values of different types are unequal, except for numbers.
 pub(super) fn equal<'a>(left: &Value<'a>, right: &Value<'a>, budget: &Budget) -> Result<bool, Error> {
@@ -37,7 +36,7 @@ fn lists_equal<'a>(left: &List<'a>, right: &List<'a>, budget: &Budget) -> Result
         return Ok(false);
     }
     // The order of a list with `x-kubernetes-list-type` set or map has no meaning, and its items are distinct.
-    let is_unordered = matches!(left, List::Json(_, Some(schema)) if schema.list_type != ListType::Atomic);
+    let is_unordered = matches!(left, List::Json(_, Some(schema)) if schema.is_unordered());
     for index in 0..left.len() {
         let item = left.get(index, budget)?;
         if !(equal(&item, &right.get(index, budget)?, budget)? || is_unordered && contains(right, &item, budget)?) {

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::operators::arithmetic;
-use crate::cel::budget::UNIT;
-use crate::cel::compare::{compare, contains, equal, sorted};
-use crate::cel::value::{ITEM_TICKS, Key, List, Outcome};
-use crate::cel::{Budget, Error, Value};
+use crate::budget::UNIT;
+use crate::compare::{compare, contains, equal, sorted};
+use crate::value::{ITEM_TICKS, Key, List, Outcome};
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     isSorted(list<A>) bool
@@ -90,9 +90,7 @@ fn sum<'a>(list: &List<'a>, budget: &Budget) -> Outcome<'a> {
     let mut items = list.iter(budget);
     let first = match (items.next(), list) {
         (Some(first), _) => first?,
-        (None, List::Json(_, Some(schema)))
-            if schema.items.as_ref().is_some_and(|items| items.type_name == "number") =>
-        {
+        (None, List::Json(_, Some(schema))) if schema.items().is_some_and(|items| items.type_name() == "number") => {
             Value::Double(0.0)
         }
         (None, _) => Value::Int(0),

@@ -3,9 +3,9 @@
 use jiff::SignedDuration;
 
 use super::time;
-use crate::cel::compare::length;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::compare::length;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     dyn(A) dyn

@@ -11,11 +11,11 @@ use kube_cel::cel::common::ast::{CallExpr, Expr};
 use kube_cel::cel::objects::Key as ForeignKey;
 use kube_cel::cel::{Context, ExecutionError, IdedExpr, Value as ForeignValue};
 
-use crate::cel::budget::UNIT;
-use crate::cel::compare::length;
-use crate::cel::error::excerpt;
-use crate::cel::value::{Key, Outcome};
-use crate::cel::{Budget, Error, Value};
+use crate::budget::UNIT;
+use crate::compare::length;
+use crate::error::excerpt;
+use crate::value::{Key, Outcome};
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     url(string) kubernetes.URL
@@ -64,14 +64,14 @@ static FUNCTIONS: LazyLock<Context<'static>> = LazyLock::new(|| Context::default
 /// A value of one of the crate's own types.
 #[derive(Debug)]
 pub struct Foreign {
-    pub(in crate::cel) type_name: &'static str,
+    pub(crate) type_name: &'static str,
     value: ForeignValue,
     /// The length of the text that it was parsed from.
     bytes: usize,
 }
 
 impl Foreign {
-    pub(in crate::cel) fn equals(&self, other: &Self, budget: &Budget) -> Result<bool, Error> {
+    pub(crate) fn equals(&self, other: &Self, budget: &Budget) -> Result<bool, Error> {
         budget.charge(self.bytes.min(other.bytes)).map(|()| self.value == other.value)
     }
 }

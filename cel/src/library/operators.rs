@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use super::time;
-use crate::cel::compare::{compare, contains, equal};
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::compare::{compare, contains, equal};
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     _==_ _!=_(A, A) bool

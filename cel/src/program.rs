@@ -38,7 +38,8 @@ impl Environment {
         self
     }
 
-    pub(crate) fn constructible(&self, name: &str) -> Option<Type> {
+    /// The type of `name{...}`, if expressions may construct it.
+    pub fn constructible(&self, name: &str) -> Option<Type> {
         match name.split_once('.') {
             None => self.constructible.get(name).cloned(),
             Some((root, _)) => self.constructible.contains_key(root).then(|| Type::open_object(name)),
@@ -71,7 +72,7 @@ pub struct Program {
 
 impl Program {
     /// Parses an expression without checking types, which are then checked at run time only.
-    pub(crate) fn parse(source: &str) -> Result<Self, CompileError> {
+    pub fn parse(source: &str) -> Result<Self, CompileError> {
         let root = parser::parse(source).map_err(|issue| CompileError::from_issues(source, &[issue]))?;
         Ok(Self { root, result: Type::Dyn })
     }

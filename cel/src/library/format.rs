@@ -2,10 +2,10 @@
 
 use super::conversions::scalar_text;
 use super::strings::quote;
-use crate::cel::budget::UNIT;
-use crate::cel::compare::length;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::budget::UNIT;
+use crate::compare::length;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "format(string, list<dyn>) string";
 

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use xebec_api::quantity::Format;
 use xebec_api::{Quantity, name_rules};
 
-use crate::cel::budget::UNIT;
-use crate::cel::compare::length;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
-use crate::custom::has_format;
+use crate::budget::UNIT;
+use crate::compare::length;
+use crate::formats;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     quantity(string) kubernetes.Quantity
@@ -89,7 +89,7 @@ fn format_problems(format: &str, text: &str) -> Vec<String> {
         "dns1035Label" => name_rules::dns_1035_label(&text),
         "qualifiedName" => name_rules::qualified_name(&text),
         "labelValue" => name_rules::label_value(&text),
-        _ if has_format(format, &text) => Vec::new(),
+        _ if formats::holds(format, &text) => Vec::new(),
         "uuid" => vec!["does not match the UUID format".to_owned()],
         "byte" => vec!["invalid base64".to_owned()],
         _ => vec![format!("invalid {format}")],

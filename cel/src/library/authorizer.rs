@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use crate::cel::budget::UNIT;
-use crate::cel::compare::length;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::budget::UNIT;
+use crate::compare::length;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     serviceAccount(kubernetes.authorization.Authorizer, string, string) kubernetes.authorization.Authorizer
@@ -74,7 +74,7 @@ pub type AccessDecisions = HashMap<AccessCheck, AccessDecision>;
 /// A check that is being built.
 #[derive(Debug)]
 pub struct Builder<'a> {
-    pub(in crate::cel) type_name: &'static str,
+    pub(crate) type_name: &'static str,
     check: AccessCheck,
     /// The length of all strings in `check`, or more.
     bytes: usize,
@@ -93,7 +93,7 @@ impl<'a> Value<'a> {
 
 impl<'a> Builder<'a> {
     /// `authorizer.requestResource`.
-    pub(in crate::cel) fn request_resource(&self, budget: &Budget) -> Result<Option<Value<'a>>, Error> {
+    pub(crate) fn request_resource(&self, budget: &Budget) -> Result<Option<Value<'a>>, Error> {
         let check =
             AccessCheck { service_account: self.check.service_account.clone(), ..self.request_resource.clone() };
         let bytes = self.bytes + check.name.len();

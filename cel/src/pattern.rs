@@ -42,7 +42,7 @@ struct Cache {
 
 /// A compiled regular expression.
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub struct Pattern {
     regex: Regex,
     ticks_per_byte: usize,
     work: usize,
@@ -51,7 +51,7 @@ pub(crate) struct Pattern {
 /// Why a pattern does not compile.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct PatternError {
+pub struct PatternError {
     pub(super) message: String,
     /// The ticks that it took to find out.
     pub(super) work: usize,
@@ -65,7 +65,7 @@ impl PatternError {
 
 impl Pattern {
     /// Compiles a pattern, or takes it from the cache of the process.
-    pub(crate) fn cached(text: &str) -> Result<Arc<Self>, PatternError> {
+    pub fn cached(text: &str) -> Result<Arc<Self>, PatternError> {
         if let Some(known) = CACHE.lock().patterns.get(text) {
             return Ok(Arc::clone(known));
         }
@@ -81,7 +81,7 @@ impl Pattern {
     }
 
     /// Checks the syntax only, in linear time.
-    pub(crate) fn check_syntax(text: &str) -> Result<(), PatternError> {
+    pub fn check_syntax(text: &str) -> Result<(), PatternError> {
         parse(text).map(drop)
     }
 
@@ -114,7 +114,8 @@ impl Pattern {
         (bytes + 1).saturating_mul(self.ticks_per_byte)
     }
 
-    pub(crate) fn is_match(&self, text: &str, budget: &Budget) -> Result<bool, Error> {
+    /// Whether the pattern matches anywhere in `text`. The search is charged to `budget` before it runs.
+    pub fn is_match(&self, text: &str, budget: &Budget) -> Result<bool, Error> {
         budget.charge(self.scan_ticks(text.len())).map(|()| self.regex.is_match(text))
     }
 

@@ -15,8 +15,7 @@ use xebec_api::Quantity;
 use super::budget::UNIT;
 use super::library::{authorizer, delegated, time};
 use super::limits::VALUE_DEPTH_MAX;
-use super::{Budget, Error, types, unescape};
-use crate::custom::{Additional, Schema};
+use super::{Budget, Error, Schema, types, unescape};
 
 /// Ticks for one item of a list that is built: its size in memory.
 pub(super) const ITEM_TICKS: usize = size_of::<Value<'_>>();
@@ -89,14 +88,14 @@ pub struct Nested<T> {
 
 #[derive(Clone, Debug)]
 pub enum List<'a> {
-    /// With the schema of the list itself.
-    Json(&'a [Json], Option<&'a Schema>),
+    /// With the schema of the list itself. Not a slice, which would make every value larger, and so dearer.
+    Json(&'a Vec<Json>, Option<&'a dyn Schema>),
     Built(Rc<Nested<Vec<Value<'a>>>>),
 }
 
 #[derive(Clone, Debug)]
 pub enum Map<'a> {
-    Json(&'a serde_json::Map<String, Json>, Option<&'a Schema>),
+    Json(&'a serde_json::Map<String, Json>, Option<&'a dyn Schema>),
     Built(Rc<Nested<BTreeMap<Key<'a>, Value<'a>>>>),
 }
 
@@ -151,13 +150,13 @@ fn nested<T>(content: T, inner_depth: Option<usize>) -> Result<Rc<Nested<T>>, Er
 
 impl<'a> Value<'a> {
     /// JSON with the types that its schema gives it (apiserver `pkg/cel/common/values.go`).
-    pub(crate) fn typed(json: &'a Json, schema: Option<&'a Schema>, budget: &Budget) -> Outcome<'a> {
+    pub fn typed(json: &'a Json, schema: Option<&'a dyn Schema>, budget: &Budget) -> Outcome<'a> {
         let Some(schema) = schema else { return Ok(json.into()) };
         Ok(match (json.into(), json) {
             (_, Json::Array(items)) => Self::List(List::Json(items, Some(schema))),
             (_, Json::Object(map)) => Self::Map(Map::Json(map, Some(schema))),
-            (Self::Int(number), _) if schema.type_name == "number" => Self::Double(number as f64),
-            (Self::Double(number), _) if schema.type_name == "integer" && number.fract() == 0.0 => {
+            (Self::Int(number), _) if schema.type_name() == "number" => Self::Double(number as f64),
+            (Self::Double(number), _) if schema.type_name() == "integer" && number.fract() == 0.0 => {
                 Self::Int(number as i64)
             }
             (plain, Json::String(text)) if matches!(schema.format(), "date-time" | "date" | "duration" | "byte") => {
@@ -210,7 +209,8 @@ impl<'a> Value<'a> {
         Ok(Self::Map(Map::Built(nested(entries, depth)?)))
     }
 
-    pub(crate) fn optional(value: Option<Self>) -> Outcome<'a> {
+    /// An optional; an error if that nests the value too deeply.
+    pub fn optional(value: Option<Self>) -> Outcome<'a> {
         let wrap = |value: Self| {
             let depth = value.depth();
             nested(value, Some(depth))
@@ -334,7 +334,7 @@ impl<'a> List<'a> {
     /// The item at an index below [`List::len`].
     pub(super) fn get(&self, index: usize, budget: &Budget) -> Outcome<'a> {
         match self {
-            Self::Json(items, schema) => Value::typed(&items[index], schema.and_then(|s| s.items.as_deref()), budget),
+            Self::Json(items, schema) => Value::typed(&items[index], schema.and_then(Schema::items), budget),
             Self::Built(list) => Ok(list.content[index].clone()),
         }
     }
@@ -356,7 +356,7 @@ impl<'a> Map<'a> {
 
     /// Whether a schema says that the keys are property names, not data.
     pub(super) fn is_object(&self) -> bool {
-        matches!(self, Self::Json(_, Some(schema)) if matches!(schema.additional, Additional::None))
+        matches!(self, Self::Json(_, Some(schema)) if schema.is_object())
     }
 
     /// The value of a key. The properties of an object are also found by their escaped names.

@@ -27,3 +27,5 @@ pub const PATTERN_BYTES_MAX: usize = 16 * 1024;
 pub const PATTERN_NESTING_MAX: u32 = 100;
 /// Size of a compiled regular expression, in bytes.
 pub const PATTERN_COMPILED_BYTES_MAX: usize = 10 * 1024 * 1024;
+/// Items of a list or map that declares no bound, in a cost estimate: about what fits into a request.
+pub const ITEMS_UNBOUNDED: f64 = 1e6;

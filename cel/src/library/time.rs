@@ -5,10 +5,10 @@ use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;
 
-use crate::cel::budget::UNIT;
-use crate::cel::error::excerpt;
-use crate::cel::value::Outcome;
-use crate::cel::{Budget, Error, Value};
+use crate::budget::UNIT;
+use crate::error::excerpt;
+use crate::value::Outcome;
+use crate::{Budget, Error, Value};
 
 pub(super) const DECLARATIONS: &str = "
     getFullYear getMonth getDate getDayOfMonth getDayOfWeek getDayOfYear(timestamp) int
@@ -86,12 +86,12 @@ fn is_in_range(since_epoch: SignedDuration) -> bool {
 }
 
 /// Parses Go's notation: `1h30m`.
-pub(in crate::cel) fn parse_duration(text: &str) -> Option<SignedDuration> {
+pub(crate) fn parse_duration(text: &str) -> Option<SignedDuration> {
     xebec_api::time::parse_duration(text).ok().map(SignedDuration::from_nanos)
 }
 
 /// Parses RFC 3339.
-pub(in crate::cel) fn parse_timestamp(text: &str) -> Option<SignedDuration> {
+pub(crate) fn parse_timestamp(text: &str) -> Option<SignedDuration> {
     let (local, offset) = match text.strip_suffix(['Z', 'z']) {
         Some(local) => (local, SignedDuration::ZERO),
         None => {
@@ -107,10 +107,10 @@ pub(in crate::cel) fn parse_timestamp(text: &str) -> Option<SignedDuration> {
 }
 
 /// Seconds with their unit: `5400s`.
-pub(in crate::cel) fn format_duration(duration: SignedDuration) -> String {
+pub(crate) fn format_duration(duration: SignedDuration) -> String {
     format!("{}s", duration.as_secs_f64())
 }
 
-pub(in crate::cel) fn format_timestamp(since_epoch: SignedDuration) -> String {
+pub(crate) fn format_timestamp(since_epoch: SignedDuration) -> String {
     format!("{}Z", civil(since_epoch).unwrap_or(DateTime::MAX))
 }

@@ -5,20 +5,24 @@
 //!
 //! ```
 //! use serde_json::json;
-//! use xebec_apiserver_core::cel::{Environment, Type};
+//! use xebec_cel::{Environment, Type};
 //!
 //! let environment = Environment::default().variable("claims", Type::map(Type::String, Type::Dyn));
 //! let program = environment.compile("'oidc:' + claims.sub", &[Type::String]).unwrap();
 //! assert_eq!(program.evaluate_json(&[("claims", &json!({"sub": "jo"}))]), Ok(json!("oidc:jo")));
 //! ```
 
-pub(crate) mod ast;
+#![forbid(unsafe_code)]
+
+mod ast;
 mod budget;
 mod checker;
 mod compare;
 mod comprehension;
 mod error;
 mod escaping;
+mod estimate;
+pub mod formats;
 mod interpreter;
 mod lexer;
 mod library;
@@ -26,6 +30,7 @@ pub mod limits;
 mod parser;
 mod pattern;
 mod program;
+mod schema;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -35,9 +40,10 @@ pub use budget::Budget;
 pub use error::{CompileError, Error};
 pub use interpreter::{Activation, Variables};
 pub use library::authorizer::{AccessCheck, AccessDecision, AccessDecisions};
+pub use pattern::{Pattern, PatternError};
 pub use program::{Environment, Program};
+pub use schema::Schema;
 pub use types::Type;
 pub use value::Value;
 
-pub(crate) use escaping::unescape;
-pub(crate) use pattern::Pattern;
+use escaping::unescape;

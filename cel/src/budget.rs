@@ -49,7 +49,8 @@ impl Budget {
         result
     }
 
-    pub(crate) fn charge(&self, ticks: usize) -> Result<(), Error> {
+    /// Charges work in ticks: tenths of a unit, or bytes read or allocated.
+    pub fn charge(&self, ticks: usize) -> Result<(), Error> {
         let Some(left) = self.expression_ticks.get().checked_sub(ticks as u64) else {
             return Err(Error::CostLimit);
         };
@@ -65,7 +66,7 @@ impl Budget {
 
     /// Compiles a regular expression. Each distinct one is charged once, and only to the shared budget, so that the
     /// cost does not depend on what the process has cached.
-    pub(crate) fn pattern(&self, text: &str) -> Result<Arc<Pattern>, Error> {
+    pub fn pattern(&self, text: &str) -> Result<Arc<Pattern>, Error> {
         self.charge(text.len() / 4)?;
         let known = self.patterns.borrow().get(text).cloned();
         let compiled = match known {
