@@ -29,6 +29,8 @@ pub(crate) enum Kind {
     /// A map literal, or with a type name an object: `Object.spec{replicas: 1}`.
     Map(Option<Box<str>>, Box<[(Expr, Element)]>),
     Comprehension(Box<Comprehension>),
+    /// `cel.bind(name, value, body)`: the value and the body.
+    Bind(Box<[Expr; 2]>),
 }
 
 #[derive(Debug)]
@@ -107,7 +109,7 @@ impl Expr {
         match &self.kind {
             Kind::Literal(_) | Kind::Global(_) | Kind::Local(_) => Vec::new(),
             Kind::Select(operand, ..) => vec![operand],
-            Kind::Index(parts, _) => parts.iter().collect(),
+            Kind::Index(parts, _) | Kind::Bind(parts) => parts.iter().collect(),
             Kind::Call(call) => call.args.iter().collect(),
             Kind::Logical(terms, _) => terms.iter().collect(),
             Kind::Conditional(parts) => parts.iter().collect(),

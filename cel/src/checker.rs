@@ -83,6 +83,7 @@ impl Checker<'_> {
             Kind::List(items) => self.list(items),
             Kind::Map(None, entries) => self.map(entries),
             Kind::Map(Some(name), entries) => self.object(expr, name, entries),
+            Kind::Bind(parts) => self.binding(expr, parts),
             Kind::Comprehension(comprehension) => self.comprehension(comprehension),
         }
     }
@@ -206,6 +207,18 @@ impl Checker<'_> {
             }
         }
         object
+    }
+
+    fn binding(&mut self, at: &Expr, [value, body]: &[Expr; 2]) -> Type {
+        if !self.environment.has_bindings {
+            return self.undeclared(at, "cel");
+        }
+
+        let value = self.check(value);
+        self.locals.push(value);
+        let result = self.check(body);
+        self.locals.pop();
+        result
     }
 
     fn comprehension(&mut self, comprehension: &Comprehension) -> Type {

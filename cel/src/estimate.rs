@@ -37,11 +37,22 @@ impl<'s> Estimator<'s> {
                 self.visit(&parts[1], times);
                 element(self.visit(&parts[0], times)?)
             }
+            Kind::Bind(parts) => {
+                let value = self.visit(&parts[0], times);
+                self.locals.push(value);
+                let result = self.visit(&parts[1], times);
+                self.locals.pop();
+                result
+            }
             Kind::Comprehension(inner) => {
                 let range = self.visit(&inner.range, times);
                 let collection = range.filter(|range| element(*range).is_some());
                 let bound = collection.map(Schema::length_max);
-                let count = bound.map_or(1.0, |bound| bound.map_or(ITEMS_UNBOUNDED, |bound| bound as f64));
+                let count = match &inner.range.kind {
+                    Kind::List(items) => items.len() as f64,
+                    _ => bound.map_or(1.0, |bound| bound.map_or(ITEMS_UNBOUNDED, |bound| bound as f64)),
+                };
+
                 let outer = self.locals.len();
                 if inner.has_two_variables {
                     self.locals.extend([None, range.and_then(element)]);

@@ -45,13 +45,17 @@ impl<'a> Activation<'a> {
 
 /// Evaluates one expression, `depth` levels into another evaluation.
 pub(super) fn evaluate<'a>(root: &'a Expr, activation: &Activation<'a>, budget: &Budget, depth: usize) -> Outcome<'a> {
-    budget.limited(|| Interpreter { activation, budget, locals: Vec::new(), depth }.evaluate(root))
+    budget.limited(|| {
+        Interpreter { activation, budget, locals: Vec::new(), failed_locals: Vec::new(), depth }.evaluate(root)
+    })
 }
 
 pub(super) struct Interpreter<'e, 'a> {
     activation: &'e Activation<'a>,
     pub(super) budget: &'e Budget,
     pub(super) locals: Vec<Value<'a>>,
+    /// The locals of `cel.bind` whose value is an error, by index.
+    failed_locals: Vec<(usize, Error)>,
     depth: usize,
 }
 
@@ -64,7 +68,8 @@ impl<'a> Interpreter<'_, 'a> {
         let result = match &expr.kind {
             Kind::Literal(literal) => self.literal(literal),
             Kind::Global(name) => self.global(name),
-            Kind::Local(index) => Ok(self.locals[*index].clone()),
+            Kind::Local(index) => self.local(*index),
+            Kind::Bind(parts) => self.bind(parts),
             Kind::Select(operand, field, selection) => self.select(operand, field, *selection),
             Kind::Index(parts, is_optional) => self.index(parts, *is_optional),
             Kind::Call(call) => self.call(call),
@@ -115,6 +120,31 @@ impl<'a> Interpreter<'_, 'a> {
         found.ok_or_else(|| Error::new(format!("no such attribute(s): {}", excerpt(name))))
     }
 
+    fn local(&self, index: usize) -> Outcome<'a> {
+        match self.failed_locals.iter().find(|(failed, _)| *failed == index) {
+            Some((_, error)) => Err(error.clone()),
+            None => Ok(self.locals[index].clone()),
+        }
+    }
+
+    /// An error in the value counts only where the body reads it, as in cel-go.
+    fn bind(&mut self, [value, body]: &'a [Expr; 2]) -> Outcome<'a> {
+        let failed_outside = self.failed_locals.len();
+        match self.evaluate(value) {
+            Ok(value) => self.locals.push(value),
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(error) => {
+                self.failed_locals.push((self.locals.len(), error));
+                self.locals.push(Value::Null);
+            }
+        }
+
+        let result = self.evaluate(body);
+        self.locals.pop();
+        self.failed_locals.truncate(failed_outside);
+        result
+    }
+
     fn select(&mut self, operand: &'a Expr, field: &'a str, selection: Selection) -> Outcome<'a> {
         let operand = self.evaluate(operand)?;
         let key = self.field_key(&operand, field)?;
@@ -155,6 +185,10 @@ impl<'a> Interpreter<'_, 'a> {
 
     fn lookup(&self, operand: &Value<'a>, key: &Value<'a>, selection: Selection) -> Result<Option<Value<'a>>, Error> {
         match operand {
+            Value::Map(map @ Map::Domains(_)) => match map.get(key, self.budget)? {
+                None => Value::map(BTreeMap::new(), self.budget).map(Some),
+                found => Ok(found),
+            },
             Value::Map(map) => {
                 // A property that is null is not set.
                 let is_unset = |value: &Value<'_>| matches!(value, Value::Null) && map.is_object();

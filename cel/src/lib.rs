@@ -19,6 +19,7 @@ mod budget;
 mod checker;
 mod compare;
 mod comprehension;
+mod device;
 mod error;
 mod escaping;
 mod estimate;
@@ -37,6 +38,7 @@ mod types;
 mod value;
 
 pub use budget::Budget;
+pub use device::DeviceSelector;
 pub use error::{CompileError, Error};
 pub use interpreter::{Activation, Variables};
 pub use library::authorizer::{AccessCheck, AccessDecision, AccessDecisions};

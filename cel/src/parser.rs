@@ -214,8 +214,26 @@ impl<'s> Parser<'s> {
         }
         match macro_named(name) {
             Some(shape) => self.comprehension(operand, shape),
+            None if name == "bind" && matches!(&operand.kind, Kind::Global(name) if &**name == "cel") => self.bind(),
             None => self.method_call(operand, name),
         }
+    }
+
+    /// The arguments of `cel.bind`. The name is in scope in the body only.
+    fn bind(&mut self) -> Parsed {
+        let offset = self.offset();
+        self.expect("(")?;
+        let name = self.word()?;
+        self.expect(",")?;
+        let value = self.expression()?;
+        self.expect(",")?;
+
+        self.locals.push(name);
+        let body = self.expression()?;
+        self.locals.pop();
+
+        self.expect(")")?;
+        node(offset, Kind::Bind(Box::new([value, body])))
     }
 
     fn method_call(&mut self, receiver: Expr, name: &str) -> Parsed {

@@ -14,6 +14,8 @@ pub struct Environment {
     /// The fields of `variables`.
     pub(super) variables: HashMap<String, Type>,
     constructible: HashMap<String, Type>,
+    /// Whether `cel.bind` exists. Kubernetes has it in device selectors only.
+    pub(super) has_bindings: bool,
 }
 
 impl Environment {

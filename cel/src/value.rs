@@ -97,6 +97,8 @@ pub enum List<'a> {
 pub enum Map<'a> {
     Json(&'a serde_json::Map<String, Json>, Option<&'a dyn Schema>),
     Built(Rc<Nested<BTreeMap<Key<'a>, Value<'a>>>>),
+    /// A device's attributes or capacities by domain: a missing key reads as an empty map, but is not `in` this one.
+    Domains(Rc<Nested<BTreeMap<Key<'a>, Value<'a>>>>),
 }
 
 /// A map key. Equal numbers are the same key, whatever their type.
@@ -209,6 +211,12 @@ impl<'a> Value<'a> {
         Ok(Self::Map(Map::Built(nested(entries, depth)?)))
     }
 
+    /// See [`Map::Domains`].
+    pub(super) fn domains(entries: BTreeMap<Key<'a>, Self>) -> Outcome<'a> {
+        let depth = entries.values().map(Self::depth).max();
+        Ok(Self::Map(Map::Domains(nested(entries, depth)?)))
+    }
+
     /// An optional; an error if that nests the value too deeply.
     pub fn optional(value: Option<Self>) -> Outcome<'a> {
         let wrap = |value: Self| {
@@ -229,7 +237,7 @@ impl<'a> Value<'a> {
     fn depth(&self) -> usize {
         match self {
             Self::List(List::Built(list)) => list.depth,
-            Self::Map(Map::Built(map)) => map.depth,
+            Self::Map(Map::Built(map) | Map::Domains(map)) => map.depth,
             Self::Optional(Some(inner)) => inner.depth,
             _ => 0,
         }
@@ -350,7 +358,7 @@ impl<'a> Map<'a> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Json(map, _) => map.len(),
-            Self::Built(map) => map.content.len(),
+            Self::Built(map) | Self::Domains(map) => map.content.len(),
         }
     }
 
@@ -363,7 +371,9 @@ impl<'a> Map<'a> {
     pub(super) fn get(&self, key: &Value<'a>, budget: &Budget) -> Result<Option<Value<'a>>, Error> {
         budget.charge(key.as_str().map_or(0, str::len) / 4)?;
         match (self, key) {
-            (Self::Built(map), _) => Ok(Key::new(key).and_then(|key| map.content.get(&key)).cloned()),
+            (Self::Built(map) | Self::Domains(map), _) => {
+                Ok(Key::new(key).and_then(|key| map.content.get(&key)).cloned())
+            }
             (Self::Json(map, schema), Value::String(name)) => {
                 let mut found = map.get_key_value(&**name);
                 if found.is_none() && self.is_object() {
@@ -378,7 +388,9 @@ impl<'a> Map<'a> {
 
     pub(super) fn iter<'s>(&'s self, budget: &'s Budget) -> Entries<'s, 'a> {
         match self {
-            Self::Built(map) => Box::new(map.content.iter().map(|(key, value)| Ok((key.value(), value.clone())))),
+            Self::Built(map) | Self::Domains(map) => {
+                Box::new(map.content.iter().map(|(key, value)| Ok((key.value(), value.clone()))))
+            }
             Self::Json(map, schema) => Box::new(map.iter().map(move |(key, json)| {
                 Ok((key.as_str().into(), Value::typed(json, schema.and_then(|s| s.field(key)), budget)?))
             })),
