@@ -3,9 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
-use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, Tag};
+use serde_saphyr::granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Span, Tag};
 
-use crate::{ALIAS_BYTES_MAX, DEPTH_MAX, Document, Error, MAPS_MAX, VALUES_MAX, scalar};
+use crate::{ALIAS_BYTES_MAX, DEPTH_MAX, Document, Error, MAPS_MAX, VALUES_MAX, leniency, scalar};
 
 /// Estimated memory of a value besides its text, in bytes.
 const VALUE_BYTES: usize = 32;
@@ -45,16 +45,21 @@ struct Builder {
     document: Document,
 }
 
-pub(crate) fn first_document(text: &str) -> Result<Document, Error> {
+pub(crate) fn events(text: &str) -> impl Iterator<Item = Result<(Event<'_>, Span), ScanError>> {
     let mut options = Options::default();
     options.set_emit_comments(false);
+    Parser::new_from_str_with_options(text, options)
+}
+
+pub(crate) fn first_document(source: &str) -> Result<Document, Error> {
     let mut builder = Builder::default();
-    for event in Parser::new_from_str_with_options(text, options) {
+    for event in events(source) {
         let (event, span) = event.map_err(|error| invalid(error.marker().line(), error.info()))?;
         let line = span.start.line();
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                builder.finish(scalar_node(&text, style, tag.as_deref(), line)?, anchor)?;
+                let text = leniency::without_added_newline(&text, style, &span, source);
+                builder.finish(scalar_node(text, style, tag.as_deref(), line)?, anchor)?;
             }
             Event::Alias(anchor) => builder.alias(anchor, line)?,
             Event::SequenceStart(_, anchor, _) => builder.start(Value::Array(Vec::new()), anchor, line)?,

@@ -8,6 +8,7 @@
 mod builder;
 mod encoding;
 mod indentation;
+mod leniency;
 mod scalar;
 #[cfg(test)]
 mod tests;
@@ -63,5 +64,13 @@ pub enum Error {
 /// # Errors
 /// Returns an error for invalid YAML, for values without a JSON form, and past either limit.
 pub fn read(bytes: &[u8]) -> Result<Document, Error> {
-    builder::first_document(&encoding::decode(bytes)?)
+    let text = encoding::decode(bytes)?;
+    let result = builder::first_document(&text);
+
+    if matches!(result, Err(Error::Invalid { .. }))
+        && let Some(repaired) = leniency::add_missing_spaces(&text)
+    {
+        return builder::first_document(&repaired);
+    }
+    result
 }

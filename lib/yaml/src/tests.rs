@@ -70,3 +70,33 @@ fn maps_and_values_are_limited() {
     assert_eq!(read("- a: 0\n".repeat(crate::MAPS_MAX + 1).as_bytes()), Err(Error::TooLarge));
     assert_eq!(read("- 0\n".repeat(crate::VALUES_MAX + 1).as_bytes()), Err(Error::TooLarge));
 }
+
+#[test]
+fn spaces_that_go_yaml_does_without_may_be_missing() {
+    for (text, expected) in [
+        ("ä:\n  b: \"one\n  two\n\nthree\"\n  c: 1\n", json!({"ä": {"b": "one two\nthree", "c": 1}})),
+        ("- - a: 'one\r\n\ttwo'\r\n", json!([[{"a": "one two"}]])),
+        ("a: \"ä\"#note\nb: 'x'#note\nc: [1]#note\nd: e#f", json!({"a": "ä", "b": "x", "c": [1], "d": "e#f"})),
+        ("a: |#note\n  \"b\"#c\n", json!({"a": "\"b\"#c\n"})),
+        ("a: [#note\n1,\n2]\nb:\t1\n", json!({"a": [1, 2], "b": 1})),
+    ] {
+        assert_eq!(read(text.as_bytes()).map(|document| document.value), Ok(expected), "{text}");
+    }
+
+    assert!(read(b"a:\n\tb: 1\n").is_err() && read(b"a: \"open\nb: 1\n").is_err());
+    assert!(read("- 'a'#\n".repeat(100_000).as_bytes()).is_err(), "repairs are bounded");
+}
+
+#[test]
+fn a_block_scalar_gains_no_newline_at_the_end_of_the_input() {
+    for (text, expected) in [
+        ("a: |\n  end", "end"),
+        ("a: >+\n  the\n  end", "the end"),
+        ("a: |\n  end\n", "end\n"),
+        ("a: |\n  end\n  ", "end\n"),
+        ("a: |\n  end\n# note", "end\n"),
+        ("a: |\n  end\nb: 1", "end\n"),
+    ] {
+        assert_eq!(value(text)["a"], expected, "{text}");
+    }
+}
