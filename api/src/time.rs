@@ -93,63 +93,9 @@ pub fn is_zero(time: Timestamp) -> bool {
     time.as_second() == GO_ZERO_UNIX_SECONDS && time.subsec_nanosecond() == 0
 }
 
-const UNITS: [(&str, i128); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
-
 /// Parses a Go duration (`"1h15m30.5s"`) into nanoseconds.
 pub fn parse_duration(text: &str) -> Result<i64, Error> {
-    let error = || Error::Duration(text.to_owned());
-    let (negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(error());
-    }
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
-        let (number, after) = rest.split_at(number_end);
-        let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_end);
-        let (_, nanos) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
-        total += scaled(number, *nanos).ok_or_else(error)?;
-        if total > i128::from(i64::MAX) + 1 {
-            return Err(error());
-        }
-        rest = after;
-    }
-    i64::try_from(if negative { -total } else { total }).map_err(|_| error())
-}
-
-fn scaled(number: &str, nanos: i128) -> Option<i128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && fraction.is_empty() || whole.len() > 19 || fraction.contains('.') {
-        return None;
-    }
-    let mut total = if whole.is_empty() { 0 } else { whole.parse::<i128>().ok()?.checked_mul(nanos)? };
-    let mut scale = nanos;
-    let mut below: i128 = 0;
-    let mut divisor: i128 = 1;
-    for digit in fraction.bytes().take(18) {
-        below = below * 10 + i128::from(digit - b'0');
-        divisor *= 10;
-    }
-    scale = scale.checked_mul(below)? / divisor;
-    total += scale;
-    Some(total)
+    xebec_duration::parse_nanos(text).map_err(|_| Error::Duration(text.to_owned()))
 }
 
 /// Prints nanoseconds as Go's `time.Duration.String` does.

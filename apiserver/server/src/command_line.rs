@@ -21,7 +21,7 @@ pub struct CommandLine {
     #[arg(long, default_value = "true", action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub(crate) service_account_extend_token_expiration: bool,
     /// Time at shutdown in which /readyz fails and requests are still served, such as 10s.
-    #[arg(long, default_value = "0s", value_parser = |text: &str| if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { duration(text) })]
+    #[arg(long, default_value = "0s", value_parser = xebec_duration::parse)]
     pub shutdown_delay_duration: Duration,
 }
 

@@ -30,7 +30,7 @@ pub enum DiskNames {
 #[derive(Clone, Debug, Args)]
 pub struct Flags {
     /// Duration of the run, such as 90s, 10m or 3h.
-    #[arg(long, default_value = "5m", value_parser = duration)]
+    #[arg(long, default_value = "5m", value_parser = xebec_duration::parse_or_seconds)]
     pub time: Duration,
     /// Random seed for faults and workloads [default: random, printed].
     #[arg(long)]
@@ -250,19 +250,6 @@ impl Flags {
     }
 }
 
-/// `90s`, `10m`, `3h`, or a plain number of seconds.
-fn duration(text: &str) -> Result<Duration, String> {
-    let (digits, unit) = text.split_at(text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).len());
-    let number: u64 = digits.parse().map_err(|_| format!("invalid duration {text:?}"))?;
-    let seconds = match unit {
-        "" | "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        _ => return Err(format!("invalid unit {unit:?}: use s, m or h")),
-    };
-    Ok(Duration::from_secs(number * seconds))
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -295,7 +282,6 @@ mod tests {
     fn lengths_of_time_have_units() {
         let seconds = |text| flags(&["--time", text]).time.as_secs();
         assert_eq!([seconds("90"), seconds("90s"), seconds("10m"), seconds("3h")], [90, 90, 600, 10_800]);
-        duration("10 parsecs").expect_err("no unit of time");
     }
 
     #[test]

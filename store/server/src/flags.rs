@@ -6,7 +6,6 @@ mod command_line;
 mod command_line_tests;
 mod config_file;
 mod connections;
-mod duration;
 mod etcd_compat;
 mod gates;
 mod http;
@@ -22,13 +21,13 @@ pub(crate) use command_line::{Environment, Line, MEMBER_PREFIX, find, is_switch,
 pub(crate) use config_file::{check, from_words, parse as parse_config, read as read_config_file};
 pub(crate) use connections::CONCURRENT_STREAMS_DEFAULT;
 pub use connections::ConnectionFlags;
-pub(crate) use duration::{parse as parse_duration, parse_or_seconds as parse_duration_or_seconds};
 pub use etcd_compat::EtcdCompatFlags;
 pub use gates::FeatureGates;
 pub(crate) use gates::features;
 pub use http::HttpFlags;
 pub use log::{LogFlags, LogFormat, LogLevel};
 pub use tls::TlsFlags;
+pub(crate) use xebec_duration::{parse as parse_duration, parse_or_seconds as parse_duration_or_seconds};
 
 use crate::{
     auth::{BCRYPT_COST_DEFAULT, TOKEN_TTL_SECONDS_DEFAULT},
@@ -121,7 +120,7 @@ pub struct Flags {
     #[arg(long, default_value_t = MAX_TXN_OPS_DEFAULT)]
     pub max_txn_ops: usize,
     /// Interval of progress notifications on an idle watch, as a duration: at least 100ms, 0 for 10m.
-    #[arg(long, default_value = "10m", value_parser = duration::parse_or_seconds)]
+    #[arg(long, default_value = "10m", value_parser = xebec_duration::parse_or_seconds)]
     pub watch_progress_notify_interval: Duration,
     /// Path to an etcd YAML configuration file. If set, other flags and environment variables are ignored.
     #[arg(long)]

@@ -48,8 +48,8 @@ impl AuthOptions {
                 let sign_method = take("sign-method").ok_or_else(|| invalid("jwt needs a sign-method"))?.to_owned();
                 let (public_key, private_key) =
                     (take("pub-key").map(PathBuf::from), take("priv-key").map(PathBuf::from));
-                let ttl =
-                    take("ttl").map(|ttl| duration(ttl).ok_or_else(|| invalid(&format!("invalid duration {ttl}"))));
+                let ttl = take("ttl")
+                    .map(|ttl| xebec_duration::parse(ttl).map_err(|_| invalid(&format!("invalid duration {ttl}"))));
                 let ttl = ttl.transpose()?.unwrap_or(JWT_TTL_DEFAULT);
                 if !options.is_empty() {
                     let names: Vec<&str> = options.into_keys().collect();
@@ -62,47 +62,9 @@ impl AuthOptions {
     }
 }
 
-/// Parses a Go duration: `10m`, `1h30m`, `1.5s`, `300ms`.
-fn duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, unit) = rest.split_at(digits);
-        let number: f64 = number.parse().ok()?;
-        let end = unit.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(unit.len());
-        let (unit, after) = unit.split_at(end);
-        let seconds = match unit {
-            "h" => 3_600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        total = total.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
-        rest = after;
-    }
-    Some(total)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_use_go_syntax() {
-        for (text, millis) in [("10m", 600_000), ("1h30m", 5_400_000), ("1.5s", 1_500), ("300ms", 300)] {
-            assert_eq!(duration(text), Some(Duration::from_millis(millis)), "{text}");
-        }
-        for wrong in ["", "10", "m", "1x", "1m2", "-1s"] {
-            assert_eq!(duration(wrong), None, "{wrong}");
-        }
-    }
 
     #[test]
     fn options_use_etcd_syntax() {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 
-use super::duration;
 use crate::background::Compaction;
 
 /// etcd's flags for auto-compaction and corruption checks (etcd `server/embed/config.go`).
@@ -21,7 +20,7 @@ pub struct BackgroundTaskFlags {
     pub initial_corrupt_check: bool,
     /// Interval of full corruption checks of the live keys, as a duration (1h); 0 disables them. The incremental
     /// consistency check between members always runs.
-    #[arg(long, default_value = "0s", value_parser = duration::parse)]
+    #[arg(long, default_value = "0s", value_parser = xebec_duration::parse)]
     pub corrupt_check_time: Duration,
 }
 
@@ -50,8 +49,8 @@ impl BackgroundTaskFlags {
     }
 }
 
-fn retention(text: &str) -> Result<Retention, String> {
-    text.parse().map(Retention::Number).or_else(|_| duration::parse(text).map(Retention::Time))
+fn retention(text: &str) -> Result<Retention, xebec_duration::Error> {
+    text.parse().map(Retention::Number).or_else(|_| xebec_duration::parse(text).map(Retention::Time))
 }
 
 #[cfg(test)]

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::duration;
-
 /// Default limit on streams per HTTP/2 connection. kube-apiserver keeps many watches on few connections.
 pub const CONCURRENT_STREAMS_DEFAULT: u32 = 100_000;
 
@@ -16,9 +14,9 @@ pub struct ConnectionFlags {
     #[arg(long, default_value_t = CONCURRENT_STREAMS_DEFAULT)]
     pub max_concurrent_streams: u32,
     /// Idle time after which a client is pinged, as a duration; 0s disables pings (etcd: 2h).
-    #[arg(long, default_value = "10s", value_parser = duration::parse)]
+    #[arg(long, default_value = "10s", value_parser = xebec_duration::parse)]
     pub grpc_keepalive_interval: Duration,
     /// Time to wait for a ping response before closing the connection, as a duration (etcd: 20s).
-    #[arg(long, default_value = "10s", value_parser = duration::parse)]
+    #[arg(long, default_value = "10s", value_parser = xebec_duration::parse)]
     pub grpc_keepalive_timeout: Duration,
 }
