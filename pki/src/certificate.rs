@@ -46,7 +46,7 @@ impl CertificateSummary {
                 .collect(),
             not_before_unix_seconds: certificate.validity().not_before.timestamp(),
             not_after_unix_seconds: certificate.validity().not_after.timestamp(),
-            key_hash: spki_sha256(der)?.iter().map(|byte| format!("{byte:02x}")).collect(),
+            key_hash: data_encoding::HEXLOWER.encode(&spki_sha256(der)?),
         })
     }
 

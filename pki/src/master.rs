@@ -72,7 +72,7 @@ impl ClusterAuthorities {
     pub fn ca_hash(&self) -> Result<String, Error> {
         let ca = read_certificates(&self.dir.join("ca.crt"))?;
         let hash = spki_sha256(&ca[0])?;
-        Ok(hash.iter().fold(String::from("sha256:"), |text, byte| format!("{text}{byte:02x}")))
+        Ok(format!("sha256:{}", data_encoding::HEXLOWER.encode(&hash)))
     }
 
     /// Issues a client certificate of the cluster CA.

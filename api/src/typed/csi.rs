@@ -9,7 +9,7 @@ pub const DELETE_LOCAL_PREFIX: &str = "delete.local.xebec.io/";
 
 /// SHA-256 of the parts together, in hex.
 pub fn digest(parts: &[&str]) -> String {
-    Sha256::digest(parts.concat()).iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&Sha256::digest(parts.concat()))
 }
 
 /// The name of a volume's VolumeAttachment to a node.

@@ -70,7 +70,7 @@ impl Output<'_> {
             _ => (None, None),
         };
         let sign = if integer.is_some_and(i128::is_negative) { "-" } else { "" };
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let hex = |bytes: &[u8]| data_encoding::HEXLOWER.encode(bytes);
         let text = match (verb, integer.map(i128::unsigned_abs), double, value) {
             ('s', ..) => return self.value(value, false),
             ('d', Some(magnitude), ..) => format!("{sign}{magnitude}"),

@@ -40,7 +40,7 @@ pub fn editable(object: &Value, has_status_subresource: bool) -> Value {
 
 /// Tells whether an [`editable`] object has changed. Its resourceVersion would also change with every status update.
 pub fn digest(editable: &Value) -> String {
-    Sha256::digest(editable.to_string()).iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&Sha256::digest(editable.to_string()))
 }
 
 /// Something wrong with a manifest.

@@ -1,4 +1,3 @@
-use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
@@ -70,16 +69,12 @@ impl SnapshotFile {
             file.seek(SeekFrom::Start(database_bytes)).map_err(io)?;
             file.read_exact(&mut expected).map_err(io)?;
             if expected != sha256 {
-                return Err(SnapshotError::Checksum { expected: hex(&expected), found: hex(&sha256) });
+                return Err(SnapshotError::Checksum {
+                    expected: data_encoding::HEXLOWER.encode(&expected),
+                    found: data_encoding::HEXLOWER.encode(&sha256),
+                });
             }
         }
         Ok(SnapshotFile { database_bytes, has_checksum, sha256 })
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        text
-    })
 }

@@ -1,6 +1,5 @@
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     path::{Path, PathBuf},
 };
 
@@ -158,10 +157,7 @@ impl NewMemberFlags {
             )));
         }
         let data_dir = self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)));
-        let mut token = self.initial_cluster_token.clone();
-        for byte in origin {
-            write!(token, "{byte:02x}").expect("writing to a String cannot fail");
-        }
+        let token = self.initial_cluster_token.clone() + &data_encoding::HEXLOWER.encode(origin);
         let (name, wal_dir) = (self.name.clone(), self.wal_dir.clone());
         Ok(RestoredDataDir { data_dir, name, initial_cluster, token, wal_dir, takes_over: false })
     }

@@ -31,7 +31,7 @@ fn hash(file: impl io::Read) -> io::Result<String> {
     loop {
         let read = file.fill_buf()?;
         if read.is_empty() {
-            let hash: String = sum.finish().as_ref()[..HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect();
+            let hash: String = data_encoding::HEXLOWER.encode(&sum.finish().as_ref()[..HASH_BYTES]);
             return Ok(format!("{}+{hash}", env!("CARGO_PKG_VERSION")));
         }
         sum.update(read);
