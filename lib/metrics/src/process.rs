@@ -51,7 +51,7 @@ pub fn samples() -> Vec<(&'static str, &'static str, f64)> {
 pub(crate) fn encode() -> String {
     let lines = |(name, help, value): (&str, &str, f64)| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
+        crate::text::header(name, kind, help) + &crate::text::sample(name, &[], value)
     };
     samples().into_iter().map(lines).collect()
 }

@@ -4,7 +4,7 @@
 //! in `_total`, counters that do not).
 
 use std::{
-    fmt::{Display, Write},
+    fmt::Display,
     sync::{
         Arc,
         atomic::{AtomicI64, AtomicU64, Ordering},
@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use xebec_metrics::text;
 use xebec_store_log::DurationCounts;
 
 /// The content type of the format.
@@ -146,30 +147,14 @@ impl Exposition {
         self.0
     }
 
-    fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        // Writing to a String cannot fail.
-        self.0.write_fmt(line).unwrap_or_default();
-        self.0.push('\n');
-    }
-
     /// Starts a metric family.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
-        self.line(format_args!("# HELP {name} {help}"));
-        self.line(format_args!("# TYPE {name} {kind}"));
+        self.0 += &text::header(name, kind, help);
     }
 
     /// Writes one sample of the current family.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
-        let mut text = String::new();
-        for (key, value) in labels {
-            text.push(if text.is_empty() { '{' } else { ',' });
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            write!(text, "{key}=\"{value}\"").unwrap_or_default();
-        }
-        if !text.is_empty() {
-            text.push('}');
-        }
-        self.line(format_args!("{name}{text} {value}"));
+        self.0 += &text::sample(name, labels, value);
     }
 
     pub fn counter(&mut self, name: &str, help: &str, value: impl Display) {

@@ -34,8 +34,7 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
 
 /// `/metrics/slis`: the result of every check of every probe.
 pub async fn slis(app: &App) -> Reply {
-    let mut text = "# HELP kubernetes_healthcheck The result of a health check.\n".to_owned();
-    text += "# TYPE kubernetes_healthcheck gauge\n";
+    let mut text = xebec_metrics::text::header("kubernetes_healthcheck", "gauge", "The result of a health check.");
     for probe in ["healthz", "livez", "readyz"] {
         text += &gauges(probe, &run_checks(app, probe).await);
     }
@@ -45,7 +44,8 @@ pub async fn slis(app: &App) -> Reply {
 fn gauges(probe: &str, checks: &[Check]) -> String {
     let mut text = String::new();
     for (name, result) in checks {
-        text += &format!("kubernetes_healthcheck{{name=\"{name}\",type=\"{probe}\"}} {}\n", u8::from(result.is_ok()));
+        let labels = [("name", *name), ("type", probe)];
+        text += &xebec_metrics::text::sample("kubernetes_healthcheck", &labels, u8::from(result.is_ok()));
     }
     text
 }
