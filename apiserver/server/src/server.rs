@@ -150,8 +150,7 @@ fn build(
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
-    let signing = &flags.service_account_signing_key_file;
-    let signing_key = SigningKey::read(signing).map_err(|reason| Error::File { path: signing.clone(), reason })?;
+    let signing_key = SigningKey::read(&flags.service_account_signing_key_file)?;
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
     let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;

@@ -37,7 +37,7 @@ impl IssuerDiscovery {
             tracing::warn!(issuer, "issuer discovery is disabled: the ServiceAccount issuer is not an https URL");
             return Ok(None);
         }
-        let algorithms: BTreeSet<&str> = keys.iter().map(|key| key.algorithm.name()).collect();
+        let algorithms: BTreeSet<&str> = keys.iter().map(|public| public.key.algorithm()).collect();
         let configuration = json!({
             "issuer": issuer,
             "jwks_uri": jwks_uri.map_or_else(|| format!("https://{address}{JWKS_PATH}"), str::to_owned),

@@ -1,13 +1,11 @@
 //! An OIDC issuer's public keys (RFC 7517), and the signature algorithms of RFC 7518 that are asymmetric.
 
 use super::jws::Jws;
-use super::keys::UNCOMPRESSED_POINT;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use p521::ecdsa::signature::Verifier as _;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use xebec_api::meta;
+use xebec_jwt::{Components, PublicKey};
 
 /// Every supported algorithm. `none` and the HMAC family are not among them.
 pub(super) const ALGORITHMS: [&str; 9] =
@@ -18,12 +16,7 @@ pub(super) struct Jwk {
     id: String,
     /// The only algorithm that the key may be used with, or empty.
     algorithm: String,
-    material: Material,
-}
-
-enum Material {
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    Ec { curve: String, point: Vec<u8> },
+    key: PublicKey,
 }
 
 impl Jwk {
@@ -31,53 +24,22 @@ impl Jwk {
     pub(super) fn parse(key: &Value) -> Option<Self> {
         let text = |field: &str| meta::str_at(key, &[field]);
         let bytes = |field: &str| URL_SAFE_NO_PAD.decode(text(field).trim_end_matches('=')).ok();
-        // Some issuers keep the sign byte of the DER integer, which ring rejects.
-        let integer = |field: &str| Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect());
-        let material = match (text("kty"), text("use")) {
-            ("RSA", "" | "sig") => Material::Rsa(RsaPublicKeyComponents { n: integer("n")?, e: integer("e")? }),
-            ("EC", "" | "sig") => Material::Ec {
-                curve: text("crv").to_owned(),
-                point: [vec![UNCOMPRESSED_POINT], bytes("x")?, bytes("y")?].concat(),
-            },
+        let key = match (text("kty"), text("use")) {
+            ("RSA", "" | "sig") => PublicKey::from_components(Components::Rsa { n: &bytes("n")?, e: &bytes("e")? })?,
+            ("EC", "" | "sig") => {
+                PublicKey::from_components(Components::Ec { curve: text("crv"), x: &bytes("x")?, y: &bytes("y")? })?
+            }
             _ => return None,
         };
-        Some(Self { id: text("kid").to_owned(), algorithm: text("alg").to_owned(), material })
+        Some(Self { id: text("kid").to_owned(), algorithm: text("alg").to_owned(), key })
     }
 
     /// Whether this key signed the token.
     pub(super) fn has_signed(&self, jws: &Jws<'_>) -> bool {
-        let (algorithm, message, signed) = (jws.algorithm(), jws.message, jws.signature.as_slice());
-        if !jws.may_use_key(&self.id) || !["", algorithm].contains(&self.algorithm.as_str()) {
-            return false;
-        }
-        match &self.material {
-            Material::Rsa(key) => {
-                let parameters = match algorithm {
-                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-                    _ => return false,
-                };
-                key.verify(parameters, message, signed).is_ok()
-            }
-            Material::Ec { curve, point } => {
-                let parameters = match (algorithm, curve.as_str()) {
-                    ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
-                    ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
-                    ("ES512", "P-521") => return verify_p521(point, message, signed).is_ok(),
-                    _ => return false,
-                };
-                UnparsedPublicKey::new(parameters, point).verify(message, signed).is_ok()
-            }
-        }
+        jws.may_use_key(&self.id)
+            && ["", jws.algorithm()].contains(&self.algorithm.as_str())
+            && self.key.verifies(jws.algorithm(), jws.message, &jws.signature)
     }
-}
-
-fn verify_p521(point: &[u8], message: &[u8], signature: &[u8]) -> Result<(), p521::ecdsa::Error> {
-    p521::ecdsa::VerifyingKey::from_sec1_bytes(point)?.verify(message, &p521::ecdsa::Signature::from_slice(signature)?)
 }
 
 #[cfg(test)]

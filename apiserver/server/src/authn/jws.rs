@@ -1,14 +1,13 @@
 //! A JSON Web Signature in compact form (RFC 7515), split and decoded but not yet verified.
 
 use super::keys::VerifyingKey;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use xebec_api::codec::{self, Budget, Census};
+use xebec_api::meta;
+use xebec_jwt::Token;
 
 /// Limit on a header or the claims, which are decoded before the signature is verified.
 const PART_LIMIT: Census = Census { maps: 1024, values: 32_768 };
-use xebec_api::meta;
 
 /// A decoded token. Nothing in it can be trusted before its signature is verified.
 pub(super) struct Jws<'a> {
@@ -22,18 +21,16 @@ pub(super) struct Jws<'a> {
 impl<'a> Jws<'a> {
     /// `None` if the token is not a JWS, or needs a critical extension: none is supported.
     pub(super) fn parse(token: &'a str) -> Option<Self> {
-        let (message, signature) = token.rsplit_once('.')?;
-        let (header, claims) = message.split_once('.')?;
-        let object = |part: &str| {
-            let decoded =
-                codec::decode_untyped_within(&URL_SAFE_NO_PAD.decode(part).ok()?, &Budget::new(PART_LIMIT)).ok()?;
+        let Token { header, claims, message, signature, .. } = Token::split(token)?;
+        let object = |part: &[u8]| {
+            let decoded = codec::decode_untyped_within(part, &Budget::new(PART_LIMIT)).ok()?;
             Some(decoded.value).filter(Value::is_object)
         };
         Some(Self {
-            header: object(header).filter(|header| header.get("crit").is_none())?,
-            claims: object(claims)?,
-            message: message.as_bytes(),
-            signature: URL_SAFE_NO_PAD.decode(signature).ok()?,
+            header: object(&header).filter(|header| header.get("crit").is_none())?,
+            claims: object(&claims)?,
+            message,
+            signature,
         })
     }
 
@@ -54,7 +51,7 @@ impl<'a> Jws<'a> {
     /// Whether one of the ServiceAccount keys signed it. The key decides the algorithm; the header must agree.
     pub(super) fn is_signed_by(&self, keys: &[VerifyingKey]) -> bool {
         keys.iter()
-            .filter(|key| key.algorithm.name() == self.algorithm() && self.may_use_key(&key.id))
-            .any(|key| key.verifies(self.message, &self.signature))
+            .filter(|public| public.key.algorithm() == self.algorithm() && self.may_use_key(&public.id))
+            .any(|public| public.key.verifies(self.algorithm(), self.message, &self.signature))
     }
 }

@@ -101,7 +101,7 @@ impl Authenticator {
         let own = &flags.authentication;
         let mut keys = vec![signer.public.clone()];
         for path in &flags.service_account_key_file {
-            keys.extend(read_verifying_keys(path).map_err(|reason| file_error(path, reason))?);
+            keys.extend(read_verifying_keys(path)?);
         }
         let issuers = flags.service_account_issuer.clone();
         let issuer = issuers.first().cloned().unwrap_or_default();

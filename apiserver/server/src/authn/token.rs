@@ -2,8 +2,6 @@
 
 use super::jws::Jws;
 use super::keys::{SigningKey, VerifyingKey};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -92,14 +90,9 @@ impl From<Audiences> for Vec<String> {
 }
 
 /// Signs claims.
-pub fn sign(key: &SigningKey, claims: &Claims) -> Result<String, String> {
-    let header = json!({"alg": key.public.algorithm.name(), "kid": key.public.id});
-    let encode = |value: Vec<u8>| URL_SAFE_NO_PAD.encode(value);
-    let header = encode(serde_json::to_vec(&header).map_err(|error| error.to_string())?);
-    let body = encode(serde_json::to_vec(claims).map_err(|error| error.to_string())?);
-    let message = format!("{header}.{body}");
-    let signature = encode(key.sign(message.as_bytes())?);
-    Ok(format!("{message}.{signature}"))
+pub fn sign(key: &SigningKey, claims: &Claims) -> Result<String, xebec_jwt::Error> {
+    let header = json!({"alg": key.signer.name, "kid": key.public.id});
+    key.signer.token(header.to_string(), json!(claims).to_string())
 }
 
 /// Checks the signature, validity period and subject of a token whose issuer is this cluster.

@@ -67,7 +67,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         sub: format!("system:serviceaccount:{namespace}:{name}"),
         kubernetes: binding,
     };
-    let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error))?;
+    let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error.to_string()))?;
     let end =
         jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
     meta::set_namespace(&mut token_request, namespace);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use xebec_jwt::Signer;
 
-use super::{jwt::Jwt, options::AuthOptions, signing::Signer};
+use super::{jwt::Jwt, options::AuthOptions};
 
 /// Methods whose key files are PEM.
 const METHODS: [&str; 4] = ["RS256", "ES256", "ES384", "EdDSA"];
@@ -27,9 +27,7 @@ impl TokenChecker {
     }
 
     pub fn sign(&self, header: &[u8], claims: &[u8]) -> String {
-        let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
-        let signed = self.signer.sign(message.as_bytes()).and_then(Result::ok).unwrap_or_default();
-        format!("{message}.{}", URL_SAFE_NO_PAD.encode(signed))
+        self.signer.token(header, claims).expect("HMAC cannot fail")
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
+use xebec_jwt::{Signer, Token};
 use xebec_store_core::auth::{AuthError, Caller};
 
-use super::{options::JwtOptions, signing::Signer};
+use super::options::JwtOptions;
 use crate::run::Error;
 
 /// Issues and checks JSON web tokens.
@@ -64,14 +64,10 @@ impl Jwt {
         let header = serde_json::json!({ "alg": self.signer.name, "typ": "JWT" });
         let end = (now_seconds + self.ttl.as_secs_f64()).floor();
         let claims = serde_json::json!({ "username": user, "revision": revision, "exp": end as i64 });
-        let encode = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
-        let message = format!("{}.{}", encode(header), encode(claims));
-        match self.signer.sign(message.as_bytes()) {
-            // `auth.ErrVerifyOnly`, which etcd does not translate.
-            None => Err(Status::unknown("auth: token signing attempted with verify-only key")),
-            Some(Ok(signed)) => Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signed))),
-            Some(Err(reason)) => Err(Status::unknown(reason)),
-        }
+        // etcd does not translate these errors, `auth.ErrVerifyOnly` among them.
+        self.signer
+            .token(header.to_string(), claims.to_string())
+            .map_err(|error| Status::unknown(format!("auth: {error}")))
     }
 
     /// Returns the caller if the token's signature and validity period are correct.
@@ -80,15 +76,13 @@ impl Jwt {
     }
 
     fn verify_at(&self, token: &str, now_seconds: f64) -> Option<Caller> {
-        let (message, signed) = token.rsplit_once('.')?;
-        let (header, claims) = message.split_once('.')?;
-        let header: Header = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
-        let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
+        let token = Token::split(token)?;
+        let header: Header = serde_json::from_slice(&token.header).ok()?;
         // The token must not choose its own verification algorithm.
-        if header.alg != self.signer.name || !self.signer.verifies(message.as_bytes(), &signed) {
+        if header.alg != self.signer.name || !self.signer.verifies(token.message, &token.signature) {
             return None;
         }
-        let claims: Claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
+        let claims: Claims = serde_json::from_slice(&token.claims).ok()?;
         let is_in_time =
             claims.exp.is_none_or(|end| now_seconds < end) && claims.nbf.is_none_or(|from| from <= now_seconds);
         is_in_time.then_some(Caller { user: claims.username, auth_revision: claims.revision as u64 })
@@ -97,6 +91,8 @@ impl Jwt {
 
 #[cfg(test)]
 mod tests {
+    use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+
     use super::*;
 
     fn jwt(method: &str, secret: &[u8]) -> Jwt {

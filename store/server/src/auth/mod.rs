@@ -17,7 +17,6 @@ mod jwt;
 mod options;
 mod passwords;
 mod service;
-mod signing;
 mod simple;
 
 pub(crate) use authorize::{Authenticator, Demand, permit, watch_refusal};

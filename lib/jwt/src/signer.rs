@@ -19,8 +19,13 @@ use ring::{
 use rustls::pki_types::pem::{PemObject, SectionKind};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
+use crate::{
+    Error,
+    der::{BIT_STRING, INTEGER, OCTET_STRING, SEQUENCE, read},
+};
+
 /// How tokens are signed.
-enum Method {
+pub(crate) enum Method {
     Hmac(hmac::Algorithm),
     Rsa { encoding: &'static dyn RsaEncoding, verify: &'static dyn VerificationAlgorithm },
     Ecdsa { algorithm: &'static EcdsaSigningAlgorithm, verify: &'static dyn VerificationAlgorithm, secret_bytes: usize },
@@ -29,7 +34,15 @@ enum Method {
 }
 
 impl Method {
-    fn named(name: &str) -> Option<Self> {
+    pub(crate) fn check(&self) -> Check {
+        match self {
+            Self::Rsa { verify, .. } | Self::Ecdsa { verify, .. } => Check::Ring(*verify),
+            Self::P521 => Check::P521,
+            Self::Ed25519 | Self::Hmac(_) => Check::Ring(&signature::ED25519),
+        }
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
         let rsa = |encoding, verify| Some(Self::Rsa { encoding, verify });
         match name {
             "HS256" => Some(Self::Hmac(hmac::HMAC_SHA256)),
@@ -78,13 +91,13 @@ impl Pair {
 }
 
 /// How signatures are checked.
-enum Check {
+pub(crate) enum Check {
     Ring(&'static dyn VerificationAlgorithm),
     P521,
 }
 
 impl Check {
-    fn accepts(&self, public: &[u8], message: &[u8], signed: &[u8]) -> bool {
+    pub(crate) fn accepts(&self, public: &[u8], message: &[u8], signed: &[u8]) -> bool {
         match self {
             Self::Ring(algorithm) => UnparsedPublicKey::new(*algorithm, public).verify(message, signed).is_ok(),
             Self::P521 => match (VerifyingKey::from_sec1_bytes(public), Signature::from_slice(signed)) {
@@ -101,7 +114,7 @@ enum Keys {
 }
 
 /// Signs and verifies by one method, or only verifies.
-pub(super) struct Signer {
+pub struct Signer {
     /// The method's name, as a token's header has it.
     pub name: String,
     keys: Keys,
@@ -115,52 +128,58 @@ impl fmt::Debug for Signer {
 
 impl Signer {
     /// From the contents of key files: PEM, for HMAC any bytes.
-    pub fn new(name: &str, public: Option<&[u8]>, private: Option<&[u8]>) -> Result<Self, String> {
-        let method = Method::named(name).ok_or_else(|| format!("unsupported signing method {name}"))?;
+    pub fn new(name: &str, public: Option<&[u8]>, private: Option<&[u8]>) -> Result<Self, Error> {
+        let method = Method::named(name).ok_or_else(|| Error::UnknownAlgorithm(name.to_owned()))?;
         if let Method::Hmac(algorithm) = method {
-            let secret = private.filter(|secret| !secret.is_empty()).ok_or("a priv-key is missing")?;
+            let secret = private.filter(|secret| !secret.is_empty()).ok_or(Error::MissingKey("a priv-key"))?;
             let keys = Keys::Secret(hmac::Key::new(algorithm, secret));
             return Ok(Self { name: name.to_owned(), keys });
         }
-        let pair = private.map(|pem| read_pair(&method, pem)).transpose()?;
+
+        let private = private.map(section).transpose()?;
+        let pair = private.map(|(kind, der)| read_pair(&method, kind, &der)).transpose()?;
         let given = public.map(read_public).transpose()?;
         let public = match (&pair, given) {
-            (None, None) => return Err("a pub-key or a priv-key is missing".to_owned()),
+            (None, None) => return Err(Error::MissingKey("a pub-key or a priv-key")),
             (Some(pair), Some(given)) if pair.public() != given => {
-                return Err("public and private keys don't match".to_owned());
+                return Err(Error::Mismatch);
             }
             (Some(pair), _) => pair.public().to_vec(),
             (None, Some(given)) => given,
         };
-        let check = match method {
-            Method::Rsa { verify, .. } | Method::Ecdsa { verify, .. } => Check::Ring(verify),
-            Method::P521 => Check::P521,
-            Method::Ed25519 | Method::Hmac(_) => Check::Ring(&signature::ED25519),
-        };
+        let check = method.check();
         Ok(Self { name: name.to_owned(), keys: Keys::Pair { pair, public, check } })
     }
 
-    /// Signs a message; `None` without a private key.
-    pub fn sign(&self, message: &[u8]) -> Option<Result<Vec<u8>, String>> {
-        let failed = |_| "signing failed".to_owned();
+    /// A signer and its public key, if the private key fits the method.
+    pub(crate) fn from_der(name: &str, kind: SectionKind, der: &[u8]) -> Option<(Self, Vec<u8>)> {
+        let method = Method::named(name)?;
+        let pair = read_pair(&method, kind, der).ok()?;
+        let public = pair.public().to_vec();
+        let keys = Keys::Pair { pair: Some(pair), public: public.clone(), check: method.check() };
+        Some((Self { name: name.to_owned(), keys }, public))
+    }
+
+    pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        let failed = |_| Error::Signing;
         let pair = match &self.keys {
-            Keys::Secret(key) => return Some(Ok(hmac::sign(key, message).as_ref().to_vec())),
-            Keys::Pair { pair, .. } => pair.as_ref()?,
+            Keys::Secret(key) => return Ok(hmac::sign(key, message).as_ref().to_vec()),
+            Keys::Pair { pair, .. } => pair.as_ref().ok_or(Error::VerifyOnly)?,
         };
-        Some(match pair {
+        match pair {
             Pair::Ed25519(pair) => Ok(pair.sign(message).as_ref().to_vec()),
             Pair::Ecdsa(pair) => {
                 pair.sign(&SystemRandom::new(), message).map(|signed| signed.as_ref().to_vec()).map_err(failed)
             }
             Pair::P521(pair, _) => {
                 let signed: Result<Signature, _> = pair.try_sign(message);
-                signed.map(|signed| signed.to_bytes().to_vec()).map_err(|_| "signing failed".to_owned())
+                signed.map(|signed| signed.to_bytes().to_vec()).map_err(|_| Error::Signing)
             }
             Pair::Rsa(pair, encoding) => {
                 let mut signed = vec![0; pair.public().modulus_len()];
                 pair.sign(*encoding, &SystemRandom::new(), message, &mut signed).map(|()| signed).map_err(failed)
             }
-        })
+        }
     }
 
     /// Whether `signed` is this key's signature of the message.
@@ -172,93 +191,76 @@ impl Signer {
     }
 }
 
-fn section(text: &[u8]) -> Result<(SectionKind, Vec<u8>), String> {
-    <(SectionKind, Vec<u8>)>::from_pem_slice(text).map_err(|error| format!("no key found: {error}"))
+fn section(text: &[u8]) -> Result<(SectionKind, Vec<u8>), Error> {
+    <(SectionKind, Vec<u8>)>::from_pem_slice(text).map_err(|_| Error::NoKey)
 }
 
-fn read_pair(method: &Method, text: &[u8]) -> Result<Pair, String> {
-    let (kind, der) = section(text)?;
-    let rejected = |error: ring::error::KeyRejected| format!("invalid private key: {error}");
+fn read_pair(method: &Method, kind: SectionKind, der: &[u8]) -> Result<Pair, Error> {
     match method {
         Method::Rsa { encoding, .. } => {
             let pair = match kind {
-                SectionKind::RsaPrivateKey => RsaKeyPair::from_der(&der),
-                _ => RsaKeyPair::from_pkcs8(&der),
+                SectionKind::RsaPrivateKey => RsaKeyPair::from_der(der),
+                _ => RsaKeyPair::from_pkcs8(der),
             };
-            Ok(Pair::Rsa(Box::new(pair.map_err(rejected)?), *encoding))
+            Ok(Pair::Rsa(Box::new(pair.map_err(Error::invalid_key)?), *encoding))
         }
         Method::Ecdsa { algorithm, secret_bytes, .. } => {
             let random = SystemRandom::new();
             let pair = match kind {
                 SectionKind::EcPrivateKey => {
-                    let (secret, public) =
-                        sec1(&der, *secret_bytes).ok_or("the key's curve does not match the signing method")?;
+                    let (secret, public) = sec1(der, *secret_bytes)
+                        .ok_or_else(|| Error::invalid_key("its curve does not match the signing method"))?;
                     EcdsaKeyPair::from_private_key_and_public_key(algorithm, secret, public, &random)
                 }
-                _ => EcdsaKeyPair::from_pkcs8(algorithm, &der, &random),
+                _ => EcdsaKeyPair::from_pkcs8(algorithm, der, &random),
             };
-            Ok(Pair::Ecdsa(Box::new(pair.map_err(rejected)?)))
+            Ok(Pair::Ecdsa(Box::new(pair.map_err(Error::invalid_key)?)))
         }
         Method::P521 => {
-            let rejected = |error: &dyn fmt::Display| format!("invalid private key: {error}");
             let secret = match kind {
-                SectionKind::EcPrivateKey => SecretKey::from_sec1_der(&der).map_err(|error| rejected(&error))?,
-                _ => SecretKey::from_pkcs8_der(&der).map_err(|error| rejected(&error))?,
+                SectionKind::EcPrivateKey => SecretKey::from_sec1_der(der).map_err(Error::invalid_key)?,
+                _ => SecretKey::from_pkcs8_der(der).map_err(Error::invalid_key)?,
             };
             let pair = SigningKey::from(secret);
             let public = pair.verifying_key().to_sec1_point(false).as_bytes().into();
             Ok(Pair::P521(Box::new(pair), public))
         }
         Method::Ed25519 | Method::Hmac(_) => {
-            let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map_err(rejected)?;
+            let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map_err(Error::invalid_key)?;
             Ok(Pair::Ed25519(Box::new(pair)))
         }
     }
 }
 
 /// Extracts the public key from a SubjectPublicKeyInfo or a certificate, in ring's format.
-fn read_public(text: &[u8]) -> Result<Vec<u8>, String> {
+fn read_public(text: &[u8]) -> Result<Vec<u8>, Error> {
     let (kind, der) = section(text)?;
-    let malformed = |error: x509_parser::nom::Err<_>| format!("invalid public key: {error}");
     match kind {
         SectionKind::Certificate => {
-            let (_, certificate) = X509Certificate::from_der(&der).map_err(malformed)?;
+            let (_, certificate) = X509Certificate::from_der(&der).map_err(Error::invalid_key)?;
             Ok(certificate.public_key().subject_public_key.data.to_vec())
         }
         SectionKind::PublicKey => {
-            let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(malformed)?;
+            let (_, info) = SubjectPublicKeyInfo::from_der(&der).map_err(Error::invalid_key)?;
             Ok(info.subject_public_key.data.to_vec())
         }
-        other => Err(format!("{other:?} is not a public key")),
+        other => Err(Error::InvalidKey(format!("{other:?} is not a public key"))),
     }
 }
 
 /// Secret and public key of an ECPrivateKey (RFC 5915).
 fn sec1(der: &[u8], secret_bytes: usize) -> Option<(&[u8], &[u8])> {
-    let (mut body, _) = read(der, 0x30)?;
-    let (_version, rest) = read(body, 0x02)?;
-    let (secret, rest) = read(rest, 0x04)?;
+    let (mut body, _) = read(der, SEQUENCE)?;
+    let (_version, rest) = read(body, INTEGER)?;
+    let (secret, rest) = read(rest, OCTET_STRING)?;
     body = rest;
     if let Some((_parameters, rest)) = read(body, 0xa0) {
         body = rest;
     }
     let (tagged, _) = read(body, 0xa1)?;
-    let (bits, _) = read(tagged, 0x03)?;
+    let (bits, _) = read(tagged, BIT_STRING)?;
     let (_unused_bits, public) = bits.split_first()?;
     (secret.len() == secret_bytes).then_some((secret, public))
-}
-
-/// The contents of a DER element of that tag, and what follows it.
-fn read(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (&found, rest) = der.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (length, rest) = match first {
-        0..=0x7f => (usize::from(first), rest),
-        0x81 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
-        // No element of an EC key needs a longer length.
-        _ => return None,
-    };
-    if found == tag { rest.split_at_checked(length) } else { None }
 }
 
 #[cfg(test)]
@@ -276,7 +278,7 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
 ";
 
     fn round_trip(signer: &Signer) {
-        let signed = signer.sign(b"message").unwrap().unwrap();
+        let signed = signer.sign(b"message").unwrap();
         assert!(signer.verifies(b"message", &signed), "{signer:?}");
         assert!(!signer.verifies(b"massage", &signed), "{signer:?}");
     }
@@ -310,7 +312,7 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
             let signer = Signer::new(method, public, Some(private)).unwrap();
             round_trip(&signer);
             if let Some(public) = public {
-                let signed = signer.sign(b"message").unwrap().unwrap();
+                let signed = signer.sign(b"message").unwrap();
                 assert!(Signer::new(method, Some(public), None).unwrap().verifies(b"message", &signed), "{method}");
             }
         }
@@ -335,9 +337,9 @@ MCowBQYDK2VwAyEADvDKD3lS68DqWa30PAPO32LR/i5vTFkpjxiCH74JMqs=
     fn a_signer_without_private_key_verifies_only() {
         let both = Signer::new("EdDSA", Some(ED25519_PUBLIC.as_bytes()), Some(ED25519_PRIVATE.as_bytes())).unwrap();
         let verifier = Signer::new("EdDSA", Some(ED25519_PUBLIC.as_bytes()), None).unwrap();
-        let signed = both.sign(b"message").unwrap().unwrap();
+        let signed = both.sign(b"message").unwrap();
         assert!(verifier.verifies(b"message", &signed));
-        assert!(verifier.sign(b"message").is_none());
+        assert!(matches!(verifier.sign(b"message"), Err(Error::VerifyOnly)));
     }
 
     #[test]
