@@ -185,6 +185,20 @@ impl Authority {
         Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
     }
 
+    /// Issues a client certificate for a user in any number of groups, on a fresh key.
+    ///
+    /// # Errors
+    /// [`Error::Issue`] if the random source or the certificate library fails.
+    pub fn issue_user(&self, name: &str, groups: &[String], validity: Duration) -> Result<Issued, Error> {
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::default();
+        grant(&mut params, &[Usage::Client]);
+        set_validity(&mut params, validity, self.clock_skew);
+
+        let certificate = self.signer.sign(params, &key, Some(&crate::signer::user_subject(name, groups)))?;
+        Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
+    }
+
     /// Signs a PEM certificate request: its subject and alternative names are kept, its usages and validity are ours.
     /// Whether the subject may have such a certificate is the caller's decision. The result is the certificate, followed
     /// by the intermediate CAs if there are any, and never by a root.

@@ -78,6 +78,20 @@ impl Signer {
     }
 }
 
+/// A user's name as DER: an `O=` for each group, then the `CN=`.
+pub(crate) fn user_subject(user: &str, groups: &[String]) -> Vec<u8> {
+    const SET: u8 = 0x31;
+    const UTF8_STRING: u8 = 0x0c;
+    const ORGANIZATION: &[u8] = b"\x06\x03\x55\x04\x0a";
+    const COMMON_NAME: &[u8] = b"\x06\x03\x55\x04\x03";
+
+    let attribute =
+        |oid: &[u8], text: &str| encode(SET, &encode(SEQUENCE, &[oid, &encode(UTF8_STRING, text.as_bytes())].concat()));
+    let mut name: Vec<u8> = groups.iter().flat_map(|group| attribute(ORGANIZATION, group)).collect();
+    name.extend(attribute(COMMON_NAME, user));
+    encode(SEQUENCE, &name)
+}
+
 /// The lengths of the header and of the content of the DER value that `der` begins with.
 fn lengths(der: &[u8]) -> Option<(usize, usize)> {
     let first = usize::from(*der.get(1)?);
@@ -109,6 +123,20 @@ mod tests {
     use std::{fs, process::Command};
 
     use crate::{Authority, KeyAndRequest, SignOptions, renewal::client};
+
+    #[test]
+    fn a_users_certificate_names_each_group() {
+        use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+
+        let groups = ["developers".to_owned(), "büro".to_owned()];
+        let issued =
+            Authority::create("ca").unwrap().issue_user("jo", &groups, std::time::Duration::from_hours(1)).unwrap();
+
+        let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
+        let identity = crate::Identity::from_der(&der).unwrap();
+        assert_eq!(identity.common_name, "jo");
+        assert_eq!(identity.organizations, groups);
+    }
 
     #[test]
     fn certificates_of_a_ca_with_a_directory_name_verify() {

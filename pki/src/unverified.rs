@@ -11,9 +11,9 @@ use rustls::{
 
 use crate::{Authority, CertificateRequest, TlsPolicy, reload::ReloadingKey};
 
-/// A client configuration that accepts any certificate whose key the server holds. For three uses only: fetching a chain
+/// A client configuration that accepts any certificate whose key the server holds. For four uses only: fetching a chain
 /// that is checked against a hash before anything is sent; probes, which upstream does not verify either (kubernetes
-/// `pkg/probe/http/http.go`); and store peers under `--peer-auto-tls`.
+/// `pkg/probe/http/http.go`); store peers under `--peer-auto-tls`; and kubelets under `--kubelet-insecure-tls`.
 pub fn unverified_client_config() -> Arc<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
