@@ -12,6 +12,7 @@
 pub mod codec;
 pub mod cron;
 mod deprecated;
+pub mod feature_gates;
 pub mod field;
 mod gvk;
 mod int_or_string;
@@ -27,6 +28,7 @@ pub mod selector;
 pub mod status;
 pub mod time;
 pub mod typed;
+pub mod version;
 
 #[allow(deprecated)]
 pub use deprecated::facts;

@@ -111,8 +111,7 @@ pub struct Resource {
 }
 
 static RESOURCES: LazyLock<Vec<Resource>> = LazyLock::new(|| {
-    parse::parse(include_str!("../../schema/v1_35.resources"))
-        .expect("the embedded table is well-formed, as a test shows")
+    parse::parse(crate::version::RESOURCES).expect("the embedded table is well-formed, as a test shows")
 });
 
 /// All built-in resources, the core group first.

@@ -179,8 +179,7 @@ pub struct Schema {
 }
 
 static FACTS: LazyLock<Schema> = LazyLock::new(|| {
-    parse::parse(include_str!("../../schema/v1_35.schema"))
-        .expect("the embedded facts are well-formed, as a test shows")
+    parse::parse(crate::version::SCHEMA).expect("the embedded facts are well-formed, as a test shows")
 });
 
 /// the schema of Kubernetes v1.35.

@@ -54,7 +54,7 @@ pub fn v3_document(path: &str, definitions: &[Value]) -> Option<Value> {
     let schemas = builder.definitions(defined.filter(|defined| own(&defined.entry)));
     Some(json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": "v1.35.0"},
+        "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
         "paths": builder.paths,
         "components": {
             "schemas": schemas,
@@ -77,7 +77,7 @@ pub fn v2_document(definitions: &[Value]) -> Value {
     let schemas = builder.definitions(defined);
     json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": "v1.35.0"},
+        "info": {"title": "Kubernetes", "version": xebec_api::version::VERSION},
         "paths": builder.paths,
         "definitions": schemas,
         "securityDefinitions": {"BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer token"}},

@@ -61,8 +61,7 @@ pub(super) struct TypeRules {
 type Rules = HashMap<&'static str, TypeRules>;
 
 static RULES: LazyLock<Rules> = LazyLock::new(|| {
-    parse(include_str!("../../../../api/schema/v1_35.rules"))
-        .expect("the embedded rules are well-formed, as a test shows")
+    parse(xebec_api::version::validation_rules()).expect("the embedded rules are well-formed, as a test shows")
 });
 
 pub(super) fn rules_of(ty: &Type) -> Option<&'static TypeRules> {

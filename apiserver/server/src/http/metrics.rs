@@ -78,7 +78,7 @@ impl Metrics {
         let build =
             register(&mut registry, "kubernetes_build_info", "The version that is served", Gauges::<3>::default());
         let version =
-            [("git_version", crate::nonresource::GIT_VERSION), ("major", "1"), ("minor", crate::nonresource::MINOR)];
+            [("git_version", xebec_api::version::GIT_VERSION), ("major", "1"), ("minor", xebec_api::version::MINOR)];
         build.get_or_create(&version.map(|(name, value)| (name, value.to_owned()))).set(1);
         let durations = || Durations::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
         let own = registry.sub_registry_with_prefix("apiserver");

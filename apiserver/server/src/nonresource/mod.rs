@@ -19,11 +19,9 @@ use hyper::body::Incoming;
 use serde_json::json;
 use std::sync::Arc;
 use xebec_api::Status;
+use xebec_api::version::{GIT_VERSION, MINOR, minor};
 use xebec_apiserver_core::request::RequestInfo;
 
-/// The version of Kubernetes that is served.
-pub(crate) const MINOR: &str = "35";
-pub(crate) const GIT_VERSION: &str = "v1.35.0+xebec";
 /// Prometheus 3 rejects a scrape whose content type has no version.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 /// Paths listed at the root.
@@ -88,7 +86,7 @@ fn root(discovery: &Discovery) -> Reply {
 fn version() -> Reply {
     let version = json!({
         "major": "1", "minor": MINOR, "emulationMajor": "1", "emulationMinor": MINOR,
-        "minCompatibilityMajor": "1", "minCompatibilityMinor": "34",
+        "minCompatibilityMajor": "1", "minCompatibilityMinor": (minor() - 1).to_string(),
         "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean", "buildDate": "2026-11-21T00:00:00Z",
         "goVersion": "", "compiler": "rustc", "platform": "linux/amd64",
     });
