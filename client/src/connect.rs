@@ -23,6 +23,7 @@ use crate::dial::{Dial, Server};
 use crate::failure::LEADERSHIP_LOST;
 use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
 use crate::identity::{FileIdentity, IdentityError, NoIdentity};
+use crate::rate_limit::{Bucket, RateLimit};
 use crate::service_account::ServiceAccountToken;
 
 /// Time between HTTP/2 pings, and how long one may stay unanswered until the connection counts as dead.
@@ -96,6 +97,7 @@ pub struct Connection {
     user_agent: HeaderValue,
     head_timeout: Duration,
     ping_timeout: Duration,
+    rate_limit: RateLimit,
 }
 
 impl Connection {
@@ -118,6 +120,7 @@ impl Connection {
         Ok(Self {
             http: http_client(dial.clone(), PING_TIMEOUT),
             ping_timeout: PING_TIMEOUT,
+            rate_limit: RateLimit::default(),
             config,
             dial,
             user_agent,
@@ -137,6 +140,12 @@ impl Connection {
         // A request must have time left for the next server.
         let dial = self.dial.with_handshake_timeout(ping_timeout.min(self.head_timeout / 2));
         Self { dial, ping_timeout, ..self.clone() }.separate()
+    }
+
+    /// Limits each fenced client that is made from this connection. Caches and elections use others.
+    #[must_use]
+    pub fn with_rate_limit(self, rate_limit: RateLimit) -> Self {
+        Self { rate_limit, ..self }
     }
 
     /// The same servers without this connection's credentials, for [`Self::fenced_as`]. It has TLS connections of its
@@ -171,6 +180,7 @@ impl Connection {
         let settings = |error| ConnectError::Settings(Box::new(error));
         let transport = Transport {
             http: self.http.clone(),
+            bucket: if fence.is_some() { self.rate_limit.bucket().map(Arc::new) } else { None },
             fence,
             token,
             user_agent: self.user_agent.clone(),
@@ -276,6 +286,7 @@ pub struct NoAnswer(Duration);
 #[derive(Clone)]
 struct Transport {
     http: HttpClient<Dial, Body>,
+    bucket: Option<Arc<Bucket>>,
     fence: Option<Fence>,
     token: Option<ServiceAccountToken>,
     user_agent: HeaderValue,
@@ -293,9 +304,17 @@ impl tower::Service<Request<Body>> for Transport {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Some(token) = self.token.clone() else { return self.send(request) };
+        if self.token.is_none() && self.bucket.is_none() {
+            return self.send(request);
+        }
+
         let transport = self.clone();
         Box::pin(async move {
+            if let Some(bucket) = &transport.bucket {
+                bucket.acquire().await;
+            }
+
+            let Some(token) = &transport.token else { return transport.send(request).await };
             let header = token.header().await?;
             request.headers_mut().insert(http::header::AUTHORIZATION, header.clone());
             let response = transport.send(request).await?;

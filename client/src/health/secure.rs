@@ -19,6 +19,8 @@ use crate::{ConnectError, ConnectOptions, Connection, delegation::Reviewer};
 /// Of the certificate that is made at each start when none is given.
 const SELF_SIGNED_VALIDITY: Duration = Duration::from_hours(365 * 24);
 
+const HEALTH_PATHS: [&str; 3] = ["/healthz", "/readyz", "/livez"];
+
 /// Flags that replace the plain `--health-address` with a secure port.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[non_exhaustive]
@@ -47,6 +49,9 @@ pub struct SecureServingFlags {
     /// Kubeconfig with which requests are authorized by SubjectAccessReview [default: --kubeconfig].
     #[arg(long, value_name = "FILE")]
     pub authorization_kubeconfig: Option<PathBuf>,
+    /// Paths of the secure port that need no credentials; a final * matches any text [default: /healthz,/readyz,/livez].
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    pub authorization_always_allow_paths: Option<Vec<String>>,
 }
 
 /// Why health and metrics cannot be served.
@@ -74,6 +79,7 @@ pub(super) struct Security {
     front_proxy_ca: Option<ClientCa>,
     authentication: Reviewer,
     authorization: Reviewer,
+    open_paths: Vec<String>,
 }
 
 impl SecureServingFlags {
@@ -131,6 +137,10 @@ impl SecureServingFlags {
         };
         Ok(Security {
             acceptor: tls.into(),
+            open_paths: self
+                .authorization_always_allow_paths
+                .clone()
+                .unwrap_or_else(|| HEALTH_PATHS.map(String::from).into()),
             client_ca,
             front_proxy_ca,
             authentication: reviewer(&self.authentication_kubeconfig).await?,
@@ -158,6 +168,11 @@ impl Security {
         headers: &HeaderMap,
         path: &str,
     ) -> Result<(), (StatusCode, String)> {
+        let is_open = |open: &String| open.strip_suffix('*').map_or(open == path, |prefix| path.starts_with(prefix));
+        if self.open_paths.iter().any(is_open) {
+            return Ok(());
+        }
+
         let failed =
             |error: kube::Error| (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to review the request: {error}"));
         let user = match self.certificate_user(chain, headers) {

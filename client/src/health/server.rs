@@ -134,15 +134,18 @@ impl Server {
 
     async fn answer(&self, request: Request<Incoming>, chain: &[CertificateDer<'static>]) -> (StatusCode, String) {
         let (head, _) = request.into_parts();
-        match (head.uri.path(), &self.security) {
-            (path @ ("/healthz" | "/livez" | "/readyz"), _) => {
+        let path = head.uri.path();
+        if let Some(security) = &self.security
+            && let Err(rejection) = security.check(chain, &head.headers, path).await
+        {
+            return rejection;
+        }
+
+        match path {
+            "/healthz" | "/livez" | "/readyz" => {
                 self.health.check(path, head.uri.query().is_some_and(|query| query.contains("verbose")))
             }
-            (path @ "/metrics", Some(security)) => match security.check(chain, &head.headers, path).await {
-                Ok(()) => (StatusCode::OK, self.health.metrics()),
-                Err(refusal) => refusal,
-            },
-            ("/metrics", None) => (StatusCode::OK, self.health.metrics()),
+            "/metrics" => (StatusCode::OK, self.health.metrics()),
             _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
         }
     }
