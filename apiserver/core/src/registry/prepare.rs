@@ -55,6 +55,21 @@ pub(super) fn status(new: &mut Value, old: &Value) {
     if meta::kind(old) == "Pod" {
         drop_replaced_pod_ips(new, old);
     }
+    if meta::kind(old) == "ResourceClaim" && new["status"]["allocation"].is_null() {
+        drop_deallocated_devices(new, old);
+    }
+}
+
+/// A client that deallocates a claim need not know that drivers report on its devices.
+fn drop_deallocated_devices(new: &mut Value, old: &Value) {
+    let allocated = meta::list_at(old, &["status", "allocation", "devices", "results"]);
+    let Some(devices) = meta::get_mut(new, &["status", "devices"]).and_then(Value::as_array_mut) else { return };
+
+    let is_same = |a: &Value, b: &Value| ["driver", "pool", "device"].iter().all(|field| a[field] == b[field]);
+    devices.retain(|device| !allocated.iter().any(|result| is_same(result, device)));
+    if devices.is_empty() {
+        meta::remove(new, &["status", "devices"]);
+    }
 }
 
 /// Node agents up to release 0.2 merge a new sandbox's addresses into the old ones. Rejecting that would freeze the status.

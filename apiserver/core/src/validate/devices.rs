@@ -4,13 +4,14 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 use xebec_api::name_rules;
+use xebec_cel::{CompileError, DeviceSelector};
 
 use super::cursor::{Cursor, list, text};
 use super::formats;
-use crate::cel::{Environment, Program, Type};
 
 checks!(
     device_selector,
+    driver_data,
     request_references,
     device_request,
     allocation_count,
@@ -25,19 +26,31 @@ checks!(
 
 const ATTRIBUTE_NAME_BYTES_MAX: usize = 32;
 const ATTRIBUTES_MAX: usize = 32;
+const DOMAIN_BYTES_MAX: usize = 63;
+/// Of a selector, and of the JSON that only a driver reads.
+const TEXT_BYTES_MAX: usize = 10 * 1024;
 const SUBREQUESTS_MAX: usize = 8;
 
-/// Xebec allocates no devices, so a selector is compiled but never evaluated. The checker lacks the macro `cel.bind`.
 fn device_selector(expression: &Cursor<'_>) {
-    let by_domain = Type::map(Type::String, Type::map(Type::String, Type::Dyn));
-    let fields = [("driver", Type::String), ("attributes", by_domain.clone()), ("capacity", by_domain)];
-    let environment = Environment::default().variable("device", Type::object("kubernetes.DRADevice", fields));
-    let compiled = match expression.str() {
-        source if source.contains("cel.bind") => Program::parse(source),
-        source => environment.compile(source, &[Type::Bool, Type::Dyn]),
-    };
-    if let Err(error) = compiled {
-        expression.invalid(error.to_string());
+    if expression.str().len() > TEXT_BYTES_MAX {
+        return expression.too_long(TEXT_BYTES_MAX);
+    }
+
+    match DeviceSelector::compile(expression.str()) {
+        Ok(selector) if selector.is_too_complex() => expression.forbidden("too complex, exceeds cost limit"),
+        Ok(_) => {}
+        Err(CompileError::ResultType { actual, .. }) => {
+            expression.invalid(format!("must evaluate to bool or the unknown type, not {actual}"));
+        }
+        Err(error) => expression.invalid(error.to_string()),
+    }
+}
+
+fn driver_data(data: &Cursor<'_>) {
+    if data.value.to_string().len() > TEXT_BYTES_MAX {
+        data.too_long(TEXT_BYTES_MAX);
+    } else if !data.value.is_object() {
+        data.invalid_as("<value omitted>", "must be a valid JSON object");
     }
 }
 
@@ -105,11 +118,17 @@ fn device_constraint(constraint: &Cursor<'_>) {
 
 /// `[domain/]identifier`.
 fn attribute_name(place: &Cursor<'_>, name: &str) {
-    if name.is_empty() {
-        return place.required("name required");
-    }
     let (domain, identifier) = name.split_once('/').map_or((None, name), |(domain, rest)| (Some(domain), rest));
-    domain.iter().for_each(|domain| place.problems_of(&domain.to_lowercase(), name_rules::dns_subdomain));
+    match domain {
+        None => {}
+        Some("") => place.invalid_as("", "the domain must not be empty"),
+        Some(domain) if domain.len() > DOMAIN_BYTES_MAX => place.too_long(DOMAIN_BYTES_MAX),
+        Some(domain) => place.problems_of(&domain.to_lowercase(), name_rules::dns_subdomain),
+    }
+
+    if domain.is_some() && identifier.is_empty() {
+        return place.invalid_as("", "the name must not be empty");
+    }
     if identifier.len() > ATTRIBUTE_NAME_BYTES_MAX {
         place.too_long(ATTRIBUTE_NAME_BYTES_MAX);
     }
@@ -117,14 +136,14 @@ fn attribute_name(place: &Cursor<'_>, name: &str) {
         let why = "a valid C identifier must start with alphabetic character or '_', followed by a string of \
                    alphanumeric characters or '_' (e.g. 'my_name',  or 'MY_NAME',  or 'MyName', regex used for \
                    validation is '[A-Za-z_][A-Za-z0-9_]*')";
-        place.report(|path| xebec_api::field::Error::type_invalid(path, identifier, why));
+        place.invalid_as(identifier, why);
     }
 }
 
 fn full_attribute_name(name: &Cursor<'_>) {
     attribute_name(name, name.str());
-    if !name.str().is_empty() && !name.str().contains('/') {
-        name.invalid("must include a domain");
+    if !name.str().contains('/') {
+        name.invalid("a fully qualified name must be a domain and a name separated by a slash");
     }
 }
 
@@ -141,13 +160,30 @@ fn device_claim_status(claim: &Cursor<'_>) {
     }
     let (status, names) = (claim.at("status"), request_names(&claim.value["spec"]["devices"]));
     status.each("allocation.devices.results").for_each(|result| request_reference(&result.at("request"), &names));
-    let allocated: HashSet<_> = status.list("allocation.devices.results").iter().map(identity).collect();
-    for device in status.each("devices").filter(|device| !allocated.contains(&identity(device.value))) {
-        device.invalid("must be an allocated device in the claim");
+    for reference in status.each("allocation.devices.config").flat_map(|config| config.each("requests")) {
+        request_reference(&reference, &names);
     }
+
+    let allocated: HashSet<_> = status.list("allocation.devices.results").iter().map(identity).collect();
+    let mut reported = HashSet::new();
+    for device in status.each("devices") {
+        let id = identity(device.value);
+        if !allocated.contains(&id) {
+            device.invalid("must be an allocated device in the claim");
+        }
+        if !reported.insert(id) {
+            device.duplicate(id.join("/"));
+        }
+    }
+
+    let is_new = |consumer| !list(claim.old, "status.reservedFor").contains(consumer);
     if status.has("reservedFor") && !status.has("allocation") {
         status.at("reservedFor").forbidden("may not be specified when `allocated` is not set");
+    } else if claim.has("metadata.deletionTimestamp") && status.list("reservedFor").iter().any(is_new) {
+        let why = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
+        status.at("reservedFor").forbidden(why);
     }
+
     if status.has("allocation") && !claim.old["status"]["allocation"].is_null() {
         claim.immutable("status.allocation", "status.allocation");
     }
@@ -190,7 +226,7 @@ fn device(device: &Cursor<'_>) {
 
 fn device_attribute(attribute: &Cursor<'_>) {
     match attribute.entries().count() {
-        0 => attribute.required("exactly one value must be specified"),
+        0 => attribute.invalid_as("", "exactly one value must be specified"),
         1 => {}
         _ => attribute.invalid("exactly one value must be specified"),
     }

@@ -295,10 +295,8 @@ fn namespaced(reference: &Cursor<'_>) {
 }
 
 fn json_object(value: &Cursor<'_>) {
-    match value.path.as_str() {
-        _ if value.value.is_object() => {}
-        "data" => value.required("data must be a valid JSON object"),
-        _ => value.invalid_as("<value omitted>", "parameters must be a valid JSON object"),
+    if !value.value.is_object() {
+        value.required("data must be a valid JSON object");
     }
 }
 

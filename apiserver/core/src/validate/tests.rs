@@ -277,3 +277,39 @@ fn a_runtime_classes_overhead_is_not_rounded() {
         "overhead": {"podFixed": {"cpu": "0.00150"}}});
     assert_eq!(create(class).unwrap()["overhead"]["podFixed"]["cpu"], "1500u");
 }
+
+fn device_claim(expression: &str) -> Value {
+    let exactly = json!({"deviceClassName": "gpu", "selectors": [{"cel": {"expression": expression}}]});
+    object("resource.k8s.io/v1", "ResourceClaim", json!({"devices": {"requests": [{"name": "r", "exactly": exactly}]}}))
+}
+
+#[test]
+fn a_device_selector_is_type_checked_and_bounded() {
+    assert_eq!(fields(create(device_claim("cel.bind(a, device.attributes['a.test'], a.fast)"))), VALID);
+
+    let expensive = format!("{}true))))", "device.attributes.all(x, ".repeat(4));
+    for expression in ["cel.bind(a, device.typo, a)", "device.driver", &expensive, &format!("true{:11000}", "")] {
+        let expected = ["spec.devices.requests[0].exactly.selectors[0].cel.expression"];
+        assert_eq!(fields(create(device_claim(expression))), expected, "{expression}");
+    }
+}
+
+#[test]
+fn a_claims_status_follows_its_allocation() {
+    let status = |old: &Value, status: Value| update(old, "status", json!({"status": status}));
+    let device = json!({"driver": "a.test", "pool": "p", "device": "d"});
+    let result = json!({"request": "r", "driver": "a.test", "pool": "p", "device": "d"});
+    let allocation = |count| json!({"allocation": {"devices": {"results": vec![&result; count]}}});
+    let claim = create(device_claim("true")).unwrap();
+    assert_eq!(fields(status(&claim, allocation(33))), ["status.allocation.devices.results"]);
+
+    let mut allocated = status(&claim, allocation(1)).unwrap();
+    assert_eq!(fields(status(&allocated, json!({"devices": [device, device]}))), ["status.devices[1]"]);
+    let reported = status(&allocated, json!({"devices": [device]})).unwrap();
+    assert_eq!(status(&reported, json!({"allocation": null})).unwrap()["status"], json!({}));
+
+    let reservation = json!({"reservedFor": [{"resource": "pods", "name": "p", "uid": "1"}]});
+    assert_eq!(fields(status(&allocated, reservation.clone())), VALID);
+    allocated["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    assert_eq!(fields(status(&allocated, reservation)), ["status.reservedFor"]);
+}
