@@ -41,6 +41,11 @@ impl Budget {
         }
     }
 
+    /// The units that have not been charged.
+    pub(super) fn left(&self) -> u64 {
+        self.ticks.get() / UNIT as u64
+    }
+
     /// Runs one expression under the limit for a single expression.
     pub(super) fn limited<T>(&self, evaluate: impl FnOnce() -> T) -> T {
         let outer = self.expression_ticks.replace(EXPRESSION_COST_MAX * UNIT as u64);

@@ -44,15 +44,26 @@ impl DeviceSelector {
     /// Returns an error if the expression reads an attribute that the device lacks, gives no `bool`, or exceeds
     /// [`EXPRESSION_COST_MAX`]. Kubernetes then ends the allocation; it does not skip the device.
     pub fn matches(&self, driver: &str, device: &Json) -> Result<bool, Error> {
+        self.evaluate(driver, device, &Budget::default())
+    }
+
+    /// As [`Self::matches`], with the cost that was spent, so that the caller can bound many evaluations.
+    pub fn matches_with_cost(&self, driver: &str, device: &Json) -> (Result<bool, Error>, u64) {
         let budget = Budget::default();
+        let before = budget.left();
+        let result = self.evaluate(driver, device, &budget);
+        (result, before - budget.left())
+    }
+
+    fn evaluate(&self, driver: &str, device: &Json, budget: &Budget) -> Result<bool, Error> {
         let fields = BTreeMap::from([
             (key("driver"), driver.into()),
-            (key("attributes"), by_domain(&device["attributes"], driver, attribute, &budget)?),
-            (key("capacity"), by_domain(&device["capacity"], driver, capacity, &budget)?),
+            (key("attributes"), by_domain(&device["attributes"], driver, attribute, budget)?),
+            (key("capacity"), by_domain(&device["capacity"], driver, capacity, budget)?),
         ]);
-        let activation = Activation::default().with("device", Value::map(fields, &budget)?);
+        let activation = Activation::default().with("device", Value::map(fields, budget)?);
 
-        let result = self.0.evaluate(&activation, &budget)?;
+        let result = self.0.evaluate(&activation, budget)?;
         let wrong_type = || format!("CEL result of type {} could not be converted to bool", result.type_name());
         result.as_bool().ok_or_else(|| Error::new(wrong_type()))
     }
@@ -195,6 +206,8 @@ mod tests {
 
         let literal = nested("[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]", 7);
         assert!(DeviceSelector::compile(&literal).unwrap().is_too_complex());
-        assert_eq!(matches(&literal), Err(Error::CostLimit));
+        let (result, cost) = DeviceSelector::compile(&literal).unwrap().matches_with_cost("a", &json!({}));
+        assert_eq!(result, Err(Error::CostLimit));
+        assert!(cost.abs_diff(EXPRESSION_COST_MAX) < 100, "{cost}");
     }
 }
