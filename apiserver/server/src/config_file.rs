@@ -62,10 +62,15 @@ pub fn file_error(path: &Path, reason: String) -> Error {
     Error::File { path: path.to_owned(), reason }
 }
 
-/// The parser's own messages quote the surrounding lines, which may hold keys: only the position is passed on.
+/// The parser's own messages may quote a value, such as a key: only the position is passed on.
 fn document(content: &[u8]) -> Result<Value, String> {
-    serde_saphyr::from_slice(content).map_err(|error| match error.location() {
-        Some(at) => format!("invalid YAML or duplicate key at line {}, column {}", at.line(), at.column()),
-        None => "not a single valid YAML document".to_owned(),
-    })
+    let document = xebec_yaml::read(content).map_err(|error| match error {
+        xebec_yaml::Error::Invalid { line, .. } => format!("invalid YAML at line {line}"),
+        other => other.to_string(),
+    })?;
+
+    match document.duplicate_keys.first().and_then(|duplicate| duplicate.split(':').next()) {
+        Some(line) => Err(format!("duplicate key at {line}")),
+        None => Ok(document.value),
+    }
 }
