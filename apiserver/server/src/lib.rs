@@ -33,6 +33,7 @@ mod post_start;
 mod proxy;
 mod registry;
 mod router;
+mod runtime_config;
 mod server;
 mod services;
 mod serving;

@@ -188,6 +188,9 @@ impl Objects {
         if let Some(served) = self.registry.find(group, version, plural) {
             return Ok(Arc::clone(served));
         }
+        if self.registry.is_disabled(group, version, plural) {
+            return Err(Status::path_not_found());
+        }
         if let Some(served) = self.crd_registry().find(group, version, plural) {
             return Ok(Arc::clone(served));
         }

@@ -257,6 +257,27 @@ impl Registry {
         Self { all, by_name, preferred }
     }
 
+    /// Takes resources out of the API. The server itself still reads their stored objects.
+    pub fn without(mut self, disabled: &[&Resource]) -> Self {
+        for resource in disabled {
+            self.by_name.remove(&format!("{}/{}/{}", resource.group, resource.version, resource.plural));
+        }
+        self
+    }
+
+    /// The resources that clients can reach.
+    pub fn enabled(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
+        self.all().filter(|served| self.find(&served.api.group, &served.api.version, &served.api.plural).is_some())
+    }
+
+    /// Whether a resource is built in and turned off.
+    pub fn is_disabled(&self, group: &str, version: &str, plural: &str) -> bool {
+        self.find(group, version, plural).is_none()
+            && self
+                .all()
+                .any(|served| served.api.plural == plural && served.api.group == group && served.api.version == version)
+    }
+
     /// Every resource in every version, in the table's order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<ServedResource>> {
         self.all.iter()

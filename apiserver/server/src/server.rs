@@ -145,13 +145,13 @@ fn build(
         key: flags.etcd_keyfile.clone(),
     })
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
-    let registry = Registry::built_in();
+    let registry = Registry::built_in().without(&crate::runtime_config::disabled(&line.runtime_config));
     let store = store.with_encryption(Encryption::new(&flags.encryption, &flags.etcd_prefix, &registry)?);
     let store = Arc::new(store);
     let caches = Caches::new(Arc::clone(&store), background.clone());
     let objects = Arc::new(Objects::new(store, caches, registry, &flags.etcd_prefix));
     let signing_key = SigningKey::read(&flags.service_account_signing_key_file)?;
-    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
+    let egress = Egress::new(Arc::clone(&objects), kubelet_tls(line)?, &flags.kubelet_preferred_address_types);
     let address = SocketAddr::new(advertise_address, port);
     let authenticator = Authenticator::new(flags, &signing_key, address, Arc::clone(&objects), &egress)?;
     let pod_security =
@@ -160,6 +160,7 @@ fn build(
     let settings = Settings {
         pod_security: pod_security.unwrap_or_default(),
         plugins: flags.plugins()?,
+        endpoint_reconciler: line.endpoint_reconciler_type,
         extends_tokens: line.service_account_extend_token_expiration,
         advertise_address,
         port,
@@ -182,18 +183,26 @@ fn build(
         signing_key,
         egress,
         settings,
-        fairness: Fairness::new(flags.max_requests_inflight + flags.max_mutating_requests_inflight),
+        fairness: Fairness::new(line),
         stop: streams.clone(),
         aggregator: Aggregator::new(&flags.aggregation)?,
     }))
 }
 
-fn kubelet_tls(flags: &Flags) -> Result<Arc<rustls::ClientConfig>, Error> {
+fn kubelet_tls(line: &CommandLine) -> Result<Arc<rustls::ClientConfig>, Error> {
+    let flags = &line.flags;
+    let alpn = vec![b"http/1.1".to_vec()];
+    if line.kubelet_insecure_tls {
+        tracing::warn!("the kubelets' serving certificates are not verified");
+        let own = flags.kubelet_client_certificate.as_deref().zip(flags.kubelet_client_key.as_deref());
+        return xebec_pki::unverified_client_config_with(own, &alpn).map_err(|error| Error::Tls(error.to_string()));
+    }
+
     let config = xebec_pki::client_config(&ClientTls {
         ca: flags.kubelet_certificate_authority.clone().unwrap_or_else(|| flags.client_ca_file.clone()),
         cert: flags.kubelet_client_certificate.clone(),
         key: flags.kubelet_client_key.clone(),
-        alpn: vec![b"http/1.1".to_vec()],
+        alpn,
     });
     config.map_err(|error| Error::Tls(error.to_string()))
 }

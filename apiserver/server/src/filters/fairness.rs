@@ -1,6 +1,8 @@
 //! API Priority and Fairness: a request waits here for a seat of its priority level.
 
 use super::Exchange;
+use super::max_in_flight::MaxInFlight;
+use crate::CommandLine;
 use crate::http::Throttle;
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue};
@@ -8,11 +10,11 @@ use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use xebec_api::{Status, meta};
-use xebec_apiserver_core::User;
 use xebec_apiserver_core::flow_control::{Admitted, Configuration, Dispatcher, Seat};
 use xebec_apiserver_core::rbac::Attributes;
+use xebec_apiserver_core::{SYSTEM_MASTERS, User};
 
 /// Longest wait for a seat: a quarter of the default request timeout, as upstream.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -27,13 +29,17 @@ pub struct Fairness {
     configuration: ArcSwap<Configuration>,
     dispatcher: Shared,
     throttle: Throttle,
+    /// Replaces the dispatcher under `--enable-priority-and-fairness=false`.
+    max_in_flight: Option<MaxInFlight>,
 }
 
 /// A seat, which is released when this is dropped, also if the request was cancelled meanwhile.
 struct Occupied(Option<Seat>, Shared);
 
 /// A request's permission to execute.
+#[derive(Default)]
 pub struct Permit {
+    _slot: Option<OwnedSemaphorePermit>,
     _seat: Option<Occupied>,
     is_urgent: bool,
     /// The uids of its FlowSchema and PriorityLevelConfiguration.
@@ -41,13 +47,16 @@ pub struct Permit {
 }
 
 impl Fairness {
-    /// The default configuration, for a server that executes `seats` requests at once.
-    pub fn new(seats: usize) -> Self {
+    /// The default configuration, until the stored one is read.
+    pub fn new(line: &CommandLine) -> Self {
+        let seats = line.flags.max_requests_inflight + line.flags.max_mutating_requests_inflight;
+        let max_in_flight = (!line.enable_priority_and_fairness).then(|| MaxInFlight::new(&line.flags));
+
         let configuration = Configuration::new(Vec::new(), Vec::new());
         let mut dispatcher = Dispatcher::new(seats.max(1));
         dispatcher.configure(configuration.levels());
         let (configuration, dispatcher) = (ArcSwap::from_pointee(configuration), Arc::new(Mutex::new(dispatcher)));
-        Self { configuration, dispatcher, throttle: Throttle::default() }
+        Self { configuration, dispatcher, throttle: Throttle::default(), max_in_flight }
     }
 
     /// Puts another configuration into effect.
@@ -74,10 +83,21 @@ impl Fairness {
     /// 429 if the level's queue is full, or no seat becomes free in time.
     pub async fn admit(&self, exchange: &Exchange, user: &User) -> Result<Permit, Status> {
         if exchange.is_proxied() || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
-            return Ok(Permit { _seat: None, is_urgent: false, uids: [None, None] });
+            return Ok(Permit::default());
         }
         let configuration = self.configuration.load_full();
         let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
+        let is_urgent = URGENT_LEVELS.contains(&meta::name(class.level));
+        let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
+
+        if let Some(limits) = &self.max_in_flight {
+            let slot = limits.try_acquire(&exchange.info.verb).ok();
+            if slot.is_none() && !user.in_group(SYSTEM_MASTERS) {
+                return Err(rejected());
+            }
+            return Ok(Permit { _slot: slot, is_urgent, ..Permit::default() });
+        }
+
         let uid = |object| HeaderValue::from_str(meta::uid(object)).ok().filter(|uid| !uid.is_empty());
         let mut receiver = None;
         let waiter = || {
@@ -87,7 +107,6 @@ impl Fairness {
         };
         let admitted =
             self.dispatcher.lock().arrive(meta::name(class.level), class.flow, waiter, |one| !one.is_closed());
-        let rejected = || Status::too_many_requests("Too many requests, please try again later.", 1);
         let seat = match (admitted, receiver) {
             (Admitted::Exempt, _) => None,
             (Admitted::Seated(seat), _) => Some(Occupied(Some(seat), Arc::clone(&self.dispatcher))),
@@ -97,8 +116,7 @@ impl Fairness {
             }
             _ => return Err(rejected()),
         };
-        let is_urgent = URGENT_LEVELS.contains(&meta::name(class.level));
-        Ok(Permit { _seat: seat, is_urgent, uids: [uid(class.schema), uid(class.level)] })
+        Ok(Permit { _slot: None, _seat: seat, is_urgent, uids: [uid(class.schema), uid(class.level)] })
     }
 
     /// Runs a request's handler. When the CPUs are busy, urgent requests and the server's own tasks go first.

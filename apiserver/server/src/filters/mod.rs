@@ -3,6 +3,7 @@
 
 mod deadline;
 mod fairness;
+mod max_in_flight;
 
 pub use fairness::Fairness;
 

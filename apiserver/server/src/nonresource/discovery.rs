@@ -42,7 +42,7 @@ impl Discovery {
             let api = &served.api;
             objects.registry.find(&api.group, &api.version, &api.plural).is_none()
         };
-        let local = objects.registry.all().chain(crds.all().filter(own)).cloned().collect();
+        let local = objects.registry.enabled().chain(crds.all().filter(own)).cloned().collect();
         let metrics = if metrics_api::is_served(&crds) { metrics_api::resources().into() } else { Vec::new() };
         let address = SocketAddr::new(app.settings.advertise_address, app.settings.port);
         Ok(Self { local, metrics, address, backends: app.aggregator.backends().await? })

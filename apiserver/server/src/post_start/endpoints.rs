@@ -6,6 +6,7 @@
 
 use super::{ensure, reconcile};
 use crate::app::App;
+use crate::command_line::EndpointReconciler;
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -114,7 +115,7 @@ async fn publish(app: &Arc<App>, masters: &BTreeSet<IpAddr>) -> Result<(), Statu
     ensure(app, "", "services", &service(app)?).await?;
     // An endpoint cannot be a loopback address, which the masters of a hollow cluster have.
     let masters: Vec<IpAddr> = masters.iter().copied().filter(|ip| !ip.is_loopback()).collect();
-    if masters.is_empty() {
+    if masters.is_empty() || app.settings.endpoint_reconciler == EndpointReconciler::None {
         return Ok(());
     }
     let port = app.settings.port;

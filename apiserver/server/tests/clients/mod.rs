@@ -198,3 +198,31 @@ async fn the_audit_webhook_may_be_plain_http_without_credentials() {
     let request = BufReader::new(stream).lines().next_line().await.expect("text");
     assert_eq!(request.as_deref(), Some("POST /k8s-audit HTTP/1.1"));
 }
+
+#[tokio::test]
+async fn runtime_config_takes_resources_out_of_the_api() {
+    let world = World::new();
+    let api = admin(&world, &["--runtime-config=api/alpha=false,batch/v1=false"]).await;
+    let registered = "/apis/apiregistration.k8s.io/v1/apiservices/v1.storage.k8s.io";
+    eventually("local APIServices exist", async || api.get(registered).await.0 == StatusCode::OK).await;
+
+    for path in
+        ["/apis/batch", "/apis/batch/v1", "/apis/batch/v1/jobs", "/apis/resource.k8s.io/v1alpha3/devicetaintrules"]
+    {
+        assert_eq!(api.get(path).await.0, StatusCode::NOT_FOUND, "{path}");
+    }
+    let groups = api.get("/apis").await.1.to_string();
+    assert!(groups.contains("apps/v1") && !groups.contains("batch") && !groups.contains("alpha"), "{groups}");
+}
+
+#[tokio::test]
+async fn the_endpoint_reconciler_and_priority_and_fairness_can_be_off() {
+    let world = World::new();
+    let api = admin(&world, &["--endpoint-reconciler-type=none", "--enable-priority-and-fairness=false"]).await;
+
+    let service = format!("{HERE}/services/kubernetes");
+    eventually("the Service exists", async || api.get(&service).await.0 == StatusCode::OK).await;
+    assert_eq!(api.get(&format!("{HERE}/endpoints/kubernetes")).await.0, StatusCode::NOT_FOUND);
+    let response = api.send(Method::GET, &service, "application/json", Default::default()).await;
+    assert!(!response.headers().contains_key("x-kubernetes-pf-flowschema-uid"));
+}
