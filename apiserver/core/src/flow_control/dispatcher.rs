@@ -154,6 +154,11 @@ impl<W> Dispatcher<W> {
         self.dispatch()
     }
 
+    /// Each level's share of the server's seats.
+    pub fn nominal_seats(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.levels.iter().map(|(name, level)| (&**name, level.limits.nominal))
+    }
+
     /// Requests executing and waiting, by level.
     pub fn usage(&self) -> impl Iterator<Item = (&str, usize, usize)> {
         let waiting = |level: &Level<W>| level.queues.values().map(|queue| queue.waiting.len()).sum();

@@ -77,6 +77,11 @@ impl Fairness {
             .collect()
     }
 
+    /// Each priority level's share of the seats.
+    pub fn nominal_seats(&self) -> Vec<(String, usize)> {
+        self.dispatcher.lock().nominal_seats().map(|(level, seats)| (level.to_owned(), seats)).collect()
+    }
+
     /// Waits for a seat. Proxied requests take none: they may last for hours and cost the server little.
     ///
     /// # Errors

@@ -1,14 +1,18 @@
 //! The one place where failures become `Status` and `Status` becomes HTTP.
 
-use super::reply::{Reply, bytes_reply, json_reply};
+use super::reply::{Reply, bytes_reply};
 use crate::store::StoreError;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, StatusCode};
+use serde_json::Value;
 use xebec_api::{GroupVersionKind, Status, codec};
 use xebec_apiserver_core::request::{MediaType, negotiate_output};
 
 /// Seconds after which a client may try again when the store is away.
 const STORE_RETRY_SECONDS: u32 = 1;
+const STATUS_FIELDS: &str = "kind apiVersion metadata status message reason details code";
+const DETAILS_FIELDS: &str = "name group kind uid causes retryAfterSeconds";
+const CAUSE_FIELDS: &str = "reason message field";
 
 impl From<StoreError> for Status {
     fn from(error: StoreError) -> Self {
@@ -36,7 +40,29 @@ fn expired() -> Status {
 
 /// The response for `status`, in JSON.
 pub fn status_reply(status: &Status) -> Reply {
-    with_retry(status, json_reply(code_of(status), &status.to_value()))
+    with_retry(
+        status,
+        bytes_reply(code_of(status), "application/json", in_go_order(&status.to_value(), STATUS_FIELDS) + "\n"),
+    )
+}
+
+/// The JSON of a Status as Go writes it. Clients put this text into their errors, and programs match on those.
+fn in_go_order(value: &Value, fields: &str) -> String {
+    if let Value::Array(items) = value {
+        let items: Vec<_> = items.iter().map(|item| in_go_order(item, fields)).collect();
+        return format!("[{}]", items.join(","));
+    }
+
+    let mut entries = Vec::new();
+    for field in fields.split(' ').filter(|field| !value[field].is_null()) {
+        let json = match field {
+            "details" => in_go_order(&value[field], DETAILS_FIELDS),
+            "causes" => in_go_order(&value[field], CAUSE_FIELDS),
+            _ => value[field].to_string(),
+        };
+        entries.push(format!("\"{field}\":{json}"));
+    }
+    format!("{{{}}}", entries.join(","))
 }
 
 /// The response for `status`: in protobuf if `accept` prefers that, otherwise in JSON.
@@ -60,4 +86,20 @@ fn with_retry(status: &Status, mut reply: Reply) -> Reply {
         reply.headers_mut().insert(RETRY_AFTER, HeaderValue::from(retry));
     }
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xebec_api::{GroupKind, field};
+
+    #[test]
+    fn a_status_keeps_every_field_in_the_order_of_go() {
+        let errors = [field::Error::required(&field::Path::new("spec"), "")];
+        let status = Status::invalid(&GroupKind::new("apps", "Deployment"), "a", &errors).with_retry_after_seconds(1);
+
+        let text = in_go_order(&status.to_value(), STATUS_FIELDS);
+        assert!(text.starts_with(r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"#));
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), status.to_value());
+    }
 }

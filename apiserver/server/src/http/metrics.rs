@@ -58,6 +58,7 @@ pub struct Metrics {
     objects: Gauges<2>,
     executing: Gauges<1>,
     queued: Gauges<1>,
+    nominal_seats: Gauges<1>,
     /// Watches being served.
     pub watches: Gauge,
 }
@@ -115,13 +116,24 @@ impl Metrics {
                 "Requests that wait for a seat",
                 Family::default(),
             ),
+            nominal_seats: register(
+                own,
+                "flowcontrol_nominal_limit_seats",
+                "A priority level's share of the seats",
+                Family::default(),
+            ),
             watches: register(own, "longrunning_watches", "Watches being served", Gauge::default()),
             registry,
         }
     }
 
-    /// Sets the requests executing and waiting, by priority level.
-    pub fn set_flow_control(&self, usage: Vec<(String, usize, usize)>) {
+    /// Sets the requests executing and waiting, and the seats, by priority level.
+    pub fn set_flow_control(&self, usage: Vec<(String, usize, usize)>, nominal_seats: Vec<(String, usize)>) {
+        self.nominal_seats.clear();
+        for (priority_level, seats) in nominal_seats {
+            self.nominal_seats.get_or_create(&[("priority_level", priority_level)]).set(count(seats));
+        }
+
         self.executing.clear();
         self.queued.clear();
         for (priority_level, executing, queued) in usage {

@@ -94,7 +94,7 @@ fn version() -> Reply {
 }
 
 fn metrics(app: &App) -> Result<Reply, Status> {
-    app.metrics.set_flow_control(app.fairness.usage());
+    app.metrics.set_flow_control(app.fairness.usage(), app.fairness.nominal_seats());
     let caches =
         app.objects.caches.sizes().into_iter().map(|(prefix, size)| (prefix.clone(), resource_of(&prefix), size));
     let text = app.metrics.render(caches).map_err(|error| Status::internal_error(&error.to_string()))?;
