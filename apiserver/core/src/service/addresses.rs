@@ -51,6 +51,17 @@ pub fn held_addresses(service: &Value) -> Vec<IpAddr> {
     held
 }
 
+/// The ranges of a ServiceCIDR; none if it is being deleted, or marked as not ready.
+pub fn allocatable_ranges(service_cidr: &Value) -> Vec<IpNet> {
+    let conditions = meta::list_at(service_cidr, &["status", "conditions"]);
+    let is_unready = conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] != "True");
+    if is_unready || !service_cidr["metadata"]["deletionTimestamp"].is_null() {
+        return Vec::new();
+    }
+
+    meta::list_at(service_cidr, &["spec", "cidrs"]).iter().filter_map(|range| range.as_str()?.parse().ok()).collect()
+}
+
 /// A free address: from the upper band first, beginning where `random` says, then from the band for static ones.
 pub fn pick(range: &IpNet, random: u64, free: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let base = number(range.network());

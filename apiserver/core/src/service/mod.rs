@@ -8,7 +8,9 @@ mod addresses;
 mod keeping;
 mod node_ports;
 
-pub use addresses::{Want, assign, family_error, held_addresses, ip_address, pick, settle_families, want};
+pub use addresses::{
+    Want, allocatable_ranges, assign, family_error, held_addresses, ip_address, pick, settle_families, want,
+};
 pub use keeping::keep_allocated;
 pub(crate) use keeping::{is_externally_accessible, prepare_create, prepare_update};
 pub use node_ports::{PortBitmap, PortError, Refusal, held_ports, is_settled, wants_health_check, wants_node_ports};

@@ -1,5 +1,5 @@
 //! The default ServiceCIDR, which publishes `--service-cluster-ip-range` (kubernetes
-//! `pkg/controlplane/controller/defaultservicecidr`), and the `Ready` condition of all ServiceCIDRs.
+//! `pkg/controlplane/controller/defaultservicecidr`), and the first `Ready` condition of each ServiceCIDR.
 
 use super::{ensure, update_status};
 use crate::app::App;
@@ -34,35 +34,29 @@ pub async fn run_service_cidrs(app: Arc<App>) {
 
 async fn sync(app: &Arc<App>, existing: Vec<Value>) -> Result<(), Status> {
     let ranges: Vec<String> = app.settings.service_ranges.iter().map(|range| range.trunc().to_string()).collect();
-    let range = ranges[0].clone();
     if !existing.iter().any(|cidr| meta::name(cidr) == DEFAULT_NAME) {
         ensure(app, GROUP, RESOURCE, &json!({"metadata": {"name": DEFAULT_NAME}, "spec": {"cidrs": ranges}})).await?;
     }
-    for cidr in existing {
-        if with_ready(&cidr, &range).is_some() {
-            update_status(app, GROUP, RESOURCE, &cidr, |stored| with_ready(stored, &range)).await?;
-        }
+
+    for cidr in existing.iter().filter(|cidr| with_ready(cidr).is_some()) {
+        update_status(app, GROUP, RESOURCE, cidr, with_ready).await?;
     }
     Ok(())
 }
 
-/// The ServiceCIDR with a `Ready` condition; `None` if it has one, perhaps from a stock controller manager.
-fn with_ready(cidr: &Value, range: &str) -> Option<Value> {
-    if meta::list_at(cidr, &["status", "conditions"]).iter().any(|condition| condition["type"] == "Ready") {
+/// The ServiceCIDR with a `Ready` condition; `None` if it has one, which the controller manager then maintains.
+fn with_ready(cidr: &Value) -> Option<Value> {
+    // Release 0.2 gave further ServiceCIDRs this reason.
+    let is_current = |condition: &Value| condition["type"] == "Ready" && condition["reason"] != "NotSupported";
+    if meta::list_at(cidr, &["status", "conditions"]).iter().any(is_current) {
         return None;
     }
-    let (status, reason, message) = match meta::list_at(cidr, &["spec", "cidrs"]).iter().any(|one| one == range) {
-        true => ("True", "Allocatable", "Kubernetes default Service CIDR is ready".to_owned()),
-        false => (
-            "False",
-            "NotSupported",
-            format!("ClusterIPs are allocated only from --service-cluster-ip-range ({range})"),
-        ),
-    };
-    let (mut new, now) = (cidr.clone(), time::format_time(jiff::Timestamp::now()));
-    set_condition(
-        &mut new,
-        json!({"type": "Ready", "status": status, "reason": reason, "message": message, "lastTransitionTime": now}),
-    );
+
+    let condition = json!({
+        "type": "Ready", "status": "True", "reason": "Allocatable", "message": "Kubernetes Service CIDR is ready",
+        "lastTransitionTime": time::format_time(jiff::Timestamp::now()),
+    });
+    let mut new = cidr.clone();
+    set_condition(&mut new, condition);
     Some(new)
 }

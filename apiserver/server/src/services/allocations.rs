@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::service::{
-    PortError, Refusal, Want, held_addresses, held_ports, ip_address, is_settled, keep_allocated, pick, settle_families,
+    PortError, Refusal, Want, allocatable_ranges, held_addresses, held_ports, ip_address, is_settled, keep_allocated,
+    pick, settle_families,
 };
 
 /// An address that the write takes.
@@ -89,14 +90,19 @@ impl Allocations {
             return Ok(Self::default());
         }
         let (ranges, explicit) = (&request.app.settings.service_ranges, held_addresses(new));
-        check_range(request, new, &explicit)?;
+        let before: BTreeSet<IpAddr> = old.map(held_addresses).unwrap_or_default().into_iter().collect();
+        // A Service keeps an address whose ServiceCIDR is being deleted.
+        for ip in explicit.iter().filter(|ip| !before.contains(ip)) {
+            check_range(request, new, *ip).await?;
+        }
+
         match settle_families(new, ranges) {
             Ok(wanted) => choose_addresses(request, new, wanted).await?,
             // An update may keep the families that an earlier release accepted.
             Err(_) if old.is_some_and(|old| settle_families(&mut old.clone(), ranges).is_err()) => {}
             Err(error) => request.served.descriptor.invalid_unless_empty(new, &[error])?,
         }
-        let before: BTreeSet<IpAddr> = old.map(held_addresses).unwrap_or_default().into_iter().collect();
+
         let after: BTreeSet<IpAddr> = held_addresses(new).into_iter().collect();
         let mut allocations = Self::default();
         for ip in after.difference(&before).copied() {
@@ -124,16 +130,23 @@ fn is_service(request: &ResourceRequest) -> bool {
     request.served.descriptor.gvk.group.is_empty() && request.served.descriptor.gvk.kind == "Service"
 }
 
-fn check_range(request: &ResourceRequest, service: &Value, named: &[IpAddr]) -> Result<(), Status> {
-    let ranges = &request.app.settings.service_ranges;
-    match named.iter().find(|ip| !ranges.iter().any(|range| range.contains(*ip))) {
-        None => Ok(()),
-        Some(ip) => {
-            let range = ranges.iter().find(|range| range.addr().is_ipv4() == ip.is_ipv4()).unwrap_or(&ranges[0]);
-            let why = format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}");
-            Err(address_refused(request, meta::name(service), *ip, &why))
-        }
+async fn check_range(request: &ResourceRequest, service: &Value, ip: IpAddr) -> Result<(), Status> {
+    let own = &request.app.settings.service_ranges;
+    let contains = |range: &IpNet| range.contains(&ip);
+    if own.iter().any(contains) || service_cidrs(request).await?.iter().any(contains) {
+        return Ok(());
     }
+
+    let range = own.iter().find(|range| range.addr().is_ipv4() == ip.is_ipv4()).unwrap_or(&own[0]);
+    let why = format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}");
+    Err(address_refused(request, meta::name(service), ip, &why))
+}
+
+/// The ranges of the ServiceCIDRs that give out addresses. They are read from the store, so that one which was just created or
+/// deleted through another master counts.
+async fn service_cidrs(request: &ResourceRequest) -> Result<Vec<IpNet>, Status> {
+    let all = request.app.objects.all_stored("networking.k8s.io", "servicecidrs").await?;
+    Ok(all.iter().flat_map(allocatable_ranges).collect())
 }
 
 /// Gives the Service the addresses that it needs and does not name.
@@ -155,8 +168,14 @@ async fn choose_addresses(
 async fn free_ip(request: &ResourceRequest, range: &IpNet) -> Result<IpAddr, Status> {
     let known = request.app.objects.all_cached("networking.k8s.io", "ipaddresses", "").await?;
     let used: BTreeSet<IpAddr> = known.iter().filter_map(|object| meta::name(object).parse().ok()).collect();
-    let full = || Status::internal_error("failed to allocate a serviceIP: range is full");
-    pick(range, rand::random::<u64>(), |ip| !used.contains(&ip)).ok_or_else(full)
+    let pick_from = |range: &IpNet| pick(range, rand::random::<u64>(), |ip| !used.contains(&ip));
+    if let Some(ip) = pick_from(range) {
+        return Ok(ip);
+    }
+
+    let further = service_cidrs(request).await?;
+    let mut of_family = further.iter().filter(|other| other.addr().is_ipv4() == range.addr().is_ipv4());
+    of_family.find_map(pick_from).ok_or_else(|| Status::internal_error("failed to allocate a serviceIP: range is full"))
 }
 
 /// Addresses are claimed by their IPAddress object, as upstream's allocator does (KEP-1880), so that a stock API server

@@ -189,12 +189,4 @@ async fn built_in_groups_crds_and_the_service_range_are_registered() {
     api.delete(&format!("{crd}/widgets.example.com")).await;
     let path = format!("{API_SERVICES}/v1.example.com");
     eventually("the APIService goes with its CRD", async || api.get(&path).await.0 == StatusCode::NOT_FOUND).await;
-
-    let cidrs = "/apis/networking.k8s.io/v1/servicecidrs";
-    api.create(cidrs, &json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}})).await;
-    for (name, ready) in [("kubernetes", "True"), ("more", "False")] {
-        let path = format!("{cidrs}/{name}");
-        eventually(name, async || api.get(&path).await.1["status"]["conditions"][0]["status"] == ready).await;
-    }
-    assert_eq!(api.get(&format!("{cidrs}/kubernetes")).await.1["spec"]["cidrs"], json!(["10.96.0.0/16"]));
 }

@@ -226,3 +226,36 @@ async fn the_endpoint_reconciler_and_priority_and_fairness_can_be_off() {
     let response = api.send(Method::GET, &service, "application/json", Default::default()).await;
     assert!(!response.headers().contains_key("x-kubernetes-pf-flowschema-uid"));
 }
+
+#[tokio::test]
+async fn cluster_ips_come_from_further_service_cidrs_until_those_are_deleted() {
+    let world = World::new();
+    let api = admin(&world, &["--service-cluster-ip-range=10.96.0.0/30"]).await;
+    let cidrs = "/apis/networking.k8s.io/v1/servicecidrs";
+    let services = format!("{HERE}/services");
+    let service =
+        |name: &str, ip: &str| json!({"metadata": {"name": name}, "spec": {"clusterIP": ip, "ports": [{"port": 80}]}});
+    let default = async || api.get(&format!("{cidrs}/kubernetes")).await.1;
+    eventually("the default is ready", async || default().await["status"]["conditions"][0]["status"] == "True").await;
+    assert_eq!(default().await["spec"]["cidrs"], json!(["10.96.0.0/30"]));
+
+    eventually("the first address is taken", async || api.get(&format!("{services}/kubernetes")).await.0 == 200).await;
+    api.create(&services, &service("last", "10.96.0.2")).await;
+    eventually("the range is full", async || api.post(&services, &service("any", "")).await.0 == 500).await;
+    assert_eq!(api.post(&services, &service("named", "10.97.0.9")).await.0, 422);
+
+    let more = json!({"metadata": {"name": "more", "finalizers": ["a.test/b"]}, "spec": {"cidrs": ["10.97.0.0/24"]}});
+    api.create(cidrs, &more).await;
+    let of_release_0_2 =
+        json!({"status": {"conditions": [{"type": "Ready", "status": "False", "reason": "NotSupported"}]}});
+    assert_eq!(api.merge(&format!("{cidrs}/more/status"), &of_release_0_2).await.0, 200);
+    let condition = async || api.get(&format!("{cidrs}/more")).await.1["status"]["conditions"][0].clone();
+    eventually("it is ready", async || condition().await["status"] == "True").await;
+    api.create(&services, &service("named", "10.97.0.9")).await;
+    let any = api.create(&services, &service("any", "")).await;
+    assert!(any["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.97.0.")), "{any}");
+
+    api.delete(&format!("{cidrs}/more")).await;
+    assert_eq!(api.post(&services, &service("late", "10.97.0.10")).await.0, 422);
+    assert_eq!(api.merge(&format!("{services}/named"), &json!({"metadata": {"labels": {"a": "b"}}})).await.0, 200);
+}
