@@ -12,7 +12,7 @@ use xebec_installer::{
 };
 use xebec_store::LogLevel;
 
-use crate::{envtest, installed, log, master, package};
+use crate::{envtest, installed, log, master, package, shared_flags};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
@@ -63,15 +63,15 @@ enum Task {
     /// Run a member of the key-value store; accepts etcd's flags and serves the etcd v3 API
     Store(Box<xebec_store::StoreCommand>),
     /// Run the Kubernetes API server
-    Apiserver(Box<xebec_apiserver::CommandLine>),
+    Apiserver(Box<shared_flags::Apiserver>),
     /// Run the scheduler
-    Scheduler(Box<xebec_scheduler::Flags>),
+    Scheduler(Box<shared_flags::Scheduler>),
     /// Run the controller manager
-    Controllers(Box<xebec_controllers::Flags>),
+    Controllers(Box<shared_flags::Controllers>),
     /// Run the cloud controller manager: load balancers, and on AWS also nodes and routes
-    CloudController(Box<xebec_controllers::cloud_manager::Flags>),
+    CloudController(Box<shared_flags::CloudController>),
     /// Run a worker node: kubelet, service proxy and DNS
-    Node(Box<xebec_node::Flags>),
+    Node(Box<shared_flags::Node>),
     /// Serve the dashboard, and print a link to it
     Dashboard(xebec_dashboard::Flags),
     /// Run a TCP load balancer in front of the API servers
@@ -88,18 +88,27 @@ pub fn main() {
         Command::Task(Task::Store(command)) => command.log(),
         _ => None,
     };
+    let config = match &arguments.command {
+        // An invalid file is reported when the service starts.
+        Command::Task(Task::Run(flags)) => Config::load(&flags.location.config_dir).ok().flatten(),
+        _ => None,
+    };
+
     // Interactive commands print their own progress, and log only warnings.
     let level = match &arguments.command {
+        Command::Task(Task::Apiserver(flags)) => flags.log_level(),
+        Command::Task(Task::Scheduler(flags)) => flags.log_level(),
+        Command::Task(Task::Controllers(flags)) => flags.log_level(),
+        Command::Task(Task::CloudController(flags)) => flags.log_level(),
+        Command::Task(Task::Node(flags)) => flags.log_level(),
+        Command::Task(Task::MasterChild(flags)) if flags.debug_log => LogLevel::Debug,
+        _ if config.as_ref().is_some_and(|config| shared_flags::Node::is_verbose(&config.args.node)) => LogLevel::Debug,
         Command::Task(task) if !matches!(task, Task::Chaos(_)) => LogLevel::Info,
         _ => LogLevel::Warn,
     };
     let is_json = match &arguments.command {
-        // An invalid file is reported when the service starts.
-        Command::Task(Task::Run(flags)) => {
-            matches!(Config::load(&flags.location.config_dir), Ok(Some(config)) if config.log_format == LogFormat::Json)
-        }
         Command::Task(Task::MasterChild(flags)) => flags.json_log,
-        _ => false,
+        _ => config.is_some_and(|config| config.log_format == LogFormat::Json),
     };
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
@@ -134,11 +143,13 @@ async fn perform(task: Task) -> Result<()> {
         Task::Master(flags) => master::run(*flags, stop).await,
         Task::MasterChild(flags) => master::child::run(flags, stop).await,
         Task::Store(flags) => Ok(xebec_store::command(*flags, stop).await?),
-        Task::Apiserver(flags) => Ok(flags.run(stop).await?),
-        Task::Scheduler(flags) => Ok(xebec_scheduler::run(*flags, stop).await?),
-        Task::Controllers(flags) => Ok(xebec_controllers::run(*flags, stop).await?),
-        Task::CloudController(flags) => xebec_controllers::cloud_manager::run(*flags, stop).await,
-        Task::Node(flags) => Ok(xebec_node::run(*flags, stop).await?),
+        Task::Apiserver(flags) => Ok(flags.own.run(stop).await?),
+        Task::Scheduler(flags) => Ok(xebec_scheduler::run_limited(flags.own.flags, flags.own.rate_limit, stop).await?),
+        Task::Controllers(flags) => {
+            Ok(xebec_controllers::run_limited(flags.own.flags, flags.own.rate_limit, stop).await?)
+        }
+        Task::CloudController(flags) => xebec_controllers::cloud_manager::run(flags.own, stop).await,
+        Task::Node(flags) => Ok(xebec_node::run(flags.own, stop).await?),
         Task::Dashboard(flags) => Ok(xebec_dashboard::run(flags, stop).await?),
         Task::Balancer(flags) => Ok(xebec_client::balancer::run(flags.listen, flags.backends, stop).await?),
         Task::Chaos(flags) => flags.run(stop).await,

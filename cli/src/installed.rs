@@ -19,6 +19,7 @@ use crate::master::{
     self,
     overrides::{Overrides, set_unless_overridden},
 };
+use crate::shared_flags;
 
 /// Flags of `xebec run`.
 #[derive(Args)]
@@ -60,18 +61,15 @@ pub fn check_args(config: &Config) -> Result<()> {
         parsed.map(drop).with_context(|| format!("args.{component} in config.yaml"))
     }
     for range in &config.cluster.load_balancer_addresses {
-        check::<xebec_controllers::cloud_manager::Flags>(
-            "cloud-controller",
-            &[format!("load-balancer-addresses={range}")],
-        )
-        .context("cluster.loadBalancerAddresses in config.yaml")?;
+        check::<shared_flags::CloudController>("cloud-controller", &[format!("load-balancer-addresses={range}")])
+            .context("cluster.loadBalancerAddresses in config.yaml")?;
     }
     check::<xebec_store::Flags>("store", &config.args.store)?;
-    check::<xebec_apiserver::CommandLine>("apiserver", &config.args.apiserver)?;
-    check::<xebec_scheduler::Flags>("scheduler", &config.args.scheduler)?;
-    check::<xebec_controllers::Flags>("controllers", &config.args.controllers)?;
-    check::<xebec_controllers::cloud_manager::Flags>("cloud-controller", &config.args.cloud_controller)?;
-    check::<xebec_node::Flags>("node", &config.args.node)
+    check::<shared_flags::Apiserver>("apiserver", &config.args.apiserver)?;
+    check::<shared_flags::Scheduler>("scheduler", &config.args.scheduler)?;
+    check::<shared_flags::Controllers>("controllers", &config.args.controllers)?;
+    check::<shared_flags::CloudController>("cloud-controller", &config.args.cloud_controller)?;
+    check::<shared_flags::Node>("node", &config.args.node)
 }
 
 async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
@@ -146,7 +144,7 @@ fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Di
 fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
     let (installation, cluster) = (&machine.installation, &machine.config.cluster);
     let node = installation.node.clone().context("this machine is not a node")?;
-    let overrides = Overrides::new::<xebec_node::Flags>("node", &machine.config.args.node)?;
+    let overrides = Overrides::new::<shared_flags::Node>("node", &machine.config.args.node)?;
     let mut flags: xebec_node::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         servers: node.servers,

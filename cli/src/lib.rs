@@ -9,5 +9,6 @@ mod installed;
 mod log;
 mod master;
 mod package;
+mod shared_flags;
 
 pub use command::main;

@@ -25,10 +25,12 @@ pub use flags::Flags;
 /// Runs the children until `stop` is cancelled, or one of them cannot start.
 pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     // Here too, so that invalid flags are reported once, and before any child runs.
-    Components::configure(&flags, env::vars_os())?;
+    let shutdown_delay = Components::configure(&flags, env::vars_os())?.apiserver.shutdown_delay_duration;
 
     // On a thread of its own: the kernel kills the children when the thread that started them exits.
     let stop = stop.child_token();
     let _stops_when_dropped = stop.clone().drop_guard();
-    tokio::task::spawn_blocking(move || supervisor::run(flags, &stop)).await.context("the supervisor panicked")?
+    tokio::task::spawn_blocking(move || supervisor::run(flags, shutdown_delay, &stop))
+        .await
+        .context("the supervisor panicked")?
 }

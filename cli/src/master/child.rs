@@ -18,6 +18,7 @@ use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{components::Components, memory};
+use crate::shared_flags;
 
 /// The exit code of a child whose flags, files or ports are unusable: `EX_CONFIG` of sysexits.h.
 pub(super) const CANNOT_START: i32 = 78;
@@ -39,6 +40,19 @@ pub(super) enum Child {
 impl Child {
     pub(super) const ALL: [Self; 3] = [Self::Store, Self::Apiserver, Self::ControlLoops];
 
+    /// Whether `--v` of one of its components asks for debug lines.
+    pub(super) fn is_verbose(self, master: &super::Flags) -> bool {
+        match self {
+            Self::Store => false,
+            Self::Apiserver => shared_flags::Apiserver::is_verbose(&master.apiserver_arg),
+            Self::ControlLoops => {
+                shared_flags::Scheduler::is_verbose(&master.scheduler_arg)
+                    || shared_flags::Controllers::is_verbose(&master.controllers_arg)
+                    || shared_flags::CloudController::is_verbose(&master.cloud_controller_arg)
+            }
+        }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Store => "store",
@@ -59,6 +73,9 @@ pub struct Flags {
     /// Write the log as JSON lines
     #[arg(long)]
     pub json_log: bool,
+    /// Also write debug lines
+    #[arg(long)]
+    pub debug_log: bool,
 }
 
 /// The master's flags as they were at its start, so that a restarted child does not meet an edited configuration file. They
@@ -127,9 +144,10 @@ async fn run_control_loops(components: Components, stop: CancellationToken) -> R
     stop.run_until_cancelled(wait_for_port(&components.apiserver.flags)).await;
 
     let mut loops = JoinSet::new();
-    let scheduler = xebec_scheduler::run(components.scheduler, stop.clone());
+    let scheduler = xebec_scheduler::run_limited(components.scheduler, components.scheduler_limit, stop.clone());
     loops.spawn(async { scheduler.await.context("scheduler") });
-    let controllers = xebec_controllers::run(components.controllers, stop.clone());
+    let controllers =
+        xebec_controllers::run_limited(components.controllers, components.controllers_limit, stop.clone());
     loops.spawn(async { controllers.await.context("controllers") });
     if let Some(flags) = components.cloud_controller {
         let cloud_controller = xebec_controllers::cloud_manager::run(flags, stop.clone());

@@ -5,19 +5,24 @@ use std::{
     fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::json;
+use xebec_client::RateLimit;
 use xebec_controllers::cloud_manager;
 
 use super::{
     Flags,
     overrides::{Overrides, set_unless_overridden},
 };
+use crate::shared_flags;
 
 /// The store's flags that configure the log, which in a master belongs to the whole process.
 const STORE_LOG_FLAGS: [&str; 3] = ["log_level", "log_format", "log_outputs"];
+/// With the time that the children have to stop, this stays within the 90 s after which systemd kills a service.
+const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The flags that each component would get as a process of its own.
 #[derive(Debug)]
@@ -27,6 +32,8 @@ pub(super) struct Components {
     pub(super) scheduler: xebec_scheduler::Flags,
     pub(super) controllers: xebec_controllers::Flags,
     pub(super) cloud_controller: Option<cloud_manager::Flags>,
+    pub(super) scheduler_limit: RateLimit,
+    pub(super) controllers_limit: RateLimit,
 }
 
 impl Components {
@@ -43,7 +50,12 @@ impl Components {
         let (scheduler, controllers) = (scheduler(master, &apiserver.flags)?, controllers(master, &apiserver.flags)?);
         let has_cloud = !master.cloud_controller_arg.is_empty();
         let cloud_controller = has_cloud.then(|| cloud_controller(master, &controllers)).transpose()?;
-        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller })
+
+        let scheduler_limit =
+            Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
+        let controllers_limit =
+            Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?.over_defaults()?;
+        Ok(Self { store, apiserver, scheduler, controllers, cloud_controller, scheduler_limit, controllers_limit })
     }
 }
 
@@ -52,11 +64,11 @@ pub(crate) fn check(master: &Flags) -> Result<()> {
     let store = store(master, std::env::vars_os())?;
     apiserver(master, &store)?.check().context("args.apiserver")?;
 
-    let scheduler = Overrides::new::<xebec_scheduler::Flags>("scheduler", &master.scheduler_arg)?.over_defaults()?;
+    let scheduler = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?.over_defaults()?;
     xebec_scheduler::check(&scheduler).context("args.scheduler")?;
 
     if !master.cloud_controller_arg.is_empty() {
-        let controllers = Overrides::new::<xebec_controllers::Flags>("controllers", &[])?.over_defaults()?;
+        let controllers = Overrides::new::<shared_flags::Controllers>("controllers", &[])?.over_defaults()?;
         cloud_controller(master, &controllers)?;
     }
     Ok(())
@@ -121,12 +133,17 @@ fn store(master: &Flags, environment: impl IntoIterator<Item = (OsString, OsStri
 }
 
 fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserver::CommandLine> {
-    let overrides = Overrides::new::<xebec_apiserver::CommandLine>("apiserver", &master.apiserver_arg)?;
+    let overrides = Overrides::new::<shared_flags::Apiserver>("apiserver", &master.apiserver_arg)?;
     let mut line: xebec_apiserver::CommandLine = overrides.over_defaults()?;
     anyhow::ensure!(
-        line.shutdown_delay_duration.is_zero(),
-        "--apiserver-arg: shutdown-delay-duration is for `xebec apiserver` only: a master stops its children within a fixed time"
+        line.shutdown_delay_duration <= SHUTDOWN_DELAY_MAX,
+        "--apiserver-arg: shutdown-delay-duration is at most {SHUTDOWN_DELAY_MAX:?} in a master, which must stop in time"
     );
+    if let Some(resource) = line.disabled_stable_resource() {
+        bail!(
+            "--apiserver-arg: runtime-config turns off {resource}; a master's control loops need all stable versions"
+        );
+    }
 
     let flags = &mut line.flags;
     let file = |name: &str| master.cert_dir.join(name);
@@ -175,7 +192,7 @@ fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xebec_apiserv
 }
 
 fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_scheduler::Flags> {
-    let overrides = Overrides::new::<xebec_scheduler::Flags>("scheduler", &master.scheduler_arg)?;
+    let overrides = Overrides::new::<shared_flags::Scheduler>("scheduler", &master.scheduler_arg)?;
     let mut flags: xebec_scheduler::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {
         kubeconfig: write_kubeconfig(master, apiserver, "scheduler")?,
@@ -186,7 +203,7 @@ fn scheduler(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec
 }
 
 fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xebec_controllers::Flags> {
-    let overrides = Overrides::new::<xebec_controllers::Flags>("controllers", &master.controllers_arg)?;
+    let overrides = Overrides::new::<shared_flags::Controllers>("controllers", &master.controllers_arg)?;
     let mut flags: xebec_controllers::Flags = overrides.over_defaults()?;
     let file = |name: &str| Some(master.cert_dir.join(name));
     set_unless_overridden!(flags, overrides, {
@@ -210,7 +227,7 @@ fn controllers(master: &Flags, apiserver: &xebec_apiserver::Flags) -> Result<xeb
 }
 
 fn cloud_controller(master: &Flags, controllers: &xebec_controllers::Flags) -> Result<cloud_manager::Flags> {
-    let overrides = Overrides::new::<cloud_manager::Flags>("cloud-controller", &master.cloud_controller_arg)?;
+    let overrides = Overrides::new::<shared_flags::CloudController>("cloud-controller", &master.cloud_controller_arg)?;
     anyhow::ensure!(overrides.has("cloud_provider"), "--cloud-controller-arg: cloud-provider is required");
     let mut flags: cloud_manager::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {

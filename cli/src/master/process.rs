@@ -43,6 +43,7 @@ impl Process {
         command.arg0(env::args_os().next().unwrap_or_else(|| "xebec".into()));
         command.args(["master-child", child.name()]).arg(std::path::absolute(&assignment.master.data_dir)?);
         command.args(log::is_json().then_some("--json-log"));
+        command.args(child.is_verbose(&assignment.master).then_some("--debug-log"));
         systemd.set_environment(&mut command);
 
         let process = command.stdin(OwnedFd::from(input)).spawn()?;

@@ -36,6 +36,8 @@ const STOP_ORDER: [(&[Child], Duration); 2] =
     [(&[Child::ControlLoops], Duration::from_secs(3)), (&[Child::Apiserver, Child::Store], Duration::from_secs(40))];
 /// Time for a killed child to exit.
 const KILL_WAIT: Duration = Duration::from_secs(5);
+/// Time for the API server to stop after its `--shutdown-delay-duration`.
+const DRAINED_APISERVER_GRACE: Duration = Duration::from_secs(10);
 
 /// What all children are started with.
 struct Settings {
@@ -56,7 +58,7 @@ enum State {
 }
 
 /// Blocks until `stop` is cancelled, or a child cannot start.
-pub(super) fn run(master: Flags, stop: &CancellationToken) -> Result<()> {
+pub(super) fn run(master: Flags, shutdown_delay: Duration, stop: &CancellationToken) -> Result<()> {
     wait_for_previous_children(&master.data_dir)?;
     raise_open_files_limit();
 
@@ -70,7 +72,8 @@ pub(super) fn run(master: Flags, stop: &CancellationToken) -> Result<()> {
 
     let mut children = Child::ALL.map(Supervised::new);
     let result = supervise(&mut children, &settings, reporter, stop);
-    result.and(stop_in_order(&mut children))
+    let shutdown_delay = if result.is_ok() { shutdown_delay } else { Duration::ZERO };
+    result.and(stop_in_order(&mut children, shutdown_delay))
 }
 
 fn supervise(
@@ -140,8 +143,14 @@ impl Supervised {
     }
 }
 
-fn stop_in_order(children: &mut [Supervised]) -> Result<()> {
-    for (group, grace) in STOP_ORDER {
+fn stop_in_order(children: &mut [Supervised], shutdown_delay: Duration) -> Result<()> {
+    let mut order = STOP_ORDER.to_vec();
+    if !shutdown_delay.is_zero() {
+        // The API server needs the store for as long as it serves.
+        order.insert(1, (&[Child::Apiserver], shutdown_delay + DRAINED_APISERVER_GRACE));
+    }
+
+    for (group, grace) in order {
         let mut stopping = Vec::new();
         for supervised in children.iter_mut().filter(|supervised| group.contains(&supervised.child)) {
             if let State::Running(process) = &mut supervised.state {

@@ -38,4 +38,4 @@ mod work_queue;
 mod write_events;
 
 pub use flags::Flags;
-pub use run::{ClientAs, ControllerManager, Error, run};
+pub use run::{ClientAs, ControllerManager, Error, run, run_limited};

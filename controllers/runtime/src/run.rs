@@ -9,7 +9,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_client::{
-    Campaign, ConnectError, ConnectOptions, Connection, Fence, Recorder, health::SecureServingError, run_while_leading,
+    Campaign, ConnectError, ConnectOptions, Connection, Fence, RateLimit, Recorder, health::SecureServingError,
+    run_while_leading,
 };
 use xebec_controllers_core::{csr, node::EvictionLimits};
 use xebec_pki::Authority;
@@ -66,11 +67,16 @@ pub enum Error {
 /// # Errors
 /// Only for what makes starting impossible; see [`Error`].
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
-    // Boxed: compiled here once, and not into every program that waits for it.
-    run_until(flags, stop).boxed()
+    run_limited(flags, RateLimit::default(), stop)
 }
 
-async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Error> {
+/// As [`run`], with a limit on the rate of requests.
+pub fn run_limited(flags: Flags, limit: RateLimit, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+    // Boxed: compiled here once, and not into every program that waits for it.
+    run_until(flags, limit, stop).boxed()
+}
+
+async fn run_until(mut flags: Flags, limit: RateLimit, stop: CancellationToken) -> Result<(), Error> {
     for file in [&mut flags.cluster_signing_cert_file, &mut flags.cluster_signing_key_file] {
         file.take_if(|path| path.as_os_str().is_empty());
     }
@@ -81,6 +87,7 @@ async fn run_until(mut flags: Flags, stop: CancellationToken) -> Result<(), Erro
         ..ConnectOptions::default()
     })
     .await?
+    .with_rate_limit(limit)
     .with_ping_timeout(xebec_client::CONTROL_LOOP_PING_TIMEOUT);
     let client = connection.client()?;
     // Whatever ends first ends everything that was started here.

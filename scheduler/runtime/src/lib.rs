@@ -13,4 +13,4 @@ mod state;
 mod term;
 
 pub use flags::Flags;
-pub use run::{Error, Scheduler, check, run};
+pub use run::{Error, Scheduler, check, run, run_limited};
