@@ -1,6 +1,7 @@
 //! Warnings about objects that are valid, but probably do not do what their writer wants (the `WarningsOnCreate` and
 //! `WarningsOnUpdate` of upstream's strategies).
 
+mod annotations;
 mod pod;
 
 use std::collections::HashSet;
@@ -57,6 +58,7 @@ pub fn of_object(new: &Value, old: Option<&Value>) -> Vec<String> {
     // Most of a Pod cannot change, so repeating its warnings would not help.
     let is_due = old.is_none() || (meta::kind(new) != "Pod" && (changes("spec") || changes("template")));
     if let Some((template, path)) = pod_template(new).filter(|_| is_due) {
+        annotations::check(template, &Path::new(path), &mut warnings);
         pod::check(template, &Path::new(path), &mut warnings);
     }
     if old.is_none() {
