@@ -107,10 +107,10 @@ pub(crate) async fn run(
     let mut node_volumes = None;
     let (runtime, volumes, importer) = if hollow {
         let runtime = Arc::new(HollowRuntime::default());
-        let told = runtime.clone();
+        let hollow_runtime = runtime.clone();
         nodes.on_change(move |change| {
             let cidrs = change.new.as_deref().map(|node| Peer::of(node).ranges).unwrap_or_default();
-            cidrs.into_iter().take(1).for_each(|cidr| told.set_pod_cidr(cidr));
+            cidrs.into_iter().take(1).for_each(|cidr| hollow_runtime.set_pod_cidr(cidr));
         });
         (runtime as Arc<dyn Runtime>, Arc::new(HollowVolumes) as Arc<dyn Volumes>, None)
     } else {

@@ -177,8 +177,10 @@ impl NodeUpdater {
             // meanwhile.
             let answer = self.api.get_with(&self.config.name, &GetParams::any()).await;
             let is_answered = answer.is_ok();
-            if let Some(told) = answer.ok().and_then(|node| node.status).filter(|told| contradicts(told, &written)) {
-                written = told;
+            if let Some(stored) =
+                answer.ok().and_then(|node| node.status).filter(|stored| contradicts(stored, &written))
+            {
+                written = stored;
             }
             let status = self.status(&written).await;
             let ready =
@@ -231,8 +233,8 @@ impl NodeUpdater {
         called
     }
 
-    /// The Node's allocatable resources.
-    fn told(&self) -> (Resources, Resources) {
+    /// The Node's capacity and allocatable resources.
+    fn stored_resources(&self) -> (Resources, Resources) {
         let node = self.nodes.get(&ObjectKey::cluster(self.config.name.clone()));
         let status = node.and_then(|node| node.status.clone()).unwrap_or_default();
         (status.capacity.unwrap_or_default(), status.allocatable.unwrap_or_default())
@@ -240,14 +242,14 @@ impl NodeUpdater {
 
     /// Extended resources that an operator has written into the Node's capacity: pods may use all of them.
     fn extended(&self) -> Resources {
-        let (mut capacity, _) = self.told();
+        let (mut capacity, _) = self.stored_resources();
         capacity.retain(|name, _| !self.config.machine.capacity.contains_key(name));
         capacity
     }
 
     /// Resources that were taken out of the Node's capacity again.
     fn withdrawn(&self) -> Vec<String> {
-        let (capacity, allocatable) = self.told();
+        let (capacity, allocatable) = self.stored_resources();
         let (own, state) = (&self.config.machine.allocatable, self.config.state.borrow());
         let is_kept =
             |name: &String| capacity.contains_key(name) || own.contains_key(name) || state.devices.contains_key(name);
@@ -408,9 +410,9 @@ fn condition(old: &NodeStatus, type_: &str, holds: bool, reason: &str, message: 
 }
 
 /// Whether the Node's conditions differ from those that this agent wrote.
-fn contradicts(told: &NodeStatus, written: &NodeStatus) -> bool {
-    let told = |type_: &str| told.conditions.iter().flatten().find(|condition| condition.type_ == type_);
-    let is_other = |ours: &NodeCondition| told(&ours.type_).is_some_and(|theirs| theirs.status != ours.status);
+fn contradicts(stored: &NodeStatus, written: &NodeStatus) -> bool {
+    let stored = |type_: &str| stored.conditions.iter().flatten().find(|condition| condition.type_ == type_);
+    let is_other = |ours: &NodeCondition| stored(&ours.type_).is_some_and(|theirs| theirs.status != ours.status);
     written.conditions.iter().flatten().any(is_other)
 }
 

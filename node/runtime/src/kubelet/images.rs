@@ -79,7 +79,7 @@ impl Worker {
     ) -> Result<ImageInfo, NotStarted> {
         // The prefix keeps images apart from container names.
         let key = format!("pull:{image}");
-        let backoff = self.knowledge.lock().backoff.clone();
+        let backoff = self.state.lock().backoff.clone();
         if let Some(failed) = backoff.last(&key)
             && let Some((until, _)) = backoff.wait(&key, failed, step.now)
         {
@@ -100,7 +100,7 @@ impl Worker {
         let began = Instant::now();
         match self.kubelet.pull(image, credentials, sandbox).await {
             Ok(found) => {
-                self.knowledge.lock().backoff.reset(&key);
+                self.state.lock().backoff.reset(&key);
                 event(
                     "Pulled",
                     format!(
@@ -112,7 +112,7 @@ impl Worker {
                 Ok(found)
             }
             Err(error) => {
-                self.knowledge.lock().backoff.next(&key, self.now());
+                self.state.lock().backoff.next(&key, self.now());
                 self.starts.lock().pull_errors.insert(image.to_owned(), error.to_string());
                 Err(NotStarted {
                     message: error.to_string(),

@@ -43,8 +43,8 @@ impl Worker {
         let handler = self.handler_features(pod).await.unwrap_or_default();
         let runtime = &self.kubelet.parts.runtime;
         let exists = |id: &String| actual.containers.iter().any(|container| container.id == *id);
-        self.knowledge.lock().verdicts.retain(|(id, _), _| exists(id));
-        self.knowledge.lock().resized.retain(|id, _| exists(id));
+        self.state.lock().verdicts.retain(|(id, _), _| exists(id));
+        self.state.lock().resized.retain(|id, _| exists(id));
 
         let details = self.details.get_mut();
         details.handler = handler;
@@ -67,8 +67,8 @@ impl Worker {
             return;
         }
         let now = Timestamp::from_second(self.now().as_second()).unwrap_or_default();
-        let knowledge = self.knowledge.lock().clone();
-        let inputs = Inputs { pod, intent, actual, knowledge: &knowledge, host: self.kubelet.status_host(), now };
+        let state = self.state.lock().clone();
+        let inputs = Inputs { pod, intent, actual, knowledge: &state, host: self.kubelet.status_host(), now };
         let computed = status::pod_status_with(&inputs, &self.details.lock());
 
         self.record_changes(pod, &computed);
@@ -87,7 +87,7 @@ impl Worker {
     /// Keeps readiness current while a step waits for a pull, a hook or a grace period. Never returns.
     pub(super) async fn report_while_busy(&self, step: &Step, was_woken: &mut bool) {
         let mut updates = self.updates.clone();
-        let mut verdicts = self.knowledge.lock().verdicts.clone();
+        let mut verdicts = self.state.lock().verdicts.clone();
         loop {
             tokio::select! {
                 () = self.wake.notified() => *was_woken = true,
@@ -105,7 +105,7 @@ impl Worker {
             }
 
             // Not observed again: a container counts as running only after its postStart hook.
-            let previous = std::mem::replace(&mut verdicts, self.knowledge.lock().verdicts.clone());
+            let previous = std::mem::replace(&mut verdicts, self.state.lock().verdicts.clone());
             if verdicts != previous {
                 self.publish_status(&pod, step.intent, &step.actual);
                 self.probes.lock().sync(&pod, &step.actual, step.intent);

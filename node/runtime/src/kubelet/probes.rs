@@ -29,14 +29,14 @@ impl Drop for Task {
 /// The probes of one pod. Its size is bounded by the pod's containers.
 pub(super) struct Probes {
     kubelet: Arc<Kubelet>,
-    knowledge: Arc<Mutex<WorkerState>>,
+    state: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
     tasks: HashMap<(String, Kind), Task>,
 }
 
 impl Probes {
-    pub(super) fn new(kubelet: Arc<Kubelet>, knowledge: Arc<Mutex<WorkerState>>, wake: Arc<Notify>) -> Self {
-        Self { kubelet, knowledge, wake, tasks: HashMap::new() }
+    pub(super) fn new(kubelet: Arc<Kubelet>, state: Arc<Mutex<WorkerState>>, wake: Arc<Notify>) -> Self {
+        Self { kubelet, state, wake, tasks: HashMap::new() }
     }
 
     /// Takes the verdicts from the pod's stored status, so that a restart of the agent makes no container unready.
@@ -46,7 +46,7 @@ impl Probes {
             let Some((_, id)) = status.container_id.as_deref().and_then(|id| id.split_once("://")) else { continue };
             let held = [(Kind::Startup, status.started == Some(true)), (Kind::Readiness, status.ready)];
             let held = held.into_iter().filter(|(_, holds)| *holds);
-            self.knowledge.lock().verdicts.extend(held.map(|(kind, _)| ((id.to_owned(), kind), true)));
+            self.state.lock().verdicts.extend(held.map(|(kind, _)| ((id.to_owned(), kind), true)));
         }
     }
 
@@ -55,7 +55,7 @@ impl Probes {
         let mut wanted = HashMap::new();
         for container in actual.containers.iter().filter(|container| container.state == State::Running) {
             let Some(spec) = pod::container(pod, &container.name) else { continue };
-            let started = self.knowledge.lock().started(spec, &container.id);
+            let started = self.state.lock().started(spec, &container.id);
             for kind in KINDS {
                 if let Some(probe) = kind.of(spec)
                     && (kind == Kind::Startup) != started
@@ -73,7 +73,7 @@ impl Probes {
             }
             if !self.kubelet.parts.runtime.is_real() {
                 // A hollow container passes every probe.
-                let changed = self.knowledge.lock().verdicts.insert(key.clone(), true) != Some(true);
+                let changed = self.state.lock().verdicts.insert(key.clone(), true) != Some(true);
                 if changed {
                     self.wake.notify_one();
                 }
@@ -87,12 +87,12 @@ impl Probes {
                 sandbox.and_then(|sandbox| sandbox.ips.first().cloned()).unwrap_or_default()
             };
             let mut machine = Machine::new(key.1, probe, started_at);
-            if let Some(verdict) = self.knowledge.lock().verdicts.get(&key) {
+            if let Some(verdict) = self.state.lock().verdicts.get(&key) {
                 machine.resume(*verdict);
             }
             let task = ProbeTask {
                 kubelet: self.kubelet.clone(),
-                knowledge: self.knowledge.clone(),
+                state: self.state.clone(),
                 wake: self.wake.clone(),
                 pod: Arc::clone(&shared_pod),
                 spec: spec.clone(),
@@ -109,7 +109,7 @@ impl Probes {
 
 struct ProbeTask {
     kubelet: Arc<Kubelet>,
-    knowledge: Arc<Mutex<WorkerState>>,
+    state: Arc<Mutex<WorkerState>>,
     wake: Arc<Notify>,
     pod: Arc<Pod>,
     spec: Container,
@@ -147,7 +147,7 @@ impl ProbeTask {
                 self.kubelet.event(&self.pod, Some(&self.spec.name), true, "Unhealthy", message);
             }
             if let Some(verdict) = self.machine.observe(result.is_ok(), began) {
-                self.knowledge.lock().verdicts.insert((self.id.clone(), self.kind), verdict);
+                self.state.lock().verdicts.insert((self.id.clone(), self.kind), verdict);
                 self.wake.notify_one();
                 // The container is being killed, and a later success must not take that back.
                 if !verdict && self.kind != Kind::Readiness {

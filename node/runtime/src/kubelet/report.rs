@@ -29,7 +29,7 @@ pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 struct Wanted {
     status: Option<PodStatus>,
     /// The pod as last seen in the API server.
-    told: Arc<Pod>,
+    observed: Arc<Pod>,
     delete: bool,
 }
 
@@ -63,11 +63,11 @@ impl Reporter {
     }
 
     /// Queues this status in place of any pending one, unless the API server has it already.
-    pub(super) fn send(&self, status: PodStatus, told: &Arc<Pod>) {
+    pub(super) fn send(&self, status: PodStatus, observed: &Arc<Pod>) {
         self.wanted.send_if_modified(|wanted| {
-            let changed = wanted.status.as_ref() != Some(&status) || version(&wanted.told) != version(told);
+            let changed = wanted.status.as_ref() != Some(&status) || version(&wanted.observed) != version(observed);
             wanted.status = Some(status);
-            wanted.told = Arc::clone(told);
+            wanted.observed = Arc::clone(observed);
             if changed && !self.wanted.is_closed() {
                 self.is_idle.send_replace(false);
             }
@@ -147,11 +147,11 @@ impl Writer {
     }
 
     /// Returns whether the pod still exists.
-    async fn patch(&mut self, status: &PodStatus, told: &Pod) -> Result<bool, kube::Error> {
+    async fn patch(&mut self, status: &PodStatus, observed: &Pod) -> Result<bool, kube::Error> {
         let is_retry = self.stored.is_none();
         let mut stored = match self.stored.take() {
-            Some(stored) if stored.version >= version(told) => stored,
-            Some(_) => Stored::of(told),
+            Some(stored) if stored.version >= version(observed) => stored,
+            Some(_) => Stored::of(observed),
             None => match self.api.get(&self.name).await? {
                 current if pod::uid(&current) == self.uid => Stored::of(&current),
                 _ => return Ok(false),
@@ -176,7 +176,7 @@ impl Writer {
 
     async fn write(&mut self, wanted: &Wanted) -> Outcome {
         if let Some(status) = &wanted.status {
-            match self.patch(status, &wanted.told).await {
+            match self.patch(status, &wanted.observed).await {
                 Ok(true) => {}
                 Ok(false) => return Outcome::Gone,
                 // The retry reads the pod, and so learns whether another one has its name.

@@ -99,7 +99,7 @@ impl Worker {
             Some((id.to_owned(), json!(status.resources.as_ref()?).to_string()))
         });
         let saved = store.read().resized(&self.uid);
-        self.knowledge.lock().resized = reported.chain(saved).collect();
+        self.state.lock().resized = reported.chain(saved).collect();
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl Worker {
     async fn limit_pod(&self, Step { pod, actual, .. }: &Step) -> io::Result<()> {
         let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
         let of = |pod: &Pod| Limits::of_pod(pod, cgroups.options.pod_pids);
-        let mut limits = of(&resize::as_running(pod, actual, &self.knowledge.lock())).widened(of(pod));
+        let mut limits = of(&resize::as_running(pod, actual, &self.state.lock())).widened(of(pod));
         if self.kubelet.host.allocations.read().has_exclusive_cpus(&self.uid) {
             limits.cpu_quota_micros = None;
         }
@@ -207,8 +207,8 @@ impl Worker {
             return Ok(false);
         }
 
-        self.knowledge.lock().resized.insert(id, resize::text(spec));
-        let resized = self.knowledge.lock().resized.clone();
+        self.state.lock().resized.insert(id, resize::text(spec));
+        let resized = self.state.lock().resized.clone();
         self.kubelet.host.allocations.update(|all| all.set_resized(&self.uid, resized))?;
         Ok(true)
     }
@@ -216,7 +216,7 @@ impl Worker {
     async fn update_container(&self, step: &Step, spec: &Container, id: &str) -> Result<(), RuntimeError> {
         let runtime = &self.kubelet.parts.runtime;
         let wanted = config::limits(&self.kubelet, &step.pod, spec);
-        let current = step.actual.newest(&spec.name).and_then(|found| resize::current(found, &self.knowledge.lock()));
+        let current = step.actual.newest(&spec.name).and_then(|found| resize::current(found, &self.state.lock()));
 
         // On cgroup v2, a limit below the usage kills the container.
         let limit = wanted.memory_limit_in_bytes;

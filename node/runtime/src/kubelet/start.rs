@@ -67,12 +67,12 @@ impl Worker {
         let started = self.try_start(step, &spec, restart_count).await;
         let reason = started.as_ref().err().map(|failure| failure.reason);
         let previous = step.actual.newest(name);
-        let mut knowledge = self.knowledge.lock();
-        if previous.is_some_and(|previous| knowledge.is_outdated(&spec, previous)) {
-            knowledge.backoff.reset(name);
+        let mut state = self.state.lock();
+        if previous.is_some_and(|previous| state.is_outdated(&spec, previous)) {
+            state.backoff.reset(name);
         }
         if reason == Some(RUN_ERROR) || (after_failure && matches!(reason, None | Some(HOOK_ERROR))) {
-            knowledge.backoff.next_after(
+            state.backoff.next_after(
                 name,
                 previous.and_then(|previous| previous.finished_at).unwrap_or(step.now),
                 step.now,
@@ -80,13 +80,13 @@ impl Worker {
         }
 
         let Err(failure) = started else {
-            knowledge.waiting.remove(name);
+            state.waiting.remove(name);
             return Outcome::Done;
         };
-        let state = (failure.reason.to_owned(), failure.message.clone());
-        let previous = knowledge.waiting.insert(name.to_owned(), state.clone());
-        drop(knowledge);
-        self.record_failure(step, name, &failure, previous.as_ref() != Some(&state));
+        let waiting = (failure.reason.to_owned(), failure.message.clone());
+        let previous = state.waiting.insert(name.to_owned(), waiting.clone());
+        drop(state);
+        self.record_failure(step, name, &failure, previous.as_ref() != Some(&waiting));
 
         // The status shows a new reason before the pause begins.
         if previous.is_none_or(|(reason, _)| reason != failure.reason) {

@@ -75,7 +75,7 @@ pub(super) struct Worker {
     pub(super) updates: watch::Receiver<PodUpdate>,
     pub(super) termination: watch::Receiver<Option<Termination>>,
     pub(super) wake: Arc<Notify>,
-    pub(super) knowledge: Arc<Mutex<WorkerState>>,
+    pub(super) state: Arc<Mutex<WorkerState>>,
     pub(super) details: Mutex<Details>,
     pub(super) features: RuntimeFeatures,
     /// The runtime handler, once it has been looked up.
@@ -120,7 +120,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         _stop: stop.clone().drop_guard(),
     };
 
-    let knowledge = Arc::<Mutex<WorkerState>>::default();
+    let state = Arc::<Mutex<WorkerState>>::default();
     let worker = Worker {
         uid,
         first_seen: kubelet.parts.clock.now(),
@@ -131,7 +131,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         features: RuntimeFeatures::default(),
         handler: OnceCell::new(),
         volumes: PodVolumes::new(kubelet.clone(), handle.wake.clone()),
-        probes: Mutex::new(Probes::new(kubelet.clone(), knowledge.clone(), handle.wake.clone())),
+        probes: Mutex::new(Probes::new(kubelet.clone(), state.clone(), handle.wake.clone())),
         starts: Mutex::default(),
         stops: Mutex::default(),
         resources: Resources::new(&kubelet),
@@ -142,7 +142,7 @@ pub(super) fn spawn(kubelet: Arc<Kubelet>, uid: String, update: PodUpdate, stop:
         admission: Some(Turn::take(&kubelet)),
         finished,
         replacing: false,
-        knowledge,
+        state,
         kubelet,
     };
     tokio::spawn(stop.run_until_cancelled_owned(Box::pin(worker.run())));
@@ -216,7 +216,7 @@ impl Worker {
         let step = self.observe().await?;
         let desired = Desired { pod: &step.pod, intent: step.intent, now: step.now };
         let history = self.details.lock().history.clone();
-        let mut actions = plan::plan_after(&history, &desired, &step.actual, &self.knowledge.lock());
+        let mut actions = plan::plan_after(&history, &desired, &step.actual, &self.state.lock());
 
         // Upstream stops and starts a replaced container in one sync, so the pod is never reported as not ready in between.
         let starts = actions.iter().any(|action| matches!(action, Action::StartContainer { .. }));
