@@ -11,6 +11,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, Span};
 use xebec_client::panics::{self, Panic};
 use xebec_node_core::{
     actual::Actual,
@@ -155,8 +156,9 @@ impl Worker {
         let mut pending_since = (pod::phase(&self.updates.borrow().pod) != "Running").then(Instant::now);
         loop {
             let timer = metrics::POD_WORKER.start(&[("operation_type", "sync")]);
-            let stepped =
-                panics::catch(COMPONENT, Box::pin(self.step())).await.unwrap_or_else(|panic| Err(panic.into()));
+            let span = self.span();
+            let caught = panics::catch(COMPONENT, Box::pin(self.step())).instrument(span).await;
+            let stepped = caught.unwrap_or_else(|panic| Err(panic.into()));
             drop(timer);
 
             let is_running =
@@ -180,6 +182,11 @@ impl Worker {
             }
         }
         self.kubelet.forget(&self.uid);
+    }
+
+    fn span(&self) -> Span {
+        let pod = self.updates.borrow().pod.clone();
+        tracing::info_span!("pod_sync", namespace = pod::namespace(&pod), pod = pod::name(&pod), uid = %self.uid)
     }
 
     fn report_failure(&self, error: &StepError) {
