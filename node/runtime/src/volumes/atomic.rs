@@ -83,12 +83,23 @@ fn link_visible_names(root: &Path, files: &Files) -> io::Result<()> {
 }
 
 fn is_same(dir: &Path, files: &Files) -> bool {
-    fn count(dir: &Path) -> usize {
-        let entries = fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok);
-        entries.map(|entry| if entry.path().is_dir() { count(&entry.path()) } else { 1 }).sum()
-    }
-    count(dir) == files.len()
+    file_count(dir) == files.len()
         && files.iter().all(|(path, file)| fs::read(dir.join(path)).is_ok_and(|content| content == file.content))
+}
+
+fn file_count(root: &Path) -> usize {
+    let mut count = 0;
+    let mut dirs = vec![root.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                dirs.push(entry.path());
+            } else {
+                count += 1;
+            }
+        }
+    }
+    count
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod node;
 mod ownership;
 mod pod_dir;
 mod records;
+mod removal;
 mod request;
 pub(crate) mod sub_path;
 

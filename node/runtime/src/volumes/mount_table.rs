@@ -88,5 +88,5 @@ pub(crate) fn remove_tree(dir: &Path) -> io::Result<()> {
     if let Some((rest, _)) = mounts_below(dir)?.first() {
         return Err(io::Error::other(format!("{} is still mounted; unmount it", dir.join(rest).display())));
     }
-    fs::remove_dir_all(dir)
+    super::removal::remove_dir_all(dir)
 }
