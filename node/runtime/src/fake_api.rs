@@ -14,6 +14,9 @@ pub(crate) struct FakeApi {
     pub(crate) objects: HashMap<String, Value>,
     /// The bodies of all patches. They are not applied.
     pub(crate) patches: Vec<Value>,
+    /// The bodies of all creates and updates. They are not stored.
+    pub(crate) writes: Vec<Value>,
+    pub(crate) forbids_all: bool,
     pub(crate) watches: Vec<mpsc::UnboundedSender<Result<String, Infallible>>>,
 }
 
@@ -28,6 +31,8 @@ impl FakeApi {
                 let body = body.collect_bytes().await.unwrap();
                 if parts.method == Method::PATCH {
                     api.lock().patches.push(serde_json::from_slice(&body).unwrap());
+                } else if [Method::POST, Method::PUT].contains(&parts.method) {
+                    api.lock().writes.push(serde_json::from_slice(&body).unwrap());
                 }
                 Ok::<_, Infallible>(api.lock().respond(&parts.uri))
             }
@@ -46,6 +51,7 @@ impl FakeApi {
         let path = uri.path().trim_end_matches("/status");
         let below = self.objects.iter().filter(|(own, _)| own.starts_with(path)).map(|(_, object)| object.clone());
         let (code, body) = match self.objects.get(path) {
+            _ if self.forbids_all => (403, json!({"status": "Failure", "reason": "Forbidden", "code": 403})),
             Some(object) => (200, object.clone()),
             None if query.contains("fieldSelector") => {
                 (200, json!({"metadata": {"resourceVersion": "1"}, "items": Value::from_iter(below)}))

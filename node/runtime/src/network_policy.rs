@@ -112,14 +112,19 @@ impl Enforcer {
             enforcer.change_of_pod();
         });
 
+        let rules = Rules::open(checkpoint, dns_addresses);
+        let was_served = rules.policies.is_some();
         let synced = OnceLock::new();
         let syncing = async {
-            let policies = self.watch_policies(sources.client.clone(), stop).await;
+            let api = Api::<ConfigMap>::namespaced(sources.client.clone(), NAMESPACE);
+            self.until_served(&api, was_served).await;
+
+            let policies = self.watch_policies(api, stop).await;
             sources.pods.synced().await;
             synced.get_or_init(|| policies);
             self.change_of_pod();
         };
-        tokio::join!(syncing, self.keep_rules(Rules::open(checkpoint, dns_addresses), &sources, &synced));
+        tokio::join!(syncing, self.keep_rules(rules, &sources, &synced));
     }
 
     /// Works from the checkpoint until `synced` is set. New containers wait for that.
@@ -168,10 +173,7 @@ impl Enforcer {
     }
 
     /// Returns the resolved policies once they are listed; they stay current until `stop`.
-    async fn watch_policies(self: &Arc<Self>, client: kube::Client, stop: CancellationToken) -> Policies {
-        let api = Api::<ConfigMap>::namespaced(client, NAMESPACE);
-        self.until_served(&api).await;
-
+    async fn watch_policies(self: &Arc<Self>, api: Api<ConfigMap>, stop: CancellationToken) -> Policies {
         let config_maps = Cache::builder(api).start(stop);
         let policies = Policies::default();
         let parsed = policies.clone();
@@ -190,14 +192,21 @@ impl Enforcer {
         policies
     }
 
-    /// Another control plane than Xebec's resolves no policies; pods start without rules there.
-    async fn until_served(&self, api: &Api<ConfigMap>) {
+    /// Another control plane than Xebec's resolves no policies; pods start without rules there. One that has served
+    /// them before has only lost a permission, and new pods must not run unisolated because of that.
+    async fn until_served(&self, api: &Api<ConfigMap>, was_served: bool) {
         let mut has_warned = false;
         loop {
             match api.list_metadata(&ListParams::default().limit(1)).await {
                 Ok(_) => {
                     self.applied.send_replace(Applied::default());
                     return;
+                }
+                Err(kube::Error::Api(status)) if status.code == 403 && was_served => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::error!(error = %status.message, "failed to list NetworkPolicies; new containers wait");
+                    }
+                    tokio::time::sleep(RETRY).await;
                 }
                 Err(kube::Error::Api(status)) if status.code == 403 => {
                     if !std::mem::replace(&mut has_warned, true) {
@@ -210,6 +219,25 @@ impl Enforcer {
                 }
                 Err(_) => tokio::time::sleep(RETRY).await,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake_api::FakeApi;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_permission_starts_no_pod_without_its_rules() {
+        let (server, client) = FakeApi::start();
+        server.lock().forbids_all = true;
+        let api = Api::<ConfigMap>::namespaced(client, NAMESPACE);
+
+        for (was_served, starts) in [(false, true), (true, false)] {
+            let enforcer = Enforcer::default();
+            assert!(tokio::time::timeout(WAIT_MAX, enforcer.until_served(&api, was_served)).await.is_err());
+            assert_eq!(enforcer.covers("uid", &[]).await, starts);
         }
     }
 }
