@@ -253,15 +253,27 @@ pub fn nested_mount_points(pod: &Pod, volume: &str, files: &Files) -> BTreeSet<P
 
     let mut nested = BTreeSet::new();
     for container in pod::containers(pod).chain(&pod::ephemeral_containers(pod)) {
-        let mounts = container.volume_mounts.as_deref().unwrap_or_default();
-        let is_whole =
-            |mount: &&VolumeMount| [&mount.sub_path, &mount.sub_path_expr].into_iter().flatten().all(String::is_empty);
-        for outer in mounts.iter().filter(|mount| mount.name == volume).filter(is_whole) {
-            let below =
-                mounts.iter().filter_map(|inner| Path::new(&inner.mount_path).strip_prefix(&outer.mount_path).ok());
-            nested.extend(
-                below.filter_map(|path| checked(path.to_str()?).ok()).map(PathBuf::from).filter(|path| is_free(path)),
-            );
+        let mut mounts: Vec<&VolumeMount> = container.volume_mounts.iter().flatten().collect();
+        mounts.sort_by(|a, b| Path::new(&a.mount_path).cmp(Path::new(&b.mount_path)));
+
+        // A mount point is in the nearest mount above it, which in this order is on top of the stack.
+        let mut above: Vec<&VolumeMount> = Vec::new();
+        for inner in mounts {
+            let path = Path::new(&inner.mount_path);
+            while above.last().is_some_and(|outer| !path.starts_with(&outer.mount_path)) {
+                above.pop();
+            }
+
+            if let Some(outer) = above.last()
+                && outer.name == volume
+                && [&outer.sub_path, &outer.sub_path_expr].into_iter().flatten().all(String::is_empty)
+                && let Ok(below) = path.strip_prefix(&outer.mount_path)
+                && let Ok(below) = checked(&below.to_string_lossy())
+                && is_free(Path::new(&below))
+            {
+                nested.insert(PathBuf::from(below));
+            }
+            above.push(inner);
         }
     }
     nested
@@ -335,5 +347,15 @@ mod tests {
         assert_eq!(fill(missing).unwrap_err(), "secret \"s\" not found");
         let outside = json!({"name": "v", "configMap": {"name": "m", "items": [{"key": "k", "path": "../x"}]}});
         assert!(fill(outside).unwrap_err().contains("inside the volume"));
+    }
+
+    #[test]
+    fn only_the_nearest_volume_gets_a_mount_point() {
+        let mounts = [("x", "/app/a/b"), ("x", "/app-2"), ("v", "/app"), ("x", "/app/c"), ("w", "/app/a")];
+        let mounts = mounts.map(|(name, path)| json!({"name": name, "mountPath": path}));
+        let pod = serde_json::from_value(json!({"spec": {"containers": [{"volumeMounts": mounts}]}})).unwrap();
+
+        assert_eq!(nested_mount_points(&pod, "v", &Files::new()), BTreeSet::from(["a", "c"].map(PathBuf::from)));
+        assert_eq!(nested_mount_points(&pod, "w", &Files::new()), BTreeSet::from([PathBuf::from("b")]));
     }
 }

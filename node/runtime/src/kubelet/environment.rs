@@ -13,6 +13,8 @@ use crate::{objects::ObjectError, volumes::sub_path};
 
 /// The largest file that `fileKeyRef` reads.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The most that is read for one container. Each variable reads its file again.
+const READ_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EnvironmentError {
@@ -45,8 +47,9 @@ impl Kubelet {
         let pod = env::with_default_limits(pod, &self.allocatable());
         let mut spec = pod::container(&pod, &spec.name).unwrap_or(spec).clone();
         let mut budget = ByteBudget::new(ByteBudget::PROCESS_BYTES_MAX);
+        let mut reads = ByteBudget::new(READ_BYTES_MAX);
         for variable in spec.env.take().unwrap_or_default() {
-            let Some(resolved) = self.resolve_on_node(variable, volumes)? else { continue };
+            let Some(resolved) = self.resolve_on_node(variable, volumes, &mut reads)? else { continue };
             budget.charge(resolved.value.as_ref().map_or(0, String::len)).map_err(BuildError::from)?;
             spec.env.get_or_insert_default().push(resolved);
         }
@@ -61,10 +64,15 @@ impl Kubelet {
     }
 
     /// Turns a variable whose source is on this node into a literal; `None` if it is optional and absent.
-    fn resolve_on_node(&self, variable: EnvVar, volumes: &ReadyVolumes) -> Result<Option<EnvVar>, EnvironmentError> {
+    fn resolve_on_node(
+        &self,
+        variable: EnvVar,
+        volumes: &ReadyVolumes,
+        reads: &mut ByteBudget,
+    ) -> Result<Option<EnvVar>, EnvironmentError> {
         let source = variable.value_from.clone().unwrap_or_default();
         let value = if let Some(file) = source.file_key_ref {
-            match read_key(&file, volumes).map_err(|error| EnvironmentError::File(file.path.clone(), error))? {
+            match read_key(&file, volumes, reads).map_err(|error| EnvironmentError::File(file.path.clone(), error))? {
                 Some(value) => value,
                 None if file.optional == Some(true) => return Ok(None),
                 None => return Err(EnvironmentError::Key(file)),
@@ -78,11 +86,34 @@ impl Kubelet {
     }
 }
 
-fn read_key(file: &FileKeySelector, volumes: &ReadyVolumes) -> io::Result<Option<String>> {
+fn read_key(file: &FileKeySelector, volumes: &ReadyVolumes, reads: &mut ByteBudget) -> io::Result<Option<String>> {
     let volume =
         volumes.get(&file.volume_name).ok_or_else(|| io::Error::other(format!("no volume {:?}", file.volume_name)))?;
-    match sub_path::read(&volume.mounted.path, file.path.trim_start_matches('/'), FILE_BYTES_MAX) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && file.optional == Some(true) => Ok(None),
-        content => env_file::lookup(&String::from_utf8_lossy(&content?), &file.key).map_err(io::Error::other),
+    let content = match sub_path::read(&volume.mounted.path, file.path.trim_start_matches('/'), FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && file.optional == Some(true) => return Ok(None),
+        content => content?,
+    };
+
+    reads.charge(content.len()).map_err(io::Error::other)?;
+    env_file::lookup(&String::from_utf8_lossy(&content), &file.key).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{kubelet::pod_volumes::ReadyVolume, volumes::Mounted};
+
+    #[test]
+    fn each_read_of_an_env_file_counts_against_the_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("env"), "A='1'\n").unwrap();
+        let mounted = Mounted { path: dir.path().to_owned(), read_only: false };
+        let volume = ReadyVolume { mounted, dir_name: "v".into(), takes_label: false, group: None };
+        let volumes = ReadyVolumes::from([("v".to_owned(), volume)]);
+        let file = FileKeySelector { key: "A".into(), path: "env".into(), volume_name: "v".into(), optional: None };
+
+        let mut reads = ByteBudget::new(10);
+        assert_eq!(read_key(&file, &volumes, &mut reads).unwrap().as_deref(), Some("1"));
+        assert!(read_key(&file, &volumes, &mut reads).is_err());
     }
 }
