@@ -230,25 +230,34 @@ impl NodeVolumes {
         }
     }
 
-    /// Carries out the orders in the Node's annotations.
+    /// Carries out the orders in the Node's annotations, and returns the first error.
     async fn delete_local(&self, node: Option<&Node>) -> io::Result<()> {
         let Some(annotations) = node.and_then(|node| node.metadata.annotations.as_ref()) else { return Ok(()) };
-        for key in annotations.keys() {
-            let Some(handle) = key.strip_prefix(DELETE_LOCAL_PREFIX) else { continue };
-            if self.records.list().iter().any(|record| record.uses(&self.local.path(handle))) {
-                continue;
-            }
-            let local = self.local.clone();
-            let owned = handle.to_owned();
-            tokio::task::spawn_blocking(move || local.delete(&owned)).await??;
-            tracing::info!(volume = handle, "local volume deleted");
 
-            let done = Patch::Merge(json!({"metadata": {"annotations": {key: null}}}));
-            Api::<Node>::all(self.csi.client.clone())
-                .patch(&self.csi.node_name, &PatchParams::default(), &done)
-                .await
-                .map_err(io::Error::other)?;
+        let mut result = Ok(());
+        for handle in annotations.keys().filter_map(|key| key.strip_prefix(DELETE_LOCAL_PREFIX)) {
+            let deleted = self.delete_unless_used(handle).await;
+            result = result.and(deleted.map_err(|error| io::Error::other(format!("volume {handle}: {error}"))));
         }
+        result
+    }
+
+    async fn delete_unless_used(&self, handle: &str) -> io::Result<()> {
+        if self.records.list().iter().any(|record| record.uses(&self.local.path(handle))) {
+            return Ok(());
+        }
+
+        let local = self.local.clone();
+        let owned = handle.to_owned();
+        tokio::task::spawn_blocking(move || local.delete(&owned)).await??;
+        tracing::info!(volume = handle, "local volume deleted");
+
+        let key = format!("{DELETE_LOCAL_PREFIX}{handle}");
+        let done = Patch::Merge(json!({"metadata": {"annotations": {key: null}}}));
+        Api::<Node>::all(self.csi.client.clone())
+            .patch(&self.csi.node_name, &PatchParams::default(), &done)
+            .await
+            .map_err(io::Error::other)?;
         Ok(())
     }
 }
@@ -284,4 +293,57 @@ fn mount_options(request: &VolumeRequest) -> Vec<String> {
 
 fn nfs_source(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> String {
     if server.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{server}]:{path}") } else { format!("{server}:{path}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::from_value;
+
+    use super::*;
+    use crate::fake_api::FakeApi;
+
+    fn open(root: &Path) -> NodeVolumes {
+        let (api, client) = FakeApi::start();
+        api.lock().objects.insert("/api/v1/nodes/n".into(), json!({}));
+        let earlier = HostVolumes { pods_dir: root.join("pods"), memory_dir: root.join("memory"), cgroups: None };
+        NodeVolumes::open(earlier, root, root, "n", client).unwrap()
+    }
+
+    fn add_user(volumes: &NodeVolumes, path: &Path) {
+        let record = Record { is_complete: true, ..Record::new(path.to_owned(), Kind::Directory, false) };
+        volumes.records.set("first", "data", Some(&record)).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_failed_deletion_blocks_no_other_and_a_volume_in_use_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let [free, used] = ["free", "used"].map(|handle| volumes.local.ensure(handle, None).unwrap());
+        add_user(&volumes, &used);
+        fs::write(volumes.local.path("broken"), "not a directory").unwrap();
+
+        let orders = ["broken", "free", "used"].map(|handle| (format!("{DELETE_LOCAL_PREFIX}{handle}"), String::new()));
+        let mut node = Node::default();
+        node.metadata.annotations = Some(orders.into());
+
+        let error = volumes.delete_local(Some(&node)).await.unwrap_err();
+        assert!(error.to_string().starts_with("volume broken: "), "{error}");
+        assert_eq!([free.exists(), used.exists()], [false, true]);
+    }
+
+    #[tokio::test]
+    async fn a_second_pod_leaves_the_group_of_a_local_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let path = volumes.local.ensure("shared", None).unwrap();
+        add_user(&volumes, &path);
+        let group = fs::metadata(&path).unwrap().gid();
+
+        let pod: Pod = from_value(json!({"spec": {"securityContext": {"fsGroup": group + 1}}})).unwrap();
+        let request = VolumeRequest::new(Arc::new(pod), Default::default(), Default::default(), Default::default());
+        volumes.apply_fs_group(&request, &path).await.unwrap();
+
+        assert_eq!(fs::metadata(&path).unwrap().gid(), group);
+        assert_eq!(request.events.lock()[0].1, "AlreadyMountedVolume");
+    }
 }
