@@ -1,12 +1,16 @@
 //! Changing the resources of running containers (KEP-1287, upstream `pkg/kubelet/allocation`): in place where the
 //! container allows it, by a restart where it does not, and not at all while the node has no room.
 
+use std::cmp::Reverse;
+
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 
 use crate::{
     actual::{Actual, Container, State},
     plan::WorkerState,
     pod, resources,
+    status::RESIZE_PENDING,
 };
 
 /// A container's resources as text, the same for the same resources; the runtime keeps it with the container.
@@ -89,11 +93,65 @@ fn requested(pod: &Pod) -> [i64; 2] {
 
 /// Rejects a resize that does not fit beside the other pods, given the node's allocatable CPU and memory.
 pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [i64; 2]) -> Option<Refusal> {
-    let wanted = requested(pod);
-    let used = others
-        .into_iter()
-        .map(requested)
-        .fold([0, 0], |sum, pod| [pod[0].saturating_add(sum[0]), pod[1].saturating_add(sum[1])]);
+    shortage(requested(pod), others.into_iter().map(requested).fold([0, 0], sum), node)
+}
+
+/// As [`refusal`], after the deferred resizes that precede this one and fit have had their part. `others` have their allocated
+/// resources; `latest` has the node's pods with their desired resources and their status.
+pub fn refusal_in_turn(
+    desired: &Pod,
+    allocated: &Pod,
+    others: &[&Pod],
+    latest: &[&Pod],
+    node: [i64; 2],
+) -> Option<Refusal> {
+    let wanted = requested(desired);
+    let mut used = others.iter().copied().map(requested).fold([0, 0], sum);
+    if let Some(refusal) = shortage(wanted, used, node) {
+        return Some(refusal);
+    }
+
+    let mut ahead = latest.to_vec();
+    ahead.retain(|other| {
+        deferred_since(other).is_some() && other.metadata.deletion_timestamp.is_none() && rank(other) < rank(desired)
+    });
+    ahead.sort_by_cached_key(|other| rank(other));
+
+    // They must fit beside what this pod has, so a resize that raises no request never waits for them.
+    let held = requested(allocated);
+    for other in ahead {
+        let Some(current) = others.iter().find(|current| pod::uid(current) == pod::uid(other)) else { continue };
+        let grown = sum(used, growth(requested(current), requested(other)));
+        if shortage(held, grown, node).is_none() {
+            used = grown;
+        }
+    }
+    shortage(wanted, used, node)
+}
+
+/// Upstream's order of pending resizes: by priority, then Guaranteed pods, then the longest wait.
+fn rank(pod: &Pod) -> (Reverse<i32>, bool, Timestamp) {
+    let priority = pod::spec(pod).priority.unwrap_or(0);
+    (Reverse(priority), pod::qos_class(pod) != "Guaranteed", deferred_since(pod).unwrap_or(Timestamp::MAX))
+}
+
+fn deferred_since(pod: &Pod) -> Option<Timestamp> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    let deferred =
+        conditions.find(|each| each.type_ == RESIZE_PENDING && each.reason.as_deref() == Some("Deferred"))?;
+    Some(deferred.last_transition_time.as_ref()?.0)
+}
+
+fn sum(a: [i64; 2], b: [i64; 2]) -> [i64; 2] {
+    [a[0].saturating_add(b[0]), a[1].saturating_add(b[1])]
+}
+
+/// Never negative: what a resize gives back is free only once it is granted.
+fn growth(from: [i64; 2], to: [i64; 2]) -> [i64; 2] {
+    [to[0].saturating_sub(from[0]).max(0), to[1].saturating_sub(from[1]).max(0)]
+}
+
+fn shortage(wanted: [i64; 2], used: [i64; 2], node: [i64; 2]) -> Option<Refusal> {
     let refusals = ["cpu", "memory"].into_iter().enumerate().filter_map(|(index, name)| {
         let (wanted, used, capacity) = (wanted[index], used[index], node[index]);
         if wanted > capacity {
@@ -113,7 +171,6 @@ pub fn refusal<'a>(pod: &Pod, others: impl IntoIterator<Item = &'a Pod>, node: [
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;
@@ -166,5 +223,37 @@ mod tests {
         let reason = |cpu: &str| refusal(&pod(cpu), [&other], [4000, 0]).map(|refusal| refusal.reason);
         assert_eq!([reason("2500m"), reason("3"), reason("5")], [None, Some("Deferred"), Some("Infeasible")]);
         assert_eq!(refusal(&pod("3"), [&other], [4000, -1]).unwrap().reason, "Infeasible", "before a deferred CPU");
+    }
+
+    fn deferred(uid: &str, cpu: &str, priority: i32, second: u8) -> Pod {
+        let since = format!("2026-01-01T00:00:{second:02}Z");
+        let condition = json!({"type": RESIZE_PENDING, "reason": "Deferred", "lastTransitionTime": since});
+        let spec = json!({"priority": priority, "containers": [spec(cpu, "1", json!([]))]});
+        let pod = json!({"metadata": {"uid": uid}, "spec": spec, "status": {"conditions": [condition]}});
+        serde_json::from_value(pod).unwrap()
+    }
+
+    #[test]
+    fn deferred_resizes_are_granted_by_priority_then_class_then_age() {
+        // Each pod has one of the node's three CPUs.
+        let [own, other] = ["own", "other"].map(|uid| deferred(uid, "1", 0, 5));
+        let mut guaranteed = deferred("other", "2", 0, 9);
+        let resources = guaranteed.spec.as_mut().unwrap().containers[0].resources.as_mut().unwrap();
+        resources.limits = resources.requests.clone();
+
+        for (case, cpu, rival, waits) in [
+            ("higher priority", "2", deferred("other", "2", 1, 9), true),
+            ("lower priority", "2", deferred("other", "2", -1, 1), false),
+            ("guaranteed", "2", guaranteed, true),
+            ("older", "2", deferred("other", "2", 0, 1), true),
+            ("newer", "2", deferred("other", "2", 0, 9), false),
+            ("the rival does not fit", "2", deferred("other", "3", 1, 1), false),
+            ("both fit", "1500m", deferred("other", "1500m", 1, 1), false),
+            ("a decrease", "500m", deferred("other", "2", 1, 1), false),
+        ] {
+            let desired = deferred("own", cpu, 0, 5);
+            let refusal = refusal_in_turn(&desired, &own, &[&other], &[&desired, &rival], [3000, 100]);
+            assert_eq!(refusal.is_some(), waits, "{case}");
+        }
     }
 }

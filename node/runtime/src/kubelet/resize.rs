@@ -75,11 +75,11 @@ impl Kubelet {
             Some(Refusal { reason: "Infeasible", message: message.into() })
         } else {
             let node = self.allocatable();
-            resize::refusal(
-                desired,
-                self.neighbors(desired, &admitted).present.iter().map(AsRef::as_ref),
-                [node["cpu"], node["memory"]],
-            )
+            let neighbors = self.neighbors(desired, &admitted);
+            let others: Vec<&Pod> = neighbors.present.iter().map(AsRef::as_ref).collect();
+            let pods = self.pods();
+            let latest: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
+            resize::refusal_in_turn(desired, allocated, &others, &latest, [node["cpu"], node["memory"]])
         };
         self.host.allocations.update(|all| all.set_resources(if refusal.is_none() { desired } else { allocated }))?;
         Ok(refusal)
