@@ -433,7 +433,10 @@ fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
 
 #[cfg(test)]
 mod tests {
+    use xebec_node_core::cgroup::Limits;
+
     use super::*;
+    use crate::{fake_api::FakeApi, hollow::HollowRuntime};
 
     #[test]
     fn a_node_notices_that_it_was_called_silent() {
@@ -463,5 +466,36 @@ mod tests {
             json!({"key": "node.cloudprovider.kubernetes.io/uninitialized", "value": "true", "effect": "NoSchedule"});
         assert_eq!(json!(spec(&[], Some("c://1".into()), true)), json!({"providerID": "c://1", "taints": [taint]}));
         assert_eq!(spec(&[], None, false), NodeSpec::default());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_node_is_not_registered_again() {
+        // The creation succeeds, and every later request finds no Node.
+        let (api, client) = FakeApi::start();
+        api.lock().objects.insert("/api/v1/nodes".into(), json!({}));
+        let config = NodeConfig {
+            name: "n".into(),
+            ip: IpAddr::from([127, 0, 0, 1]),
+            secondary_ip: None,
+            labels: Vec::new(),
+            taints: Vec::new(),
+            machine: Machine {
+                capacity: Resources::new(),
+                allocatable: Resources::new(),
+                all_pods: Limits::weighted(0),
+            },
+            port: 0,
+            lease_seconds: 40,
+            state: watch::channel(NodeState::default()).1,
+            provider_id: None,
+            external_cloud: false,
+        };
+
+        let nodes = Cache::fixed(Vec::<Node>::new());
+        let running = run(config, client, nodes, Arc::new(HollowRuntime::default()), CancellationToken::new());
+        assert!(tokio::time::timeout(STATUS_REPORT_PERIOD * 2, running).await.is_err());
+
+        assert!(api.lock().patches.iter().any(|patch| patch["status"].is_object()));
+        assert_eq!(api.lock().writes.len(), 1);
     }
 }

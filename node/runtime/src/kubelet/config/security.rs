@@ -196,11 +196,28 @@ fn capabilities(wanted: &Capabilities) -> cri::Capability {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+    use xebec_node_core::persistent_volume;
+
     use super::*;
+    use crate::{kubelet::pod_volumes::ReadyVolume, volumes::Mounted};
 
     #[test]
     fn an_image_user_that_wraps_around_to_root_is_not_non_root() {
         let is_accepted = |uid| root_problem(None, &ImageInfo { uid, ..ImageInfo::default() }).is_none();
         assert_eq!([Some(7), Some(0), Some(1 << 32), None].map(is_accepted), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_pod_gets_the_valid_gid_of_each_persistent_volume_once() {
+        let pod: Pod = from_value(json!({"spec": {"securityContext": {"fsGroup": 5}}})).unwrap();
+        let volumes = ["5", "7", "-1", "staff"].map(|gid| {
+            let volume = json!({"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": gid}}});
+            let group = persistent_volume::group(&from_value(volume).unwrap());
+            let mounted = Mounted { path: "/v".into(), read_only: false };
+            (gid.to_owned(), ReadyVolume { mounted, dir_name: gid.to_owned(), takes_label: false, group })
+        });
+
+        assert_eq!(groups(&pod, &ReadyVolumes::from(volumes)), [5, 7]);
     }
 }

@@ -126,20 +126,22 @@ impl Csi {
                 if due.contains_key(&name) {
                     continue;
                 }
-                let object = Api::<CSIDriver>::all(self.client.clone()).get(&name).await.ok();
-                let seconds =
-                    object.and_then(|object| u32::try_from(object.spec.node_allocatable_update_period_seconds?).ok());
-                if seconds.is_some()
-                    && let Err(error) = self.publish_driver(&name, driver).await
-                {
-                    tracing::warn!(driver = name, %error, "failed to update a CSI driver's attach limit");
-                }
-                due.insert(
-                    name,
-                    Instant::now() + seconds.map_or(RETRY_MAX, |seconds| Duration::from_secs(seconds.into())),
-                );
+                let pause = self.update_attach_limit(&name, driver).await;
+                due.insert(name, Instant::now() + pause);
             }
         }
+    }
+
+    /// Returns the time until the next update.
+    pub(super) async fn update_attach_limit(&self, name: &str, driver: NodeClient<Channel>) -> Duration {
+        let object = Api::<CSIDriver>::all(self.client.clone()).get(name).await.ok();
+        let seconds = object.and_then(|object| u32::try_from(object.spec.node_allocatable_update_period_seconds?).ok());
+        let Some(seconds) = seconds else { return RETRY_MAX };
+
+        if let Err(error) = self.publish_driver(name, driver).await {
+            tracing::warn!(driver = name, %error, "failed to update a CSI driver's attach limit");
+        }
+        Duration::from_secs(seconds.into())
     }
 
     /// Writes a driver's ID, topology and attach limit to the Node and the CSINode.
@@ -222,4 +224,26 @@ fn sockets(dir: &Path) -> Vec<Socket> {
         Some((entry.path(), found.ino(), found.ctime(), found.ctime_nsec()))
     };
     entries.filter_map(socket).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn only_visible_sockets_are_plugins_and_a_replaced_one_is_new() {
+        let dir = tempfile::tempdir().unwrap();
+        let [visible, hidden] = ["a.sock", ".b.sock"].map(|name| dir.path().join(name));
+        let _listeners = [&visible, &hidden].map(|path| UnixListener::bind(path).unwrap());
+        fs::write(dir.path().join("file"), "").unwrap();
+
+        let before = sockets(dir.path());
+        assert_eq!(before.len(), 1);
+        assert_eq!(before[0].0, visible);
+
+        fs::rename(hidden, visible).unwrap();
+        assert_ne!(sockets(dir.path())[0], before[0]);
+    }
 }

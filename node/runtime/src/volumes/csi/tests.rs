@@ -28,6 +28,7 @@ const CLAIM: &str = "/api/v1/namespaces/d/persistentvolumeclaims/claim";
 struct Driver {
     calls: Mutex<Vec<&'static str>>,
     failing: Mutex<Option<(&'static str, Code)>>,
+    volumes_max: Mutex<i64>,
     published: Mutex<rpc::NodePublishVolumeRequest>,
 }
 
@@ -76,7 +77,8 @@ impl Node for Driver {
     async fn node_get_info(&self, _: Request<Empty>) -> Result<Response<rpc::NodeGetInfoResponse>> {
         let accessible_topology =
             Some(rpc::node_get_info_response::Topology { segments: [("zone".into(), "a".into())].into() });
-        Ok(rpc::NodeGetInfoResponse { accessible_topology, ..Default::default() }.into())
+        let max_volumes_per_node = *self.volumes_max.lock();
+        Ok(rpc::NodeGetInfoResponse { accessible_topology, max_volumes_per_node, ..Default::default() }.into())
     }
 }
 
@@ -237,4 +239,23 @@ async fn a_driver_cannot_move_its_node_to_another_zone() {
     let bench = Bench::new(json!({})).await;
     bench.api.lock().objects.insert(NODE.into(), json!({"metadata": {"labels": {"zone": "b"}}}));
     assert!(bench.register().await.unwrap_err().to_string().starts_with("detected topology value collision"));
+}
+
+#[tokio::test]
+async fn the_attach_limit_is_updated_only_for_a_driver_with_a_period() {
+    let bench = Bench::new(json!({})).await;
+    let csi = &bench.volumes.csi;
+    *bench.driver.volumes_max.lock() = 7;
+    bench.api.lock().writes.clear();
+
+    csi.update_attach_limit("driver", csi.driver("driver").unwrap()).await;
+    assert!(bench.api.lock().writes.is_empty());
+
+    let object = json!({"spec": {"nodeAllocatableUpdatePeriodSeconds": 10}});
+    bench.api.lock().objects.insert("/apis/storage.k8s.io/v1/csidrivers/driver".into(), object);
+    let pause = csi.update_attach_limit("driver", csi.driver("driver").unwrap()).await;
+
+    let csi_node = bench.api.lock().writes.pop().unwrap();
+    assert_eq!(csi_node["spec"]["drivers"][0]["allocatable"]["count"], 7);
+    assert_eq!(pause.as_secs(), 10);
 }
