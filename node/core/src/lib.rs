@@ -12,6 +12,7 @@ pub mod allocation;
 pub mod announcement;
 pub mod backoff;
 pub mod byte_budget;
+pub mod cdi;
 pub mod cgroup;
 pub mod cni;
 pub mod cpu_policy;
@@ -44,6 +45,7 @@ pub mod proxy;
 pub mod pull_records;
 pub mod resize;
 pub mod resolv;
+pub mod resource_claims;
 pub mod resources;
 #[deprecated(note = "use `pod_network`")]
 #[allow(deprecated, reason = "its own items")]

@@ -9,19 +9,17 @@ use crate::pod;
 const VOLUME_SOURCES: &str =
     "configMap csi downwardAPI emptyDir ephemeral hostPath image nfs persistentVolumeClaim projected secret";
 /// Paths below `spec`, without list indexes. `=value` limits an entry to one value, and a final `*` stands for any text.
-const POD_FIELDS: [&str; 5] = [
-    "resourceClaims",
+const POD_FIELDS: [&str; 4] = [
     "resources.claims",
     "securityContext.windowsOptions.hostProcess=true",
     "volumes.projected.sources.clusterTrustBundle",
     "volumes.projected.sources.podCertificate",
 ];
 /// Likewise, below a container of any kind.
-const CONTAINER_FIELDS: [&str; 6] = [
+const CONTAINER_FIELDS: [&str; 5] = [
     "lifecycle.postStart.tcpSocket",
     "lifecycle.preStop.tcpSocket",
     "lifecycle.stopSignal",
-    "resources.claims",
     "restartPolicyRules.action=RestartAllContainers",
     "securityContext.windowsOptions.hostProcess=true",
 ];

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use k8s_openapi::api::{
     core::v1::{Node, Pod, Service},
     discovery::v1::EndpointSlice,
@@ -30,6 +31,7 @@ use crate::{
     config_file,
     credentials::NodeCredentials,
     cri::CriRuntime,
+    dra,
     hollow::HollowRuntime,
     kubelet::{
         CtrImporter, ImageImporter, Kubelet, Options, Parts, Settings, SystemClock, collect_images,
@@ -141,7 +143,7 @@ pub(crate) async fn run(
             clock: Arc::new(SystemClock),
         },
         Options { nodes: Some(nodes.clone()), ..options },
-        crate::resource_flags::host_options(&flags, &machine)?,
+        crate::resource_flags::host_options(&flags, &machine, &client)?,
         stop.clone(),
     );
     let mut loops = Loops::new(stop.clone());
@@ -162,6 +164,11 @@ pub(crate) async fn run(
         client.clone(),
         stop.clone(),
     ));
+    if let Some(resources) = kubelet.host.dynamic_resources.clone() {
+        loops.spawn("resource slices", (name.clone(), stop.clone()), move |(name, stop)| {
+            stop.run_until_cancelled_owned(dra::wipe_abandoned_slices(resources.clone(), name)).map(drop)
+        });
+    }
     if let Some(importer) = importer {
         loops.spawn("image import", stop.clone(), move |stop| import_images(importer.clone(), stop));
     }

@@ -16,6 +16,8 @@ pub(crate) struct FakeApi {
     pub(crate) patches: Vec<Value>,
     /// The bodies of all creates and updates. They are not stored.
     pub(crate) writes: Vec<Value>,
+    /// The URIs of all deletions. They are not applied.
+    pub(crate) deletions: Vec<String>,
     pub(crate) forbids_all: bool,
     pub(crate) watches: Vec<mpsc::UnboundedSender<Result<String, Infallible>>>,
 }
@@ -29,7 +31,9 @@ impl FakeApi {
             async move {
                 let (parts, body) = request.into_parts();
                 let body = body.collect_bytes().await.unwrap();
-                if parts.method == Method::PATCH {
+                if parts.method == Method::DELETE {
+                    api.lock().deletions.push(parts.uri.to_string());
+                } else if parts.method == Method::PATCH {
                     api.lock().patches.push(serde_json::from_slice(&body).unwrap());
                 } else if [Method::POST, Method::PUT].contains(&parts.method) {
                     api.lock().writes.push(serde_json::from_slice(&body).unwrap());

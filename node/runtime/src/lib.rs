@@ -9,6 +9,7 @@
 mod agent;
 mod announcer;
 mod bootstrap;
+mod cdi;
 pub mod cgroups;
 mod cluster_ca;
 mod config_file;
@@ -16,6 +17,7 @@ pub mod credentials;
 pub mod cri;
 mod device_plugins;
 pub mod dns;
+mod dra;
 #[cfg(test)]
 mod fake_api;
 mod flags;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc};
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::net::UnixListener;
 use tonic::{Request, Response, Status, service::Routes};
 use xebec_node_core::{
@@ -10,6 +10,7 @@ use xebec_node_core::{
     cpu_set::CpuSet,
     devices::{DeviceIds, Inventory},
     pod,
+    resource_claims::Device,
 };
 
 use crate::{
@@ -38,11 +39,22 @@ impl Lister {
         self.0.options.device_plugins.as_ref().map(|plugins| plugins.inventory()).unwrap_or_default()
     }
 
+    fn claims(&self, pod: &Pod, container: &Container) -> Vec<api::DynamicResource> {
+        let by_claim = self.0.host.dynamic_resources.as_ref().and_then(|resources| resources.devices(pod, container));
+        let claims = by_claim.into_iter().flatten().map(|(claim_name, devices)| api::DynamicResource {
+            claim_name,
+            claim_namespace: pod::namespace(pod).into(),
+            claim_resources: devices.into_iter().map(claim_resource).collect(),
+        });
+        claims.collect()
+    }
+
     fn describe(&self, pod: &Pod, inventory: &Inventory) -> api::PodResources {
         let uid = pod::uid(pod);
         let running = pod::containers(pod).filter(|container| !pod::runs_to_completion(pod, container));
         let containers = running.map(|container| api::ContainerResources {
             name: container.name.clone(),
+            dynamic_resources: self.claims(pod, container),
             devices: devices(&inventory.assigned(uid, &container.name)),
             cpu_ids: cpu_ids(self.0.host.allocations.read().exclusive_cpus(uid, &container.name)),
         });
@@ -59,6 +71,15 @@ fn devices(by_resource: &BTreeMap<String, DeviceIds>) -> Vec<api::ContainerDevic
         ids.iter().map(|id| api::ContainerDevices { resource_name: resource.clone(), device_ids: vec![id.clone()] })
     });
     entries.collect()
+}
+
+fn claim_resource(device: Device) -> api::ClaimResource {
+    api::ClaimResource {
+        cdi_devices: device.cdi_ids.into_iter().map(|name| api::CdiDevice { name }).collect(),
+        driver_name: device.driver,
+        pool_name: device.pool,
+        device_name: device.name,
+    }
 }
 
 fn cpu_ids(cpus: Option<&CpuSet>) -> Vec<i64> {

@@ -5,7 +5,9 @@ use std::{fs, path::Path};
 use xebec_node_core::{cgroup::Version, cpu_policy::StaticPolicy, cpu_set::CpuSet, resources, user_namespace::IdPool};
 
 use crate::{
-    Error, Flags, kernel,
+    Error, Flags,
+    dra::DynamicResources,
+    kernel,
     kubelet::{AllocationStore, HostOptions},
     machine::{self, Machine},
 };
@@ -36,7 +38,7 @@ pub(crate) struct ResourceFlags {
 }
 
 /// Inspects and tunes the machine.
-pub(crate) fn host_options(flags: &Flags, machine: &Machine) -> Result<HostOptions, Error> {
+pub(crate) fn host_options(flags: &Flags, machine: &Machine, client: &kube::Client) -> Result<HostOptions, Error> {
     if flags.hollow.is_some() {
         return Ok(HostOptions::default());
     }
@@ -65,7 +67,11 @@ pub(crate) fn host_options(flags: &Flags, machine: &Machine) -> Result<HostOptio
     let id_pool = IdPool::from_subordinate_ids(&users, &groups)
         .map_err(|error| Error::io("user namespaces", std::io::Error::other(error)))?;
 
+    let dynamic_resources = DynamicResources::open(&flags.data_dir, client.clone())
+        .map_err(|error| Error::io("failed to load the prepared claims", error))?;
+
     Ok(HostOptions {
+        dynamic_resources: Some(dynamic_resources.into()),
         kubelet_dir: Some(flags.kubelet_dir.clone()),
         allocatable: resources::amounts(&machine.allocatable),
         secondary_ip: flags.secondary.node_ip,

@@ -254,6 +254,10 @@ pub trait Runtime: Send + Sync + 'static {
     async fn features(&self) -> Result<RuntimeFeatures, RuntimeError> {
         Ok(RuntimeFeatures::default())
     }
+    /// Whether it injects a container's CDI devices. One that does not would ignore them.
+    async fn supports_cdi(&self) -> Result<bool, RuntimeError> {
+        Ok(true)
+    }
     /// Creates and starts a sandbox that may use optional features.
     async fn run_sandbox_from(&self, sandbox: SandboxSpec) -> Result<String, RuntimeError> {
         self.run_sandbox_with_handler(sandbox.config, &sandbox.handler).await

@@ -37,8 +37,7 @@ pub(super) fn not_ready(conditions: &[cri::RuntimeCondition]) -> Option<String> 
 /// containerd's verbose status holds its configuration as JSON.
 pub(super) fn info(name: String, status: &cri::StatusResponse, reported: cri::RuntimeConfigResponse) -> RuntimeInfo {
     let driver = |is_systemd: bool| if is_systemd { Driver::Systemd } else { Driver::Cgroupfs };
-    let config: serde_json::Value =
-        status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let config = verbose_config(status);
     let default_runtime = config["containerd"]["defaultRuntimeName"].as_str().unwrap_or("runc");
     let is_systemd = config["containerd"]["runtimes"][default_runtime]["options"]["SystemdCgroup"].as_bool();
     let bin_dirs = config["cni"]["binDirs"].as_array().into_iter().flatten().chain([&config["cni"]["binDir"]]);
@@ -50,6 +49,11 @@ pub(super) fn info(name: String, status: &cri::StatusResponse, reported: cri::Ru
         cni_bin_dirs: bin_dirs.filter_map(|dir| dir.as_str()).filter(|dir| !dir.is_empty()).map(Into::into).collect(),
         name,
     }
+}
+
+/// containerd's configuration; null for other runtimes.
+pub(super) fn verbose_config(status: &cri::StatusResponse) -> serde_json::Value {
+    status.info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 pub(super) fn pod_ref(found: &HashMap<String, String>) -> Option<PodRef> {

@@ -154,6 +154,17 @@ impl Runtime for CriRuntime {
         Ok(additions::features(&version, status))
     }
 
+    async fn supports_cdi(&self) -> Result<bool, RuntimeError> {
+        let status =
+            operation("status", CALL_TIMEOUT, self.runtime.clone().status(cri::StatusRequest { verbose: true }))
+                .await?;
+        match convert::verbose_config(&status)["enableCDI"].as_bool() {
+            Some(is_enabled) => Ok(is_enabled),
+            // containerd has the setting since 1.7.
+            None => Ok(!self.version().await?.starts_with("containerd://1.")),
+        }
+    }
+
     async fn version(&self) -> Result<String, RuntimeError> {
         let answer =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;

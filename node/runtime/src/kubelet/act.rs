@@ -117,6 +117,10 @@ impl Worker {
         }
         let kubelet = &self.kubelet;
         let runtime = &kubelet.parts.runtime;
+        if let Some(resources) = &kubelet.host.dynamic_resources {
+            resources.prepare(pod).await.map_err(StepError::PrepareClaims)?;
+        }
+
         if attempt > 0 {
             kubelet.event(
                 pod,

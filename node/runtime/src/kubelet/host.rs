@@ -1,10 +1,11 @@
 //! What the kubelet knows of its machine, and how it divides it among pods.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, sync::Arc};
 
 use xebec_node_core::{cpu_policy::StaticPolicy, huge_pages::PageSize, resources::Amounts, user_namespace::IdPool};
 
 use super::AllocationStore;
+use crate::dra::DynamicResources;
 
 /// The machine's features and the policies for them; by default, none.
 #[derive(Default)]
@@ -34,4 +35,6 @@ pub struct HostOptions {
     pub seccomp_default: bool,
     /// Paths that containers do not see, beside the usual ones.
     pub masked_paths: Vec<String>,
+    /// Without it, as on a hollow node, claims are not prepared.
+    pub(crate) dynamic_resources: Option<Arc<DynamicResources>>,
 }

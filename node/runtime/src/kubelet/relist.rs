@@ -55,9 +55,9 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         }
         if Instant::now() >= sweep_due {
             sweep_due = Instant::now() + SWEEP_PERIOD;
-            for uid in
-                kubelet.pods_on_disk().into_iter().filter(|uid| !kubelet.has_worker(uid) && known(uid) == Some(false))
-            {
+            let with_claims = kubelet.host.dynamic_resources.iter().flat_map(|resources| resources.users());
+            let with_state = kubelet.pods_on_disk().into_iter().chain(with_claims);
+            for uid in with_state.filter(|uid| !kubelet.has_worker(uid) && known(uid) == Some(false)) {
                 kubelet.adopt_uid(uid);
             }
         }

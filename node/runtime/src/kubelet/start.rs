@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Container;
 use tokio::time::Instant;
 use xebec_node_core::{actual::Sandbox, plan, pod, validate};
+use xebec_proto::runtime::v1::CdiDevice;
 
 use super::{
     act::Outcome,
@@ -16,7 +17,10 @@ use super::{
     hooks::Hook,
     worker::{RESYNC_PERIOD, Step, Worker},
 };
-use crate::runtime::{ContainerSpec, ImageMount, SandboxSpec};
+use crate::{
+    cdi,
+    runtime::{ContainerSpec, ImageMount, SandboxSpec},
+};
 
 /// Pause before a container that could not be configured is tried again.
 const CONFIG_RETRY: Duration = Duration::from_secs(2);
@@ -221,6 +225,15 @@ impl Worker {
         let mut container = container.map_err(NotStarted::config)?;
         if let Some(devices) = &self.kubelet.options.device_plugins {
             devices.allocate(&inputs.pod, &inputs.spec, &mut container.config).await.map_err(NotStarted::config)?;
+        }
+        if let Some(resources) = &self.kubelet.host.dynamic_resources {
+            let ids = resources.cdi_ids(&inputs.pod, &inputs.spec).await.map_err(NotStarted::config)?;
+            container.config.cdi_devices.extend(ids.into_iter().map(|name| CdiDevice { name }));
+        }
+
+        let runtime = &self.kubelet.parts.runtime;
+        if !container.config.cdi_devices.is_empty() && !runtime.supports_cdi().await.map_err(NotStarted::config)? {
+            cdi::inject(&mut container.config, &cdi::SPEC_DIRS).map_err(NotStarted::config)?;
         }
         Ok(container)
     }

@@ -28,7 +28,7 @@ use super::{
     Handle, Kubelet, PodUpdate, admit::Turn, pod_volumes::PodVolumes, probes::Probes, report::Reporter,
     resize::Resources, start::Starts, stop::Stops,
 };
-use crate::{metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
+use crate::{dra::DraError, metrics, restart::COMPONENT, runtime::RuntimeError, volumes::VolumeError};
 
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);
@@ -49,6 +49,10 @@ pub(super) enum StepError {
     Sandbox(RuntimeError),
     #[error("network is not ready: {0}")]
     Network(String),
+    #[error("Failed to prepare dynamic resources: {0}")]
+    PrepareClaims(DraError),
+    #[error("Failed to unprepare dynamic resources: {0}")]
+    UnprepareClaims(DraError),
     #[error("error killing pod: {0}")]
     Kill(RuntimeError),
     #[error(transparent)]
@@ -197,6 +201,8 @@ impl Worker {
             StepError::Runtime(_) => return,
             StepError::Sandbox(_) => "FailedCreatePodSandBox",
             StepError::Network(_) => "NetworkNotReady",
+            StepError::PrepareClaims(_) => "FailedPrepareDynamicResources",
+            StepError::UnprepareClaims(_) => "FailedUnprepareDynamicResources",
             StepError::Kill(_) => "FailedKillPod",
             StepError::Volume(_) => "FailedMount",
             StepError::Files(_) => "Failed",
@@ -341,7 +347,7 @@ impl Worker {
         Ok(Next::Done)
     }
 
-    /// Frees all that a stopped pod has but its containers and logs. Volumes come last, since a driver may be away.
+    /// Frees all that a stopped pod has but its containers and logs. Claims and volumes come last: a driver may be away.
     async fn release(&mut self, pod: &Pod) -> Result<(), StepError> {
         let kubelet = &self.kubelet;
         if let Some(devices) = &kubelet.options.device_plugins {
@@ -350,6 +356,11 @@ impl Worker {
         // A full disk must not keep the volumes that fill it.
         let saved = kubelet.host.allocations.update(|all| all.release(&self.uid));
         kubelet.resources_changed.send_replace(());
+
+        let unprepared = match &kubelet.host.dynamic_resources {
+            Some(resources) => resources.unprepare(&self.uid).await.map_err(StepError::UnprepareClaims),
+            None => Ok(()),
+        };
 
         self.volumes.stop().await;
         kubelet.volume_meters.remove(&self.uid);
@@ -362,7 +373,8 @@ impl Worker {
         {
             tracing::warn!(pod = pod::name(pod), %error, "failed to remove a pod's cgroup");
         }
-        Ok(saved?)
+        saved?;
+        unprepared
     }
 }
 

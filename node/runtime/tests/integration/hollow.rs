@@ -137,11 +137,25 @@ async fn a_pod_with_a_field_that_is_not_enforced_fails_with_its_name() {
     let stop = CancellationToken::new();
     let kubelet = kubelet(&stop);
     let mut pod = pod(0);
-    pod.spec.as_mut().unwrap().resource_claims = Some(vec![Default::default()]);
+    pod.spec.as_mut().unwrap().volumes = serde_json::from_str(r#"[{"name": "v", "iscsi": {}}]"#).unwrap();
     kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
     let status = || kubelet.pods()[0].status.clone().unwrap_or_default();
     wait("the pod fails", || status().phase.as_deref() == Some("Failed")).await;
-    assert!(status().message.unwrap().contains("spec.resourceClaims"));
+    assert!(status().message.unwrap().contains("spec.volumes.iscsi"));
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_pod_with_a_claim_runs_without_a_driver() {
+    let stop = CancellationToken::new();
+    let kubelet = kubelet(&stop);
+    let mut pod = pod(0);
+    let spec = pod.spec.as_mut().unwrap();
+    spec.resource_claims = serde_json::from_str(r#"[{"name": "gpu", "resourceClaimName": "c"}]"#).unwrap();
+    spec.containers[0].resources = serde_json::from_str(r#"{"claims": [{"name": "gpu"}]}"#).unwrap();
+
+    kubelet.update(PodUpdate { pod: Arc::new(pod), gone: false });
+    wait("the pod runs", || xebec_node_core::pod::phase(&kubelet.pods()[0]) == "Running").await;
     stop.cancel();
 }
 

@@ -1,5 +1,5 @@
-//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode. Device plugins may
-//! register there too.
+//! Drivers register by a socket in `plugins_registry`; the node then publishes them in its CSINode. Device plugins and
+//! DRA drivers register there too.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -91,6 +91,10 @@ impl Csi {
         let info = call("GetInfo", plugin.get_info(InfoRequest {})).await?;
         let result = match info.r#type.as_str() {
             "DevicePlugin" => device_plugins::add_discovered(kubelet, &info, endpoint(&info, socket)),
+            "DRAPlugin" => match &kubelet.host.dynamic_resources {
+                Some(resources) => resources.drivers.register(&info, socket, endpoint(&info, socket)),
+                None => Err(io::ErrorKind::Unsupported.into()),
+            },
             _ => self.add_driver(&info, socket).await,
         };
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();

@@ -32,7 +32,10 @@ const NOT_THE_NODES: &str = "affinity automountServiceAccountToken nodeName pree
     fsGroupChangePolicy windowsOptions";
 
 /// Fields whose effect needs time or a server that this test lacks.
-const OUT_OF_REACH: [&str; 10] = [
+const OUT_OF_REACH: [&str; 12] = [
+    // See the tests of `dra`.
+    "PodSpec.resourceClaims",
+    "ResourceRequirements.claims",
     // See `lifecycle` and `images`.
     "Probe.exec",
     "Probe.grpc",
