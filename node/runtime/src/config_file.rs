@@ -2,6 +2,7 @@
 
 use clap::{Args, Command, FromArgMatches};
 use serde_json::{Map, Value, json};
+use xebec_api::feature_gates;
 use xebec_node_core::{
     cgroup::Driver,
     eviction::{Signals, Threshold},
@@ -105,6 +106,11 @@ pub(crate) fn apply(mut flags: Flags, file: &[u8]) -> Result<Flags, String> {
                 }
                 Err(error) => errors.push(format!("{key}: {error}")),
             },
+            None if key == "featureGates" && value.is_object() => {
+                errors.extend(
+                    feature_gates::check_flag(&flag_text(key, value)).err().map(|error| format!("{key}: {error}")),
+                );
+            }
             None => check_fixed(key, value, &fixed[key], &mut errors),
         }
     }
@@ -227,6 +233,16 @@ mod tests {
     fn read(flags: Flags, fields: &str) -> Result<Value, String> {
         let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{fields}");
         apply(flags, file.as_bytes()).map(|flags| effective(&flags))
+    }
+
+    #[test]
+    fn feature_gates_must_describe_the_agent() {
+        let with_gates = |gates: &str| {
+            let file = format!("{{kind: KubeletConfiguration, featureGates: {{{gates}}}}}");
+            apply(parse("", "").unwrap(), file.as_bytes()).map(drop)
+        };
+        assert_eq!(with_gates("RotateKubeletServerCertificate: true, MemoryQoS: false"), Ok(()));
+        assert!(with_gates("MemoryQoS: true").unwrap_err().contains("does not implement the feature MemoryQoS"));
     }
 
     #[test]

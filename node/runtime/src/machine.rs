@@ -11,7 +11,7 @@ use xebec_node_core::{cgroup::Limits, resolv, resources, security::HostSecurity}
 use crate::{Flags, kernel};
 
 /// Version of the kubelet API we are compatible with.
-pub(crate) const KUBELET_VERSION: &str = "v1.35.0";
+pub(crate) const KUBELET_VERSION: &str = xebec_api::version::VERSION;
 
 /// The unit of `/proc/stat` (`USER_HZ` is 100).
 const TICK_NANOSECONDS: u64 = 10_000_000;

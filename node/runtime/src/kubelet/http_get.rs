@@ -174,7 +174,8 @@ impl Target {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let _driver = AbortOnDropHandle::new(tokio::spawn(connection));
         let own = get.http_headers.as_deref().unwrap_or_default();
-        let agent = if self.purpose == Purpose::Hook { "kube-lifecycle/1.35" } else { "kube-probe/1.35" };
+        let program = if self.purpose == Purpose::Hook { "kube-lifecycle" } else { "kube-probe" };
+        let agent = &format!("{program}/{}", xebec_api::version::RELEASE);
         let defaults =
             [("host", &*self.authority()), ("user-agent", agent), ("accept", "*/*"), ("connection", "close")]
                 .map(|(name, value)| (name, value.to_owned()));
