@@ -44,7 +44,7 @@ impl PodCredential {
 fn hash(credential: &Credential) -> String {
     let Credential { username, password, identity_token } = credential;
     let digest = Sha256::digest([username.as_str(), password, identity_token].join("\0"));
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&digest)
 }
 
 impl Puller {

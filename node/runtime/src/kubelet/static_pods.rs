@@ -105,6 +105,6 @@ fn load(file: &Path, node: &str) -> Result<Pod, String> {
     let manifest = xebec_yaml::read(&bytes).map_err(|error| error.to_string())?.value;
     // Of the content, so that a new comment or file name restarts nothing.
     let hash = Sha256::digest(format!("{node}\n{manifest}"));
-    let uid: String = hash[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    let uid = data_encoding::HEXLOWER.encode(&hash[..16]);
     static_pod::from_manifest(&manifest, node, &uid)
 }

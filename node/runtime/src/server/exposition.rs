@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use http::{Response, header};
 use parking_lot::Mutex;
+use xebec_metrics::text;
 
 use super::{Body, full};
 
@@ -27,7 +28,12 @@ impl Exposition {
 
     /// Adds a sample: a counter if its name ends in `_total`, else a gauge. Labels keep their order.
     pub(super) fn add(&mut self, name: &str, labels: &Labels<'_>, value: f64) {
-        self.add_rendered(name, if name.ends_with("_total") { "counter" } else { "gauge" }, &render(labels), value);
+        self.add_rendered(
+            name,
+            if name.ends_with("_total") { "counter" } else { "gauge" },
+            &text::label_set(labels),
+            value,
+        );
     }
 
     fn add_rendered(&mut self, name: &str, kind: &'static str, labels: &str, value: f64) {
@@ -41,7 +47,7 @@ impl Exposition {
     }
 
     pub(super) fn text(&self) -> String {
-        let families = self.families.iter().map(|(name, (kind, samples))| format!("# TYPE {name} {kind}\n{samples}"));
+        let families = self.families.iter().map(|(name, (kind, samples))| text::header(name, kind, "") + samples);
         families.collect::<String>() + &self.appended
     }
 
@@ -54,19 +60,13 @@ impl Exposition {
     }
 }
 
-fn render(labels: &Labels<'_>) -> String {
-    let escaped = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
-    if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) }
-}
-
 /// Counters of events, by name and rendered labels.
 #[derive(Default)]
 pub(crate) struct Counters(Mutex<BTreeMap<(&'static str, String), u64>>);
 
 impl Counters {
     pub(crate) fn count(&self, name: &'static str, labels: &Labels<'_>) {
-        *self.0.lock().entry((name, render(labels))).or_default() += 1;
+        *self.0.lock().entry((name, text::label_set(labels))).or_default() += 1;
     }
 
     /// Drops the series of a pod that is gone, which bounds their number.

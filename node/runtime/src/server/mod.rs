@@ -258,27 +258,7 @@ pub(crate) fn json(value: &serde_json::Value) -> Response<Body> {
 
 /// Pairs of a query, decoded.
 pub(crate) fn query_pairs(query: &str) -> Vec<(String, String)> {
-    let decode = |text: &str| {
-        let mut out = Vec::with_capacity(text.len());
-        let mut bytes = text.bytes();
-        while let Some(byte) = bytes.next() {
-            match byte {
-                b'+' => out.push(b' '),
-                b'%' => {
-                    let digits = [bytes.next().unwrap_or(b'0'), bytes.next().unwrap_or(b'0')];
-                    let text = String::from_utf8_lossy(&digits).into_owned();
-                    out.push(u8::from_str_radix(&text, 16).unwrap_or(b'?'));
-                }
-                other => out.push(other),
-            }
-        }
-        String::from_utf8_lossy(&out).into_owned()
-    };
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    pairs
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(key, value)| (decode(key), decode(value)))
-        .collect()
+    form_urlencoded::parse(query.as_bytes()).into_owned().collect()
 }
 
 #[cfg(test)]
