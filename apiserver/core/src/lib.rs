@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+mod age;
 pub mod aggregation;
 pub mod audit;
 pub mod authn;
@@ -27,6 +28,7 @@ pub mod fields;
 pub mod flow_control;
 pub mod kubeconfig;
 pub mod limits;
+mod metadata;
 pub mod openapi;
 pub mod patch;
 pub mod proxy_links;
@@ -36,6 +38,7 @@ pub mod registry;
 pub mod request;
 pub mod resource_metrics;
 pub mod service;
+mod storage_class;
 pub mod subresource;
 pub mod table;
 pub mod validate;

@@ -39,7 +39,6 @@ pub use connect::connect_options;
 pub use external_ips::deny_service_external_ips;
 pub use node_pods::unlisted_token_audience;
 pub use permissions::{Permission, required_permissions};
-pub(crate) use storage::{DEFAULT_CLASS_ANNOTATIONS, class_of as storage_class_of};
 
 pub use plugins::Plugins;
 pub use pod_security::PodSecurity;

@@ -8,11 +8,7 @@ use xebec_api::pod_resources::amounts;
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request, Snapshot};
-
-const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-/// The annotations that mark a StorageClass as the default.
-pub(crate) const DEFAULT_CLASS_ANNOTATIONS: [&str; 2] =
-    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+use crate::storage_class::{DEFAULT_CLASS_ANNOTATIONS, storage_class_of};
 
 /// The name of the class that is marked as default: of several the newest, then the first by name.
 fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[&str]) -> Option<Value> {
@@ -22,14 +18,9 @@ fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[
     chosen.map(|class| meta::name(class).into())
 }
 
-/// The storage class of a claim or volume. The deprecated annotation counts before the field.
-pub(crate) fn class_of(claim: &Value) -> Option<&str> {
-    meta::annotation(claim, CLASS_ANNOTATION).or(claim["spec"]["storageClassName"].as_str())
-}
-
 pub(super) fn default_storage_class(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &mut Value) {
     if request.creates("", "persistentvolumeclaims")
-        && class_of(claim).is_none()
+        && storage_class_of(claim).is_none()
         && let Some(name) = default_class(snapshot, "storage.k8s.io", "storageclasses", &DEFAULT_CLASS_ANNOTATIONS)
     {
         meta::set(claim, &["spec", "storageClassName"], name);
@@ -75,7 +66,7 @@ pub(super) fn check_resize(snapshot: &dyn Snapshot, request: &Request<'_>, claim
     if old["status"]["phase"] != "Bound" {
         return Err(request.forbidden("Only bound persistent volume claims can be expanded"));
     }
-    let name = class_of(claim).filter(|name| !name.is_empty() && class_of(old) == Some(*name));
+    let name = storage_class_of(claim).filter(|name| !name.is_empty() && storage_class_of(old) == Some(*name));
     let class = name.and_then(|name| snapshot.get("storage.k8s.io", "storageclasses", "", name));
     if class.is_some_and(|class| class["allowVolumeExpansion"] == true) {
         return Ok(());

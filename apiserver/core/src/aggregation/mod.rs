@@ -6,6 +6,5 @@ pub mod discovery;
 mod identity;
 pub mod openapi;
 pub mod registration;
-pub(crate) mod strategy;
 
 pub use identity::identity_headers;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use xebec_api::{meta, time};
 
 use super::json_path::JsonPath;
-use crate::table::since;
+use crate::age::since;
 
 /// The column of a CRD that declares none.
 const AGE: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It is not guaranteed to be set in happens-before order across separate operations. Clients may not set this value. It is represented in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";

@@ -11,7 +11,7 @@ use xebec_api::{GroupVersionKind, meta};
 use super::pruning::{self, Unknown, prune};
 use super::schema::Schema;
 use crate::limits;
-use crate::registry::{annotations_errors, labels_errors};
+use crate::metadata::{validate_annotations, validate_labels};
 
 /// Versions of ConversionReview that this server speaks.
 pub(crate) const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
@@ -189,7 +189,7 @@ fn restore_metadata(object: &mut Value, original: &Value) -> Result<(), String> 
             continue;
         }
         let path = Path::new("metadata").child(field);
-        let errors = if field == "labels" { labels_errors(&map, &path) } else { annotations_errors(&map, &path) };
+        let errors = if field == "labels" { validate_labels(&map, &path) } else { validate_annotations(&map, &path) };
         meta::metadata_mut(object).insert(field.into(), Value::Object(map));
         if !errors.is_empty() {
             return Err(aggregate(&errors));

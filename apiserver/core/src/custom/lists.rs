@@ -9,7 +9,7 @@ use xebec_api::{GroupVersion, meta, name_rules};
 
 use super::limits::ERRORS_MAX;
 use super::schema::{ListType, Schema};
-use crate::registry::validate_metadata;
+use crate::metadata::validate_metadata;
 
 /// The key fields of an item in a list of type `map`.
 fn keys_of(item: &Value, keys: &[String]) -> Value {
@@ -133,7 +133,7 @@ fn object_errors(object: &Value, path: &Path) -> Vec<Error> {
             meta::set_name(&mut named, "fakename");
         }
         let namespaced = !meta::namespace(&named).is_empty();
-        let below = validate_metadata(&named, namespaced, crate::registry::path_segment_name);
+        let below = validate_metadata(&named, namespaced, crate::metadata::path_segment_name);
         errors.extend(below.into_iter().map(|error| Error { field: path.child(error.field.as_str()), ..error }));
     }
     errors

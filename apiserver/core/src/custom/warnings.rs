@@ -7,7 +7,7 @@ use serde_json::Value;
 use xebec_api::meta;
 use xebec_cel::formats;
 
-use crate::registry::loose_finalizers;
+use crate::metadata::loose_finalizers;
 
 /// Warns of unrecognized string formats that the old CRD did not have.
 pub(crate) fn of_definition(new: &Value, old: Option<&Value>) -> Vec<String> {

@@ -14,7 +14,6 @@ use super::managed_fields::{self, APPLY, Entry, UPDATE, ownable};
 use super::structured_merge::{key_errors, merge, prune};
 use crate::context::RequestContext;
 use crate::custom::Schema;
-use crate::registry::{ResourceDescriptor, StatusRule};
 
 /// Where client-side apply keeps the configuration that it applied last.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -37,22 +36,15 @@ pub struct Writer<'a> {
 /// The kind of what is written, and what is known of its fields.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
-    gvk: &'a GroupVersionKind,
-    schema: Option<&'a Schema>,
+    pub(crate) gvk: &'a GroupVersionKind,
+    pub(crate) schema: Option<&'a Schema>,
     /// Whether `status` is written through a subresource only.
-    has_status: bool,
+    pub(crate) has_status: bool,
 }
 
 impl<'a> From<&'a GroupVersionKind> for Target<'a> {
     fn from(gvk: &'a GroupVersionKind) -> Self {
         Self { gvk, schema: None, has_status: false }
-    }
-}
-
-impl<'a> From<&'a ResourceDescriptor> for Target<'a> {
-    fn from(descriptor: &'a ResourceDescriptor) -> Self {
-        let schema = descriptor.custom.as_ref().and_then(|kind| kind.schema());
-        Self { gvk: &descriptor.gvk, schema, has_status: descriptor.status == StatusRule::Subresource }
     }
 }
 

@@ -9,13 +9,10 @@ use super::descriptor::ResourceDescriptor;
 use super::preconditions::check_delete_preconditions;
 use crate::context::RequestContext;
 use crate::custom;
+pub use crate::metadata::{FOREGROUND, ORPHAN};
 use crate::request::{DeleteOptions, Propagation};
 use crate::validate::SYSTEM_PRIORITIES;
 
-/// The finalizer that orphans dependents.
-pub const ORPHAN: &str = "orphan";
-/// The finalizer that waits for dependents.
-pub const FOREGROUND: &str = "foregroundDeletion";
 /// What a Pod without a value of its own gets, in seconds.
 const POD_GRACE_SECONDS: i64 = 30;
 

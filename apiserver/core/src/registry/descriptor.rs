@@ -7,12 +7,12 @@ use xebec_api::codec::{self, Decoded};
 use xebec_api::schema::{Type, built_in_schema};
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta};
 
-use super::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
 use super::prepare;
 use super::strategies::{counted_metadata, qualifies_finalizers, strategy_of};
 use super::strategy::{GenerationRule, StatusRule, Strategy};
 use crate::context::RequestContext;
 use crate::conversion::Conversion;
+use crate::metadata::{validate_finalizers, validate_metadata, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::table::Printer;
 use crate::{custom, defaults, subresource, validate};

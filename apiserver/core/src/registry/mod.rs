@@ -4,9 +4,10 @@
 //! [`ResourceDescriptor::before_update`] (system fields, preparation, validation), then the store's compare-and-set. A delete asks
 //! [`deletion::decide`].
 
+mod api_service;
 pub mod deletion;
 mod descriptor;
-mod metadata;
+mod patches;
 mod preconditions;
 pub(crate) mod prepare;
 mod strategies;
@@ -15,13 +16,9 @@ mod subresource_fields;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Row;
+pub use crate::metadata::{validate_metadata, validate_metadata_update};
 pub use descriptor::ResourceDescriptor;
-pub(crate) use metadata::validate_annotations as annotations_errors;
-pub(crate) use metadata::validate_labels as labels_errors;
-pub(crate) use metadata::{is_loose_finalizer, loose_finalizers};
-pub use metadata::{validate_metadata, validate_metadata_update};
 pub use preconditions::{check_resource_version, check_update_preconditions};
 pub use prepare::volume_status as stamp_volume_phase;
 pub use strategies::strategy_of;
-pub(crate) use strategy::path_segment_name;
 pub use strategy::{GenerationRule, StatusRule, Strategy};

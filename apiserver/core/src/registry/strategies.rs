@@ -3,8 +3,9 @@
 use xebec_api::{GroupVersionKind, name_rules};
 
 use super::prepare;
-use super::strategy::{GenerationRule, Strategy, path_segment_name};
+use super::strategy::{GenerationRule, Strategy};
 use crate::admission::policy::expression_errors;
+use crate::metadata::path_segment_name;
 use crate::{custom, defaults, service, validate};
 
 const D: Strategy = Strategy::DEFAULT;
@@ -149,7 +150,7 @@ fn other_strategy(group: &str, kind: &str) -> &'static Strategy {
             unconditional_update: false,
             ..SPEC
         },
-        ("apiregistration.k8s.io", _) => &crate::aggregation::strategy::API_SERVICE,
+        ("apiregistration.k8s.io", _) => &super::api_service::API_SERVICE,
         ("events.k8s.io", "Event") => &Strategy { default: defaults::event, ..UPSERT },
         _ => &D,
     }

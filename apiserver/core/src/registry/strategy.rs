@@ -69,11 +69,3 @@ impl Strategy {
         create_on_update: false,
     };
 }
-
-/// Names that need only be one path segment: RBAC objects, FlowSchemas (apimachinery `path.IsValidPathSegmentName`).
-pub(crate) fn path_segment_name(name: &str) -> Vec<String> {
-    if name == "." || name == ".." {
-        return vec![format!("may not be '{name}'")];
-    }
-    ["/", "%"].iter().filter(|bad| name.contains(**bad)).map(|bad| format!("may not contain '{bad}'")).collect()
-}

@@ -144,7 +144,7 @@ impl RequestInfo {
         }
         // The name of a list or watch comes from its field selector, and may be anything.
         let names = [&self.namespace, &self.name].into_iter().take(if own.len() > 1 { 2 } else { 1 });
-        match names.filter_map(|name| Some((name, crate::registry::path_segment_name(name).pop()?))).next() {
+        match names.filter_map(|name| Some((name, crate::metadata::path_segment_name(name).pop()?))).next() {
             Some((name, why)) => Err(Status::bad_request(format!("Name parameter invalid: {name:?}: {why}"))),
             None => Ok(()),
         }

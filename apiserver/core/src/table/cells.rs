@@ -9,9 +9,9 @@ use super::detail::{
     autoscaler_targets, csr_condition, endpoint_slice, endpoints, event, external_ip, ingress, job, node,
     persistent_volume, persistent_volume_claim, resource_quota, service_ports,
 };
-use super::duration::{human_duration, since};
 use super::{extension, pod};
-use crate::admission::DEFAULT_CLASS_ANNOTATIONS;
+use crate::age::{human_duration, since};
+use crate::storage_class::DEFAULT_CLASS_ANNOTATIONS;
 
 pub(super) const NONE: &str = "<none>";
 pub(super) const UNSET: &str = "<unset>";

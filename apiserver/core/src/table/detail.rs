@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use xebec_api::{meta, time};
 
 use super::cells::{NONE, UNSET, number, or_none, or_unset, plain, strings, text};
-use super::duration::{human_duration, since};
-use crate::admission::storage_class_of;
+use crate::age::{human_duration, since};
+use crate::storage_class::storage_class_of;
 
 /// Most addresses, ports or hosts shown in one cell.
 const ITEMS_SHOWN: usize = 3;

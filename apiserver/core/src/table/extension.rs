@@ -6,7 +6,7 @@ use xebec_api::meta;
 
 use super::cells::{NONE, UNSET, count, group_resource, labels, name_and_creation, or_none, strings, text};
 use super::detail::shortened;
-use super::duration::since;
+use crate::age::since;
 
 pub(super) fn cells(group: &str, kind: &str, o: &Value, name: Value, age: Value, now: Timestamp) -> Vec<Value> {
     let spec = &o["spec"];

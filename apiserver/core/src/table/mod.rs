@@ -3,7 +3,6 @@
 mod cells;
 mod columns;
 mod detail;
-mod duration;
 mod extension;
 mod pod;
 #[cfg(test)]
@@ -16,7 +15,7 @@ use xebec_api::meta;
 use crate::conversion::Conversion;
 use crate::custom;
 
-pub use duration::{human_duration, since};
+pub use crate::age::{human_duration, since};
 
 /// One column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_api::meta;
 
-use super::duration::{human_duration, since};
+use crate::age::{human_duration, since};
 
 /// READY, STATUS, RESTARTS of a pod.
 pub(super) struct Summary {

@@ -28,7 +28,7 @@ pub(crate) const SYSTEM_PRIORITIES: [(&str, i64); 2] =
 
 fn finalizer_name(finalizer: &Cursor<'_>) {
     formats::qualified_name(finalizer);
-    if crate::registry::is_loose_finalizer(finalizer.str()) {
+    if crate::metadata::is_loose_finalizer(finalizer.str()) {
         finalizer.invalid("name is neither a standard finalizer name nor is it fully qualified");
     }
 }

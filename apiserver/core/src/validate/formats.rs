@@ -7,7 +7,7 @@ use xebec_api::name_rules;
 use xebec_api::selector::LabelSelector;
 
 use super::cursor::Cursor;
-use crate::registry::{labels_errors, path_segment_name};
+use crate::metadata::{path_segment_name, validate_labels};
 
 checks!(
     dns_label,
@@ -92,12 +92,12 @@ pub(super) fn label_value(value: &Cursor<'_>) {
 }
 
 pub(super) fn labels(labels: &Cursor<'_>) {
-    let errors = labels.value.as_object().map(|map| labels_errors(map, &labels.path));
+    let errors = labels.value.as_object().map(|map| validate_labels(map, &labels.path));
     errors.into_iter().flatten().for_each(|error| labels.report(|_| error));
 }
 
 pub(super) fn annotations(annotations: &Cursor<'_>) {
-    let errors = annotations.value.as_object().map(|map| crate::registry::annotations_errors(map, &annotations.path));
+    let errors = annotations.value.as_object().map(|map| crate::metadata::validate_annotations(map, &annotations.path));
     errors.into_iter().flatten().for_each(|error| annotations.report(|_| error));
 }
 

@@ -1,7 +1,7 @@
 //! The mutations of a MutatingAdmissionPolicy (apiserver `pkg/admission/plugin/policy/mutating`).
 
 use serde_json::Value;
-use xebec_api::{GroupVersionKind, Status, codec, meta};
+use xebec_api::{Status, meta};
 
 use super::expression::{Evaluated, Expression, Inputs, wrong_type};
 use super::validating::forbidden;
@@ -10,7 +10,6 @@ use crate::admission::Attributes;
 use crate::cel::{AccessDecisions, Budget, Environment, Type};
 use crate::patch::apply::{Target, merge_configuration};
 use crate::patch::{PatchError, json_patch};
-use crate::registry::ResourceDescriptor;
 
 /// One item of `spec.mutations`.
 #[derive(Debug)]
@@ -99,28 +98,7 @@ impl Policy {
 }
 
 impl Patch {
-    /// The patched object, which is of `kind`: that of the resource, or of its subresource. A JSON patch whose `test`
-    /// operation fails changes nothing.
-    ///
-    /// # Errors
-    /// The patch does not apply, or its result is too large or has unknown or mistyped fields.
-    pub fn apply(
-        &self,
-        resource: &ResourceDescriptor,
-        kind: &GroupVersionKind,
-        object: &Value,
-    ) -> Result<Value, String> {
-        let is_own_kind = *kind == resource.gvk;
-        let patched = self.patched(if is_own_kind { resource.into() } else { kind.into() }, object)?;
-        crate::limits::check_object(&patched, Some(object)).map_err(|status| status.message)?;
-        let decoded = match is_own_kind {
-            true => resource.decode(&patched)?,
-            false => codec::decode_value(kind, &patched).map_err(|error| error.to_string())?,
-        };
-        decoded.strict.first().map_or(Ok(patched), |error| Err(format!("strict decoding error: {error}")))
-    }
-
-    fn patched(&self, target: Target<'_>, object: &Value) -> Result<Value, String> {
+    pub(crate) fn patched(&self, target: Target<'_>, object: &Value) -> Result<Value, String> {
         let operations = match self {
             Self::ApplyConfiguration(configuration) => return merge_configuration(target, object, configuration),
             Self::Json(operations) => operations,

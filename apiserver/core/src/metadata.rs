@@ -4,8 +4,10 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::{meta, name_rules};
 
-use super::deletion::{FOREGROUND, ORPHAN};
-
+/// The finalizer that orphans dependents.
+pub const ORPHAN: &str = "orphan";
+/// The finalizer that waits for dependents.
+pub const FOREGROUND: &str = "foregroundDeletion";
 /// Most bytes of all annotations, keys and values together.
 const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 /// Finalizers that need no domain.
@@ -61,6 +63,14 @@ pub fn validate_metadata(object: &Value, namespaced: bool, name_rule: fn(&str) -
     errors
 }
 
+/// Names that need only be one path segment: RBAC objects, FlowSchemas (apimachinery `path.IsValidPathSegmentName`).
+pub(crate) fn path_segment_name(name: &str) -> Vec<String> {
+    if name == "." || name == ".." {
+        return vec![format!("may not be '{name}'")];
+    }
+    ["/", "%"].iter().filter(|bad| name.contains(**bad)).map(|bad| format!("may not contain '{bad}'")).collect()
+}
+
 /// Finalizers that belong neither to Kubernetes nor to a domain.
 pub(crate) fn loose_finalizers(object: &Value) -> impl Iterator<Item = &str> {
     meta::finalizers(object).into_iter().filter(|name| is_loose_finalizer(name))
@@ -71,7 +81,7 @@ pub(crate) fn is_loose_finalizer(name: &str) -> bool {
 }
 
 /// Most built-in kinds reject finalizers without a domain (kubernetes `pkg/apis/core/validation`).
-pub(super) fn validate_finalizers(object: &Value) -> Vec<Error> {
+pub(crate) fn validate_finalizers(object: &Value) -> Vec<Error> {
     let why = "name is neither a standard finalizer name nor is it fully qualified";
     let path = Path::new("metadata.finalizers");
     let loose = meta::finalizers(object).into_iter().enumerate().filter(|(_, name)| is_loose_finalizer(name));

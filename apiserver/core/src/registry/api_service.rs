@@ -4,12 +4,14 @@ use serde_json::Value;
 use xebec_api::field::{Error, Path};
 use xebec_api::meta;
 
-use super::availability::Availability;
+use super::Strategy;
+use crate::aggregation::availability::Availability;
+use crate::aggregation::registration::may_be_remote;
 use crate::context::RequestContext;
-use crate::registry::{Strategy, path_segment_name};
+use crate::metadata::path_segment_name;
 
 /// The core group's APIService is named `v1.`, which is no DNS name.
-pub(crate) const API_SERVICE: Strategy = Strategy {
+pub(super) const API_SERVICE: Strategy = Strategy {
     name: path_segment_name,
     default: crate::defaults::api_service,
     prepare_create,
@@ -27,7 +29,7 @@ fn prepare_create(object: &mut Value, ctx: &RequestContext) {
 fn validate(object: &Value) -> Vec<Error> {
     let mut errors = crate::validate::object(object);
     let spec = &object["spec"];
-    if spec["service"].is_object() && !super::registration::may_be_remote(meta::str_at(spec, &["group"])) {
+    if spec["service"].is_object() && !may_be_remote(meta::str_at(spec, &["group"])) {
         let why = "the core group and apiregistration.k8s.io are always served locally";
         errors.push(Error::forbidden(&Path::new("spec.service"), why));
     }
