@@ -1,22 +1,13 @@
 //! The messages that probe and announce the virtual IP: ARP (RFC 5227) and Neighbor Discovery (RFC 4861).
 
-use std::{
-    fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::{fmt, net::IpAddr};
+
+pub use xebec_neighbor::{Mac, probe, solicited_node};
 
 use crate::plan::Refusal;
 
-pub type Mac = [u8; 6];
-
-const BROADCAST: Mac = [0xff; 6];
-/// The ARP EtherType; Ethernet and IPv4 with their address lengths; a request.
-const ARP_REQUEST: [u8; 10] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1];
-const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
-const OVERRIDE_FLAG: u8 = 0x20;
-/// The type and length of the options that carry a link-layer address.
-const SOURCE_OPTION: [u8; 2] = [1, 1];
+/// The type and length of the option that carries the link-layer address.
 const TARGET_OPTION: [u8; 2] = [2, 1];
 
 /// A host that says that it has an address.
@@ -26,35 +17,12 @@ pub struct Holder {
     pub mac: Option<Mac>,
 }
 
-/// Asks who has `address`, without claiming it. An Ethernet frame for IPv4; for IPv6 an ICMPv6 message, whose checksum the
-/// kernel fills in.
-pub fn probe(mac: Mac, address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => arp(mac, Ipv4Addr::UNSPECIFIED, address),
-        IpAddr::V6(address) => {
-            [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0][..], &address.octets(), &SOURCE_OPTION, &mac].concat()
-        }
-    }
-}
-
 /// Says that `mac` has `address`, in the form of [`probe`].
 pub fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
     match address {
-        IpAddr::V4(address) => arp(mac, address, address),
-        IpAddr::V6(address) => {
-            [&[ADVERTISEMENT, 0, 0, 0, OVERRIDE_FLAG, 0, 0, 0][..], &address.octets(), &TARGET_OPTION, &mac].concat()
-        }
+        IpAddr::V4(address) => xebec_neighbor::arp(mac, address, None),
+        IpAddr::V6(address) => xebec_neighbor::advertisement(mac, address, false),
     }
-}
-
-fn arp(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-    [&BROADCAST[..], &mac, &ARP_REQUEST, &mac, &sender.octets(), &[0; 6], &target.octets()].concat()
-}
-
-/// The multicast group in which the holder of an address gets probes.
-pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
-    let [.., high, low] = address.segments();
-    Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | high, low)
 }
 
 impl Holder {
