@@ -6,6 +6,7 @@ mod aws;
 mod bench;
 mod build;
 mod chaos;
+mod clients;
 mod cluster;
 mod conformance;
 mod dashboard;
@@ -66,6 +67,8 @@ enum Command {
     Cargo(Forwarded),
     /// Run Kubernetes' conformance specs against a reference cluster of their own
     Conformance(conformance::Flags),
+    /// Run third-party clients against Xebec: controller-runtime's specs, fabric8, and a DRA driver
+    Clients(clients::Flags),
     /// Run the dashboard's browser tests against a reference cluster of their own
     Dashboard,
     /// Test the AWS provider against an emulator
@@ -180,6 +183,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Test { quick } => tests::run(quick),
         Command::Cargo(Forwarded { words }) => build::forward(&words),
         Command::Conformance(flags) => conformance::run(&flags),
+        Command::Clients(flags) => clients::run(&flags),
         Command::Dashboard => tests::dashboard(),
         Command::Aws => aws::test(),
         Command::Lifecycle => lifecycle::run(),

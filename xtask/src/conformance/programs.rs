@@ -67,6 +67,13 @@ pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))
 }
 
+/// The command that runs the tests of Go packages, without Go's cache of results.
+pub fn go_test(module: &str, packages: &[&str]) -> Result<Command> {
+    let mut command = go(module)?;
+    command.args(["test", "-count=1", "-vet=off", "-v"]).args(STRIPPED).args(packages);
+    Ok(command)
+}
+
 /// Type-checks and lints a Go module of the checkout.
 pub fn go_vet(module: &str) -> Result<()> {
     succeed(go(module)?.args(["vet", STRIPPED[1], "./..."]))

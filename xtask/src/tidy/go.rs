@@ -1,11 +1,11 @@
-//! Go sources must parse, and be formatted and simplified as `gofmt -s` does; the example operator must pass `go vet`.
+//! Go sources must parse, and be formatted and simplified as `gofmt -s` does; our Go programs must pass `go vet`.
 
 use anyhow::Result;
 use xebec_machine::{shell, skip};
 
 use super::sources::files_with_extension;
 use crate::{
-    build,
+    build, clients,
     conformance::{operator, programs},
 };
 
@@ -24,6 +24,8 @@ pub fn check() -> Result<Vec<String>> {
         }
     }
     // Not the conformance suite: its one file only imports Kubernetes' specs, which take a quarter of an hour to compile.
-    violations.extend(programs::go_vet(operator::MODULE).err().map(|error| format!("{error:#}")));
+    for module in [operator::MODULE, clients::GO_MODULE] {
+        violations.extend(programs::go_vet(module).err().map(|error| format!("{error:#}")));
+    }
     Ok(violations)
 }

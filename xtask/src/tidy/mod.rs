@@ -3,6 +3,7 @@
 mod build_cost;
 mod dependencies;
 mod go;
+mod java;
 mod sizes;
 mod sources;
 
@@ -25,6 +26,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(sources::check()?);
     if !quick {
         violations.extend(go::check()?);
+        violations.extend(java::check());
     }
 
     for violation in &violations {
