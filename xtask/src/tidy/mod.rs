@@ -1,11 +1,14 @@
 //! `cargo xtask tidy`: the project's rules that can be checked mechanically.
 
 mod build_cost;
+mod cycles;
 mod dependencies;
+mod field_names;
 mod go;
 mod java;
 mod sizes;
 mod sources;
+mod tokens;
 
 use anyhow::{Result, bail};
 
@@ -24,6 +27,8 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(crate::dist::licenses::check()?);
     violations.extend(sizes::check()?);
     violations.extend(sources::check()?);
+    violations.extend(cycles::check()?);
+    violations.extend(field_names::check()?);
     if !quick {
         violations.extend(go::check()?);
         violations.extend(java::check());

@@ -1,0 +1,69 @@
+//! The top-level modules of the API server's core import each other in one direction only.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use proc_macro2::{Delimiter, TokenStream};
+
+use super::tokens::{self, inside, is_punct, is_word};
+
+const SOURCES: &str = "apiserver/core/src";
+
+/// Pairs of a module and one that it imports.
+type Imports = BTreeSet<(String, String)>;
+
+pub fn check() -> Result<Vec<String>> {
+    let mut imports = Imports::new();
+    for (path, code) in tokens::product_code(SOURCES)? {
+        // Released names stay where they were, whatever they stand for today.
+        if !path.ends_with("deprecated.rs") {
+            let module = path.iter().next().unwrap_or_default().to_string_lossy();
+            imports.extend(imports_of(module.trim_end_matches(".rs"), code));
+        }
+    }
+
+    let cycles = in_cycles(imports).into_iter();
+    Ok(cycles
+        .map(|(module, other)| format!("{SOURCES}: the import of {other} in {module} is part of a cycle"))
+        .collect())
+}
+
+fn imports_of(module: &str, code: TokenStream) -> Imports {
+    let mut others = Vec::new();
+    tokens::each_level(code, |level| {
+        for path in level.windows(4).filter(|path| is_word(&path[0], &["crate"]) && is_punct(&path[1], ':')) {
+            let list = inside(&path[3], Delimiter::Brace).unwrap_or_else(|| path[3..].to_vec());
+            others.extend(tokens::items(&list).map(|item| item[0].to_string()));
+        }
+    });
+    others.into_iter().filter(|other| other != module).map(|other| (module.to_owned(), other)).collect()
+}
+
+/// Removes the imports at either end of the graph until none is left there.
+fn in_cycles(mut imports: Imports) -> Imports {
+    loop {
+        let count = imports.len();
+        let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = imports.iter().cloned().unzip();
+        imports.retain(|(module, other)| imported.contains(module) && importers.contains(other));
+        if imports.len() == count {
+            return imports;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quote::quote;
+
+    use super::*;
+
+    #[test]
+    fn a_cycle_through_a_list_and_a_path_is_found() {
+        let mut imports = imports_of("a", quote! { use crate::{b::B, leaf}; });
+        imports.extend(imports_of("b", quote! { pub(crate) fn f() { crate::c::f(crate::b::B) } }));
+        assert_eq!(in_cycles(imports.clone()), Imports::new());
+
+        imports.extend(imports_of("c", quote! { use crate::a; }));
+        assert_eq!(in_cycles(imports).len(), 3);
+    }
+}
