@@ -1,4 +1,5 @@
-//! The load generators of `cargo xtask bench apiserver` and `cargo xtask bench scale`.
+//! The load generators of `cargo xtask bench apiserver` and `cargo xtask bench scale`, and `cargo xtask parity api`,
+//! which starts the same servers.
 
 #![forbid(unsafe_code)]
 
@@ -7,6 +8,7 @@ mod compare;
 mod credentials;
 mod load;
 mod objects;
+mod parity;
 mod processes;
 mod scale;
 
@@ -31,6 +33,8 @@ enum Benchmark {
     Apiserver(compare::Flags),
     /// Three masters with many hollow nodes and pods
     Scale(scale::Flags),
+    /// The same writes to kube-apiserver and to Xebec, with their responses compared
+    Parity(parity::Flags),
 }
 
 #[tokio::main]
@@ -47,6 +51,7 @@ async fn main() -> Result<()> {
     let run = async {
         match benchmark {
             Benchmark::Apiserver(flags) => compare::run(&xebec, dir.path(), &flags).await,
+            Benchmark::Parity(flags) => parity::run(&xebec, dir.path(), &flags).await,
             Benchmark::Scale(flags) => scale::run(&xebec, dir.path(), &flags).await,
         }
     };
@@ -55,5 +60,5 @@ async fn main() -> Result<()> {
         interrupted = tokio::signal::ctrl_c() => return Ok(interrupted?),
     };
     dir.disable_cleanup(result.is_err());
-    result.with_context(|| format!("the benchmark failed; the logs are in {}", dir.path().display()))
+    result.with_context(|| format!("the run failed; the logs are in {}", dir.path().display()))
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask parity`: the same seeded operations for a component of ours and for its stock counterpart.
 
+mod api;
 pub mod loops;
 mod node;
 
@@ -10,6 +11,8 @@ use crate::Forwarded;
 
 #[derive(Subcommand)]
 pub enum Component {
+    /// The API server: its responses to valid and invalid writes
+    Api(api::Flags),
     /// The controllers and the scheduler
     #[command(after_help = "--seeds N --seed S --families NAMES --stock-twice --no-shrink; all of them: -- --help")]
     Loops(Forwarded),
@@ -20,6 +23,7 @@ pub enum Component {
 
 pub fn run(component: &Component) -> Result<()> {
     match component {
+        Component::Api(flags) => api::compare(flags),
         Component::Loops(Forwarded { words }) => loops::compare(words),
         Component::Node(Forwarded { words }) => node::compare(words),
     }

@@ -2,7 +2,7 @@
 
 mod requests;
 mod scheduling;
-mod side;
+pub mod side;
 mod watches;
 
 use std::{
