@@ -4,7 +4,7 @@
 //! the way in; an object that is in the desired version already costs no call.
 
 use crate::cache::{ConversionSender, Entry};
-use crate::egress::{Egress, WebhookClient};
+use crate::egress::{ClientConfigError, Egress, WebhookClient};
 use crate::registry::ServedResource;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -31,7 +31,7 @@ impl Converter {
         Self { egress, clients: Mutex::default() }
     }
 
-    fn client(&self, webhook: &Arc<ConversionWebhook>) -> Result<WebhookClient, String> {
+    fn client(&self, webhook: &Arc<ConversionWebhook>) -> Result<WebhookClient, ClientConfigError> {
         let mut clients = self.clients.lock();
         clients.retain(|(known, _)| known.strong_count() > 0);
         if let Some((_, client)) = clients.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook)) {
@@ -127,7 +127,8 @@ impl Converter {
         let review = ConversionReview { webhook, uid: uuid::Uuid::new_v4().to_string(), objects, desired };
         let converted = async {
             let request = review.request()?;
-            let response = self.client(webhook).map_err(|error| review.failed(&error))?.post(&request, TIMEOUT).await;
+            let client = self.client(webhook).map_err(|error| review.failed(&error.to_string()))?;
+            let response = client.post(&request, TIMEOUT).await;
             review.converted(response.map_err(|error| review.failed(&error.to_string()))?)
         };
         converted.await.map_err(|message| {

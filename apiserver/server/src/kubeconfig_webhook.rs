@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::config_file::{ConfigFile, file_error};
-use crate::egress::{self, Egress, WebhookClient};
+use crate::egress::{self, Egress, EgressError, WebhookClient};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -32,6 +32,35 @@ const REVIEWS_IN_FLIGHT_MAX: usize = 128;
 /// Memory of one webhook's cached responses, and what an entry costs beyond its text.
 const CACHE_BYTES_MAX: u64 = 8 << 20;
 const CACHE_ENTRY_BYTES: u64 = 256;
+
+/// Why a request to a webhook failed. No message quotes the response: it may echo a token.
+#[derive(Debug, thiserror::Error)]
+pub enum WebhookError {
+    #[error("tokenFile: {0}")]
+    TokenFile(#[source] std::io::Error),
+    #[error("the kubeconfig's token is not a valid header value")]
+    Token,
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("the webhook is unreachable: {0}")]
+    Unreachable(#[source] EgressError),
+    #[error("the webhook did not respond within {0:?}")]
+    Timeout(Duration),
+    #[error("the webhook responded with {0}")]
+    Status(StatusCode),
+    #[error("the webhook's response is not a JSON object")]
+    Malformed,
+}
+
+impl WebhookError {
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Unreachable(_) => true,
+            Self::Status(code) => code.is_server_error() || *code == StatusCode::TOO_MANY_REQUESTS,
+            _ => false,
+        }
+    }
+}
 
 /// The client of one webhook.
 pub struct KubeconfigWebhook {
@@ -70,21 +99,16 @@ impl KubeconfigWebhook {
     }
 
     /// Posts JSON and returns the body of a successful response. `timeout` applies to each attempt.
-    pub async fn post(&self, body: Bytes, timeout: Duration, mut backoff: Duration) -> Result<Bytes, String> {
+    pub async fn post(&self, body: Bytes, timeout: Duration, mut backoff: Duration) -> Result<Bytes, WebhookError> {
         let mut attempt = 1;
         loop {
             let request = self.request(body.clone()).await?;
-            // No message quotes the response: it may echo a token.
-            let (failure, is_transient) = match self.client.send(request, timeout, RESPONSE_BYTES_MAX).await {
+            let failure = match self.client.send(request, timeout, RESPONSE_BYTES_MAX).await {
                 Ok(response) if response.status().is_success() => return Ok(response.into_body()),
-                Ok(response) => {
-                    let code = response.status();
-                    let is_transient = code.is_server_error() || code == StatusCode::TOO_MANY_REQUESTS;
-                    (format!("the webhook responded with {code}"), is_transient)
-                }
-                Err(error) => (format!("the webhook is unreachable: {error}"), true),
+                Ok(response) => WebhookError::Status(response.status()),
+                Err(error) => WebhookError::Unreachable(error),
             };
-            if !is_transient || attempt == ATTEMPTS_MAX {
+            if !failure.is_transient() || attempt == ATTEMPTS_MAX {
                 return Err(failure);
             }
             tokio::time::sleep(backoff).await;
@@ -92,20 +116,20 @@ impl KubeconfigWebhook {
         }
     }
 
-    async fn request(&self, body: Bytes) -> Result<Request<Bytes>, String> {
+    async fn request(&self, body: Bytes) -> Result<Request<Bytes>, WebhookError> {
         let token = match &self.token_file {
-            Some(file) => tokio::fs::read_to_string(file).await.map_err(|error| format!("tokenFile: {error}"))?,
+            Some(file) => tokio::fs::read_to_string(file).await.map_err(WebhookError::TokenFile)?,
             None => self.token.clone(),
         };
         let mut request =
             Request::post(&self.url).header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
         if !token.is_empty() {
             let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
-            let mut value = value.map_err(|_| "the kubeconfig's token is not a valid header value")?;
+            let mut value = value.map_err(|_| WebhookError::Token)?;
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
-        request.body(body).map_err(|error| error.to_string())
+        Ok(request.body(body)?)
     }
 }
 
@@ -116,7 +140,7 @@ fn tls_config(directory: &Path, cluster: &Cluster, user: &Credentials) -> Result
         _ => Err(format!("{field} and {field}-data are mutually exclusive")),
     };
     let ca = pem("certificate-authority", &cluster.certificate_authority, &cluster.certificate_authority_data)?;
-    let mut config = egress::tls::verifying(&ca)?;
+    let mut config = egress::tls::verifying(&ca).map_err(|error| error.to_string())?;
     let certificate = pem("client-certificate", &user.client_certificate, &user.client_certificate_data)?;
     let key = pem("client-key", &user.client_key, &user.client_key_data)?;
     if !certificate.is_empty() || !key.is_empty() {
@@ -164,20 +188,20 @@ impl ReviewWebhook {
     }
 
     /// The `status` for a review. `ttl` says how long a status is cached; failures never are.
-    pub async fn status(&self, review: &Value, ttl: impl Fn(&Value) -> Duration) -> Result<Value, String> {
+    pub async fn status(&self, review: &Value, ttl: impl Fn(&Value) -> Duration) -> Result<Value, WebhookError> {
         let body = Bytes::from(review.to_string());
         let key: [u8; 32] = Sha256::digest(&body).into();
         if let Some(cached) = self.cache.get(&key).filter(|cached| cached.stored.elapsed() < cached.ttl) {
-            return serde_json::from_str(&cached.json).map_err(|error| error.to_string());
+            return serde_json::from_str(&cached.json).map_err(|_| WebhookError::Malformed);
         }
         let request = async {
             let _permit = self.in_flight.acquire().await;
             self.webhook.post(body, self.timeout, REVIEW_BACKOFF).await
         };
-        let timed_out = |_| format!("the webhook did not respond within {:?}", self.timeout);
+        let timed_out = |_| WebhookError::Timeout(self.timeout);
         let response = tokio::time::timeout(self.timeout, request).await.map_err(timed_out)??;
         let response = serde_json::from_slice::<Value>(&response).ok().filter(Value::is_object);
-        let status = response.ok_or("the webhook's response is not a JSON object")?["status"].take();
+        let status = response.ok_or(WebhookError::Malformed)?["status"].take();
         let ttl = ttl(&status);
         if !ttl.is_zero() {
             self.cache.insert(key, CachedStatus { json: status.to_string().into(), stored: Instant::now(), ttl });

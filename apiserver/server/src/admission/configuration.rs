@@ -1,7 +1,7 @@
 //! The webhook configurations in effect, prepared once for each revision.
 
 use super::conditions::MatchConditions;
-use crate::egress::{Egress, WebhookClient};
+use crate::egress::{ClientConfigError, Egress, WebhookClient};
 use crate::handlers::ResourceRequest;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -25,7 +25,7 @@ pub struct PreparedWebhook {
     /// Its match conditions.
     pub conditions: MatchConditions,
     /// Its connection pool, or what is wrong with its `clientConfig`.
-    pub client: Result<WebhookClient, String>,
+    pub client: Result<WebhookClient, ClientConfigError>,
     revision: i64,
 }
 

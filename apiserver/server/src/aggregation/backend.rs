@@ -152,7 +152,7 @@ fn tls_of(spec: &Value, proxy_client: &Arc<ClientConfig>) -> Result<Arc<ClientCo
         return Ok(Arc::clone(proxy_client));
     }
     let bundle = STANDARD.decode(meta::str_at(spec, &["caBundle"])).map_err(|error| format!("caBundle: {error}"))?;
-    let mut config = tls::verifying(&bundle)?;
+    let mut config = tls::verifying(&bundle).map_err(|error| error.to_string())?;
     config.client_auth_cert_resolver = Arc::clone(&proxy_client.client_auth_cert_resolver);
     Ok(Arc::new(config))
 }

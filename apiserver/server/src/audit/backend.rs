@@ -2,7 +2,7 @@
 
 use super::flags::Mode;
 use super::log_file::LogFile;
-use crate::kubeconfig_webhook::KubeconfigWebhook;
+use crate::kubeconfig_webhook::{KubeconfigWebhook, WebhookError};
 use parking_lot::Mutex;
 use std::io::Write as _;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ async fn write_batches(name: &'static str, mut queue: mpsc::Receiver<Queued>, si
         let events: Vec<&str> = batch.iter().filter_map(|queued| Some(&*queued.event.as_ref()?.0)).collect();
         let result = if events.is_empty() { Ok(()) } else { sink.write(&events).await };
         if let Err(error) = &result {
-            tracing::error!(backend = name, events = events.len(), error, "failed to write audit events");
+            tracing::error!(backend = name, events = events.len(), %error, "failed to write audit events");
         }
         for waiter in batch.into_iter().filter_map(|queued| queued.written) {
             if waiter.send(result.is_ok()).is_err() {
@@ -142,15 +142,29 @@ async fn fill_batch(first: Queued, queue: &mut mpsc::Receiver<Queued>, batching:
     batch
 }
 
+#[derive(Debug, thiserror::Error)]
+enum SinkError {
+    #[error(transparent)]
+    Webhook(WebhookError),
+    #[error(transparent)]
+    File(#[from] std::io::Error),
+    #[error(transparent)]
+    Panic(#[from] tokio::task::JoinError),
+}
+
 impl Sink {
-    async fn write(&self, events: &[&str]) -> Result<(), String> {
+    async fn write(&self, events: &[&str]) -> Result<(), SinkError> {
         let file = match self {
             Self::Webhook { webhook, backoff } => {
                 let items = events.join(",");
                 let list = format!(
                     r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{{}},"items":[{items}]}}"#
                 );
-                return webhook.post(list.into(), WEBHOOK_TIMEOUT, *backoff).await.map(drop);
+                return webhook
+                    .post(list.into(), WEBHOOK_TIMEOUT, *backoff)
+                    .await
+                    .map(drop)
+                    .map_err(SinkError::Webhook);
             }
             Self::File(file) => Some(Arc::clone(file)),
             Self::Stdout => None,
@@ -160,7 +174,7 @@ impl Sink {
             Some(file) => file.lock().append(lines.as_bytes(), jiff::Timestamp::now()),
             None => std::io::stdout().write_all(lines.as_bytes()),
         });
-        write.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        Ok(write.await??)
     }
 }
 

@@ -58,6 +58,18 @@ impl Oidc {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("GET {url}: {reason}")]
+    Get { url: String, reason: String },
+    #[error("the discovery document names the issuer {0}")]
+    OtherIssuer(Value),
+    #[error("the discovery document's jwks_uri is not an https URL")]
+    KeysUrl,
+    #[error("the key set is not a list of at most {KEYS_MAX} keys")]
+    KeySet,
+}
+
 /// An issuer's keys, fetched when first needed. While the issuer is down, the last ones stay in use.
 struct KeySet {
     issuer: Issuer,
@@ -103,26 +115,28 @@ impl KeySet {
         tokio::spawn(async move {
             match this.fetch().await {
                 Ok(keys) => this.keys.store(Arc::new(keys)),
-                Err(error) => tracing::warn!(issuer = this.issuer.url, error, "failed to fetch the OIDC issuer's keys"),
+                Err(error) => {
+                    tracing::warn!(issuer = this.issuer.url, %error, "failed to fetch the OIDC issuer's keys")
+                }
             }
             *fetched = Some(Instant::now());
         });
     }
 
-    async fn fetch(&self) -> Result<Vec<Jwk>, String> {
+    async fn fetch(&self) -> Result<Vec<Jwk>, FetchError> {
         let discovery = self.get(&self.issuer.discovery_url()).await?;
         if discovery["issuer"] != self.issuer.url.as_str() {
-            return Err(format!("the discovery document names the issuer {}", discovery["issuer"]));
+            return Err(FetchError::OtherIssuer(discovery["issuer"].clone()));
         }
         let url = Some(meta::str_at(&discovery, &["jwks_uri"])).filter(|url| url.starts_with("https://"));
-        let key_set = self.get(url.ok_or("the discovery document's jwks_uri is not an https URL")?).await?;
+        let key_set = self.get(url.ok_or(FetchError::KeysUrl)?).await?;
         let keys = key_set["keys"].as_array().filter(|keys| keys.len() <= KEYS_MAX);
-        let keys = keys.ok_or_else(|| format!("the key set is not a list of at most {KEYS_MAX} keys"))?;
+        let keys = keys.ok_or(FetchError::KeySet)?;
         Ok(keys.iter().filter_map(Jwk::parse).collect())
     }
 
-    async fn get(&self, url: &str) -> Result<Value, String> {
-        let failed = |why: &dyn std::fmt::Display| format!("GET {url}: {why}");
+    async fn get(&self, url: &str) -> Result<Value, FetchError> {
+        let failed = |why: &dyn std::fmt::Display| FetchError::Get { url: url.to_owned(), reason: why.to_string() };
         let request = Request::get(url).header(ACCEPT, "application/json, application/jwk-set+json").body(Bytes::new());
         let request = request.map_err(|error| failed(&error))?;
         let response = self.client.send_redirected(request, FETCH_TIMEOUT, DOCUMENT_BYTES_MAX).await;

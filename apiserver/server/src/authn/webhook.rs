@@ -55,7 +55,7 @@ impl TokenWebhook {
         let spec = json!({"token": token, "audiences": audiences});
         let review = json!({"apiVersion": self.api_version, "kind": "TokenReview", "metadata": {}, "spec": spec});
         let status = self.webhook.status(&review, |_| self.ttl).await;
-        let status = status.inspect_err(|error| tracing::warn!(error, "failed to call the token webhook")).ok()?;
+        let status = status.inspect_err(|error| tracing::warn!(%error, "failed to call the token webhook")).ok()?;
         let reported = meta::list_at(&status, &["audiences"]).iter().filter_map(Value::as_str);
         let reported: Vec<String> = reported.map(str::to_owned).collect();
         let valid_for = intersection(audiences, if reported.is_empty() { api_audiences } else { &reported });

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::egress::Egress;
-use crate::kubeconfig_webhook::{KubeconfigWebhook, ReviewWebhook};
+use crate::kubeconfig_webhook::{KubeconfigWebhook, ReviewWebhook, WebhookError};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -81,6 +81,14 @@ pub(super) fn build(document: Value, egress: &Egress) -> Result<Vec<Link>, Strin
     parse_config(document)?.into_iter().map(link).collect()
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ReviewError {
+    #[error("{0}")]
+    MatchCondition(String),
+    #[error(transparent)]
+    Webhook(#[from] WebhookError),
+}
+
 /// A remote service that answers SubjectAccessReviews.
 pub(super) struct Webhook {
     config: WebhookConfig,
@@ -91,16 +99,16 @@ impl Webhook {
     pub(super) async fn authorize(&self, request: &AccessRequest<'_>) -> Verdict {
         self.review(request.to_review_spec()).await.unwrap_or_else(|error| {
             let name = &self.config.name;
-            tracing::warn!(name, error, "failed to call the authorization webhook");
+            tracing::warn!(name, %error, "failed to call the authorization webhook");
             // The details name internal addresses, and go to the log only.
             let error = format!("authorization webhook {name:?} failed");
             Verdict { effect: self.config.on_failure, reason: String::new(), error }
         })
     }
 
-    async fn review(&self, mut spec: Value) -> Result<Verdict, String> {
+    async fn review(&self, mut spec: Value) -> Result<Verdict, ReviewError> {
         let config = &self.config;
-        if !config.matches(&spec)? {
+        if !config.matches(&spec).map_err(ReviewError::MatchCondition)? {
             return Ok(Verdict::default());
         }
         // v1beta1 differs from v1 in the name of this one field.

@@ -13,7 +13,7 @@ mod webhook_client;
 
 pub use connection::{Connection, EgressError};
 pub use tls::Tls;
-pub use webhook_client::WebhookClient;
+pub use webhook_client::{ClientConfigError, WebhookClient};
 
 use crate::objects::Objects;
 use connection::{Tunnel, dial};

@@ -40,7 +40,7 @@ impl Proxy {
             None | Some("http") => dial(&endpoint(80)).await?,
             Some("https") => {
                 let proxy = endpoint(443);
-                let config = Arc::new(tls::verifying(&[]).map_err(EgressError::Failed)?);
+                let config = Arc::new(tls::verifying(&[]).map_err(|error| EgressError::Failed(error.to_string()))?);
                 dial(&proxy).await?.secure(&Tls::new(config, &proxy.host)).await?
             }
             Some(_) => return Err(invalid()),

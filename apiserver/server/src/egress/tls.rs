@@ -30,20 +30,30 @@ impl Tls {
     }
 }
 
+/// Why there are no CAs to verify a server with.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("unable to load root certificates: unable to parse bytes as PEM block")]
+    Bundle,
+    #[error(transparent)]
+    System(#[from] xebec_pki::Error),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
 /// A configuration without a client certificate that trusts the certificates of a PEM bundle, or the machine's CAs if
 /// the bundle is empty.
 ///
 /// # Errors
 /// The bundle holds no usable certificate.
-pub fn verifying(bundle: &[u8]) -> Result<ClientConfig, String> {
+pub fn verifying(bundle: &[u8]) -> Result<ClientConfig, TrustError> {
     if bundle.is_empty() {
         let config = xebec_pki::system_client_config(None, &[], &xebec_pki::TlsPolicy::default());
-        return config.map(Arc::unwrap_or_clone).map_err(|error| error.to_string());
+        return Ok(Arc::unwrap_or_clone(config?));
     }
-    let verifier =
-        BundleVerifier::new(bundle).ok_or("unable to load root certificates: unable to parse bytes as PEM block")?;
+    let verifier = BundleVerifier::new(bundle).ok_or(TrustError::Bundle)?;
     let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.dangerous();
+    let builder = builder?.dangerous();
     Ok(builder.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 

@@ -66,6 +66,17 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
+/// What is wrong with a `WebhookClientConfig`.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientConfigError {
+    #[error("caBundle: {0}")]
+    Encoding(#[from] base64::DecodeError),
+    #[error(transparent)]
+    Trust(#[from] tls::TrustError),
+    #[error("the URL {0:?} is not https")]
+    NotHttps(String),
+}
+
 /// A client of one webhook. It follows redirects only on request.
 #[derive(Clone)]
 pub struct WebhookClient {
@@ -90,14 +101,14 @@ impl WebhookClient {
     ///
     /// # Errors
     /// What is wrong with the configuration.
-    pub fn from_client_config(egress: &Egress, client_config: &Value) -> Result<Self, String> {
+    pub fn from_client_config(egress: &Egress, client_config: &Value) -> Result<Self, ClientConfigError> {
         let bundle = STANDARD.decode(meta::str_at(client_config, &["caBundle"]));
-        let config = Arc::new(tls::verifying(&bundle.map_err(|error| format!("caBundle: {error}"))?)?);
+        let config = Arc::new(tls::verifying(&bundle?)?);
         let Some(reference) = client_config.get("service").filter(|service| service.is_object()) else {
             let url = meta::str_at(client_config, &["url"]);
             let is_https = url.starts_with("https://");
             let client = is_https.then(|| Self::new(egress, url.to_owned(), None, config));
-            return client.ok_or_else(|| format!("the URL {url:?} is not https"));
+            return client.ok_or_else(|| ClientConfigError::NotHttps(url.to_owned()));
         };
         let service = ServiceReference::from_value(reference);
         let path = meta::str_at(reference, &["path"]).trim_start_matches('/');

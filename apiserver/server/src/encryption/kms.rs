@@ -4,6 +4,7 @@
 //! Writes therefore need no RPC, and reads need one per seed.
 
 use super::cipher::{Cipher, SEED_BYTES, random};
+use super::error::ProviderError;
 use parking_lot::Mutex;
 use prost::Message as _;
 use quick_cache::sync::Cache;
@@ -42,7 +43,7 @@ pub(super) struct Kms {
 struct State {
     write_key: Option<Arc<WriteKey>>,
     write_key_expires: Instant,
-    health: Result<(), String>,
+    health: Result<(), ProviderError>,
     next_probe: Instant,
 }
 
@@ -61,7 +62,7 @@ impl Kms {
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector);
         let now = Instant::now();
         let state =
-            State { write_key: None, write_key_expires: now, health: Err("not probed".into()), next_probe: now };
+            State { write_key: None, write_key_expires: now, health: Err(ProviderError::NotProbed), next_probe: now };
         Self {
             name: name.to_owned(),
             client: KeyManagementServiceClient::new(channel),
@@ -72,8 +73,12 @@ impl Kms {
     }
 
     /// The result of the last probe.
-    pub(super) fn health(&self) -> Result<(), String> {
-        self.state.lock().health.clone().map_err(|reason| format!("KMS provider {:?}: {reason}", self.name))
+    pub(super) fn health(&self) -> Result<(), ProviderError> {
+        self.state
+            .lock()
+            .health
+            .clone()
+            .map_err(|error| ProviderError::Unhealthy { name: self.name.clone(), source: error.into() })
     }
 
     pub(super) fn is_probe_due(&self) -> bool {
@@ -91,27 +96,27 @@ impl Kms {
             }
             Err(error) => {
                 if state.health.as_ref().err() != Some(&error) {
-                    tracing::error!(provider = self.name, error, "KMS plugin is unhealthy");
+                    tracing::error!(provider = self.name, %error, "KMS plugin is unhealthy");
                 }
                 (state.health, state.next_probe) = (Err(error), now + FAILED_PROBE_INTERVAL);
             }
         }
     }
 
-    async fn current_write_key(&self) -> Result<Arc<WriteKey>, String> {
+    async fn current_write_key(&self) -> Result<Arc<WriteKey>, ProviderError> {
         let status = self.call("Status", self.client.clone().status(StatusRequest {})).await?;
         if status.healthz != "ok" || !matches!(status.version.as_str(), "v2" | "v2beta1") {
-            return Err(format!("the plugin reports health {:?} and version {:?}", status.healthz, status.version));
+            return Err(ProviderError::Status { health: status.healthz, version: status.version });
         }
         let known = self.state.lock().write_key.clone();
         if let Some(key) = known.filter(|key| key.envelope.key_id == status.key_id) {
             return Ok(key);
         }
-        let seed = random::<SEED_BYTES>().ok_or("failed to generate a seed")?.to_vec();
+        let seed = random::<SEED_BYTES>().ok_or(ProviderError::Cipher)?.to_vec();
         let request = EncryptRequest { plaintext: seed.clone().into(), uid: uuid::Uuid::new_v4().to_string() };
         let wrapped = self.call("Encrypt", self.client.clone().encrypt(request)).await?;
         if wrapped.key_id != status.key_id {
-            return Err("Encrypt and Status report different key IDs".into());
+            return Err(ProviderError::KeyChanged);
         }
         let envelope = EncryptedObject {
             key_id: wrapped.key_id,
@@ -126,23 +131,23 @@ impl Kms {
         Ok(Arc::new(WriteKey { cipher, envelope }))
     }
 
-    pub(super) fn encrypt(&self, key: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn encrypt(&self, key: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, ProviderError> {
         let write_key = {
             let state = self.state.lock();
             state.write_key.clone().filter(|_| Instant::now() < state.write_key_expires)
         };
-        let unavailable = || self.health().err().unwrap_or_else(|| "the KMS write key has expired".into());
+        let unavailable = || self.health().err().unwrap_or(ProviderError::WriteKeyExpired);
         let write_key = write_key.ok_or_else(unavailable)?;
-        let encrypted_data = write_key.cipher.encrypt(key, plaintext).ok_or("the cipher failed")?.into();
+        let encrypted_data = write_key.cipher.encrypt(key, plaintext).ok_or(ProviderError::Cipher)?.into();
         Ok(EncryptedObject { encrypted_data, ..write_key.envelope.clone() }.encode_to_vec())
     }
 
     /// The plaintext, and whether it was written under an earlier key.
-    pub(super) async fn decrypt(&self, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), String> {
-        let object = EncryptedObject::decode(stored).map_err(|error| format!("malformed KMS envelope: {error}"))?;
+    pub(super) async fn decrypt(&self, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), ProviderError> {
+        let object = EncryptedObject::decode(stored)?;
         check_limits(&object)?;
         let cipher = self.seeds.get_or_insert_async(&cache_key(&object), self.unwrap_seed(&object)).await?;
-        let plaintext = cipher.decrypt(key, &object.encrypted_data).ok_or("the value is corrupt")?;
+        let plaintext = cipher.decrypt(key, &object.encrypted_data).ok_or(ProviderError::Corrupt)?;
         let is_stale = self.state.lock().write_key.as_ref().is_some_and(|current| {
             current.envelope.key_id != object.key_id
                 || current.envelope.encrypted_dek_source_type != object.encrypted_dek_source_type
@@ -150,9 +155,9 @@ impl Kms {
         Ok((plaintext, is_stale))
     }
 
-    async fn unwrap_seed(&self, object: &EncryptedObject) -> Result<Arc<Cipher>, String> {
+    async fn unwrap_seed(&self, object: &EncryptedObject) -> Result<Arc<Cipher>, ProviderError> {
         let source_type = DekSourceType::try_from(object.encrypted_dek_source_type);
-        let source_type = source_type.map_err(|_| "unknown type of data encryption key")?;
+        let source_type = source_type.map_err(|_| ProviderError::UnknownKeyType)?;
         let request = DecryptRequest {
             ciphertext: object.encrypted_dek_source.clone(),
             uid: uuid::Uuid::new_v4().to_string(),
@@ -168,13 +173,13 @@ impl Kms {
 
     async fn call<T>(
         &self,
-        method: &str,
+        method: &'static str,
         response: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-    ) -> Result<T, String> {
+    ) -> Result<T, ProviderError> {
         match tokio::time::timeout(self.timeout, response).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(format!("KMS {method} failed: {}", status.message())),
-            Err(_) => Err(format!("KMS {method} timed out after {:?}", self.timeout)),
+            Ok(Err(status)) => Err(ProviderError::Rpc { method, message: status.message().to_owned() }),
+            Err(_) => Err(ProviderError::Timeout { method, after: self.timeout }),
         }
     }
 }
@@ -183,7 +188,7 @@ fn cache_key(object: &EncryptedObject) -> (i32, String, Vec<u8>) {
     (object.encrypted_dek_source_type, object.key_id.clone(), object.encrypted_dek_source.to_vec())
 }
 
-fn check_limits(object: &EncryptedObject) -> Result<(), String> {
+fn check_limits(object: &EncryptedObject) -> Result<(), ProviderError> {
     let annotations: usize = object.annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     let fields = [
         ("key ID", object.key_id.len(), 1..=KEY_ID_BYTES_MAX),
@@ -191,7 +196,7 @@ fn check_limits(object: &EncryptedObject) -> Result<(), String> {
         ("annotations", annotations, 0..=ANNOTATIONS_BYTES_MAX),
     ];
     match fields.into_iter().find(|(_, bytes, allowed)| !allowed.contains(bytes)) {
-        Some((field, bytes, allowed)) => Err(format!("KMS {field}: {bytes} bytes, expected {allowed:?}")),
+        Some((field, bytes, allowed)) => Err(ProviderError::Size { field, bytes, allowed }),
         None => Ok(()),
     }
 }

@@ -2,15 +2,18 @@
 //! caches and handlers see plaintext only.
 
 mod cipher;
+mod error;
 mod key_layout;
 mod kms;
 
 use crate::Error;
 use crate::config_file::ConfigFile;
 use crate::registry::Registry;
+use crate::store::StoreError;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cipher::Cipher;
+use error::{EncryptionError, ProviderError};
 use key_layout::KeyLayout;
 use kms::Kms;
 use parking_lot::Mutex;
@@ -65,6 +68,12 @@ enum Transformer {
     Kms(Box<Kms>),
 }
 
+impl From<EncryptionError> for StoreError {
+    fn from(error: EncryptionError) -> Self {
+        Self::Encryption(error.to_string())
+    }
+}
+
 impl Providers {
     fn new(config: EncryptionConfig) -> Self {
         let transformer = |provider: &Provider| match provider {
@@ -89,7 +98,7 @@ impl Providers {
         }
     }
 
-    fn health(&self) -> Result<(), String> {
+    fn health(&self) -> Result<(), ProviderError> {
         self.kms().into_iter().try_for_each(Kms::health)
     }
 }
@@ -132,7 +141,7 @@ impl Encryption {
     async fn reload(&self, document: serde_json::Value) -> Result<(), String> {
         let providers = Providers::new(EncryptionConfig::parse(document)?);
         providers.probe().await;
-        providers.health()?;
+        providers.health().map_err(|error| error.to_string())?;
         self.providers.store(Arc::new(providers));
         Ok(())
     }
@@ -151,21 +160,21 @@ impl Encryption {
     }
 
     /// The stored form of `value`.
-    pub fn encrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, String> {
+    pub fn encrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, EncryptionError> {
         let providers = self.providers.load();
         let Some(first) = self.chain(&providers, key.as_bytes()).first() else { return Ok(value.clone()) };
         let (prefix, transformer) = &providers.transformers[*first];
         let encrypted = match transformer {
             Transformer::Identity => return Ok(value.clone()),
-            Transformer::Local(cipher) => cipher.encrypt(key.as_bytes(), value).ok_or("the cipher failed".to_owned()),
+            Transformer::Local(cipher) => cipher.encrypt(key.as_bytes(), value).ok_or(ProviderError::Cipher),
             Transformer::Kms(kms) => kms.encrypt(key.as_bytes(), value),
         };
-        let encrypted = encrypted.map_err(|reason| format!("failed to encrypt {key}: {reason}"))?;
+        let encrypted = encrypted.map_err(|source| EncryptionError::Encrypt { key: key.to_owned(), source })?;
         Ok([prefix.as_bytes(), &encrypted].concat().into())
     }
 
     /// The plaintext of a stored value. Providers are tried in order: several may have the same prefix.
-    pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Plaintext, String> {
+    pub async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Result<Plaintext, EncryptionError> {
         let providers = self.providers.load_full();
         let chain = self.chain(&providers, key);
         // An election's value begins with the identity that its candidate chose, which may be any text.
@@ -181,7 +190,7 @@ impl Encryption {
                 Transformer::Identity if is_encrypted => continue,
                 Transformer::Identity => return Ok(Plaintext { value: stored.clone(), is_stale: position > 0 }),
                 Transformer::Local(cipher) => {
-                    cipher.decrypt(key, data).map(|value| (value, false)).ok_or("wrong key or corrupt value".to_owned())
+                    cipher.decrypt(key, data).map(|value| (value, false)).ok_or(ProviderError::Corrupt)
                 }
                 Transformer::Kms(kms) => kms.decrypt(key, data).await,
             };
@@ -192,11 +201,10 @@ impl Encryption {
                 Err(reason) => failure = Some(reason),
             }
         }
-        let reason = failure.unwrap_or_else(|| {
-            let missing = if is_encrypted { "its provider and key" } else { "the identity provider" };
-            format!("no matching prefix found: add {missing} to --encryption-provider-config")
-        });
-        Err(format!("failed to decrypt {}: {reason}", String::from_utf8_lossy(key)))
+
+        let missing = if is_encrypted { "its provider and key" } else { "the identity provider" };
+        let source = failure.unwrap_or(ProviderError::NotConfigured(missing));
+        Err(EncryptionError::Decrypt { key: String::from_utf8_lossy(key).into_owned(), source })
     }
 }
 

@@ -73,7 +73,7 @@ async fn encryption(providers: &[Value]) -> Encryption {
 }
 
 /// The plaintext of a stored Secret, and whether it is stale.
-async fn read(encryption: &Encryption, stored: &Bytes) -> Result<(Bytes, bool), String> {
+async fn read(encryption: &Encryption, stored: &Bytes) -> Result<(Bytes, bool), super::EncryptionError> {
     encryption.decrypt(SECRET.as_bytes(), stored).await.map(|plaintext| (plaintext.value, plaintext.is_stale))
 }
 
@@ -114,8 +114,8 @@ async fn a_value_needs_its_provider_and_is_stale_unless_that_is_the_first() {
     let strict = encryption(std::slice::from_ref(&gcm)).await;
     let stored = strict.encrypt(SECRET, &OBJECT).unwrap();
     assert!(strict.decrypt(b"/registry/secrets/default/b", &stored).await.is_err(), "the key is authenticated");
-    assert!(read(&strict, &OBJECT).await.unwrap_err().contains("identity provider"));
-    assert!(read(&Encryption::default(), &stored).await.unwrap_err().contains("no matching prefix"));
+    assert!(read(&strict, &OBJECT).await.unwrap_err().to_string().contains("identity provider"));
+    assert!(read(&Encryption::default(), &stored).await.unwrap_err().to_string().contains("no matching prefix"));
     assert_eq!(read(&encryption(&[gcm.clone(), identity.clone()]).await, &OBJECT).await, Ok((OBJECT, true)));
     assert_eq!(read(&encryption(&[identity, gcm]).await, &stored).await, Ok((OBJECT, true)));
 }
@@ -139,6 +139,6 @@ async fn kms_keys_rotate_and_an_outage_is_an_error_for_unknown_seeds_only() {
     probe().await;
     assert_eq!(writer.kms_health(), Some(false));
     assert_eq!(read(&writer, &new).await, Ok((OBJECT, false)));
-    assert!(read(&other, &new).await.unwrap_err().contains("KMS Decrypt failed: down"));
+    assert!(read(&other, &new).await.unwrap_err().to_string().contains("KMS Decrypt failed: down"));
     assert!(other.reload(document(&providers)).await.unwrap_err().contains("KMS Status failed: down"));
 }

@@ -67,7 +67,7 @@ pub struct Kv {
 impl Kv {
     /// Replaces the stored value with its plaintext.
     pub(super) async fn decrypt(&mut self, encryption: &Encryption) -> Result<(), StoreError> {
-        let plaintext = encryption.decrypt(&self.key, &self.value).await.map_err(StoreError::Encryption)?;
+        let plaintext = encryption.decrypt(&self.key, &self.value).await?;
         (self.value, self.is_stale) = (plaintext.value, plaintext.is_stale);
         Ok(())
     }

@@ -57,7 +57,7 @@ impl Store {
         // Encrypted once for all attempts: a lost one is recognized by its stored bytes.
         let mut txn = txn.clone();
         for (key, value) in &mut txn.puts {
-            *value = self.encryption.encrypt(key, value).map_err(StoreError::Encryption)?;
+            *value = self.encryption.encrypt(key, value)?;
         }
         let mut outcome = self.commit_stored(&txn).await?;
         if let Outcome::Failed(current) = &mut outcome {
