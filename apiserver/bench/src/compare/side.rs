@@ -158,7 +158,7 @@ impl<'a> Side<'a> {
 
     /// Measures `work`, which returns its number of operations. CPU time counts until the servers are idle again, for at
     /// most a second.
-    pub async fn time(&self, name: &'static str, work: impl Future<Output = Result<usize>>) -> Result<Figure> {
+    pub(super) async fn time(&self, name: &'static str, work: impl Future<Output = Result<usize>>) -> Result<Figure> {
         let (cpu_before, started) = (cpu_time(&self.processes)?, Instant::now());
         let (operations, elapsed) = (work.await?, started.elapsed());
         ensure!(operations > 0, "{name}: no operation completed");
@@ -170,7 +170,7 @@ impl<'a> Side<'a> {
     }
 
     /// Measures a load of requests.
-    pub async fn load(
+    pub(super) async fn load(
         &self,
         name: &'static str,
         (clients, length): (usize, Length),
