@@ -2,6 +2,7 @@
 
 use crate::Error;
 use rustls::pki_types::CertificateDer;
+use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use xebec_pki::{ClientCa, Identity};
@@ -11,6 +12,8 @@ use xebec_pki::{ClientCa, Identity};
 pub struct ClientCertificate {
     /// The leaf's subject.
     pub identity: Identity,
+    /// Names the leaf in audit events and policies.
+    pub(super) credential_id: String,
     chain: Vec<CertificateDer<'static>>,
     /// Determined once per connection: it costs signature checks.
     issuer: OnceLock<Issuer>,
@@ -22,7 +25,8 @@ impl ClientCertificate {
         let identity = Identity::from_der(chain.first()?)
             .inspect_err(|error| tracing::debug!(%error, "failed to read a client certificate"))
             .ok()?;
-        Some(Self { identity, chain: chain.to_vec(), issuer: OnceLock::new() })
+        let credential_id = format!("X509SHA256={}", data_encoding::HEXLOWER.encode(&Sha256::digest(chain.first()?)));
+        Some(Self { identity, credential_id, chain: chain.to_vec(), issuer: OnceLock::new() })
     }
 }
 

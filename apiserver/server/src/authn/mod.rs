@@ -160,10 +160,13 @@ impl Authenticator {
         }
         match self.client_cas.issuer(certificate) {
             Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
-            Issuer::ClientCa => {
-                let (name, groups) = (identity.common_name.clone(), identity.organizations.clone());
-                Ok(Some(User { name, groups, ..User::default() }))
-            }
+            Issuer::ClientCa => Ok(Some(User {
+                name: identity.common_name.clone(),
+                groups: identity.organizations.clone(),
+                extra: [("authentication.kubernetes.io/credential-id".into(), vec![certificate.credential_id.clone()])]
+                    .into(),
+                ..User::default()
+            })),
             Issuer::FrontProxyCa if self.request_header.allows(&identity.common_name) => {
                 Ok(self.request_header.user(headers))
             }

@@ -42,7 +42,11 @@ async fn only_an_allowed_front_proxy_names_users_and_it_is_no_user_itself() {
     let groups = ["system:masters", "system:authenticated"];
     let bob = json!({"username": "bob", "uid": "7", "groups": groups, "extra": {"a.io/b": ["c"]}});
     assert_eq!(whoami(&naming(&url, Some("front-proxy-client"))).await, Ok(bob));
-    let alice = json!({"username": "alice", "groups": ["system:authenticated"]});
+
+    let leaf = &xebec_pki::read_certificates(&world.pki("alice.crt")).unwrap()[0];
+    let hash = data_encoding::HEXLOWER.encode(&<sha2::Sha256 as sha2::Digest>::digest(leaf));
+    let extra = json!({"authentication.kubernetes.io/credential-id": [format!("X509SHA256={hash}")]});
+    let alice = json!({"username": "alice", "groups": ["system:authenticated"], "extra": extra});
     assert_eq!(whoami(&naming(&url, Some("alice"))).await, Ok(alice));
     for anonymous in [naming(&url, None), world.client(&url, Some("front-proxy-client"))] {
         let (_, status) = anonymous.get(SECRETS).await;
