@@ -228,6 +228,7 @@ mod tests {
         });
         let reviewer = || Reviewer::new(kube::Client::new(unreachable, "default"));
         let security = Security {
+            open_paths: vec!["/live*".into()],
             acceptor: xebec_pki::self_signed_server_config(&localhost(), Vec::new(), &TlsPolicy::default())
                 .unwrap()
                 .into(),
@@ -236,6 +237,10 @@ mod tests {
             authentication: reviewer(),
             authorization: reviewer(),
         };
+        for (path, is_open) in [("/livez", true), ("/healthz", false)] {
+            assert_eq!(security.check(&[], &HeaderMap::new(), path).await.is_ok(), is_open, "{path}");
+        }
+
         let named = [("x-remote-user", "admin"), ("x-remote-group", "system:masters")];
         let headers: HeaderMap =
             named.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
