@@ -130,6 +130,9 @@ fn master_flags(machine: &Machine, encryption_config: &Path) -> Result<master::F
             );
         }
         Some(CloudProvider::Aws) => add_unless_given(&mut flags.cloud_controller_arg, "cloud-provider", "aws"),
+        None if flags.cloud_controller_arg.is_empty() => {
+            args::enable_node_load_balancer(&mut flags.controllers_arg, &args.node)
+        }
         Some(CloudProvider::External) | None => {}
     }
     Ok(flags)

@@ -33,6 +33,7 @@ pub mod namespace;
 pub mod network_policy;
 pub mod node;
 pub mod node_cidr;
+pub mod node_load_balancer;
 pub mod node_ttl;
 pub mod pod_gc;
 pub mod pods;

@@ -35,7 +35,7 @@ pub(crate) fn account(controller: &str) -> Option<&str> {
         "persistentvolumeclaim-protection-controller" => "pvc-protection-controller",
         "persistentvolume-protection-controller" => "pv-protection-controller",
         "persistentvolume-attach-detach-controller" => "attachdetach-controller",
-        "service-lb-controller" => "service-controller",
+        "service-lb-controller" | "node-lb-controller" => "service-controller",
         "job-tracking-controller" => "job-controller",
         "bootstrap-signer-controller" => "bootstrap-signer",
         "token-cleaner-controller" => "token-cleaner",

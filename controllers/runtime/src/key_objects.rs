@@ -51,6 +51,7 @@ pub(crate) fn lookup_of(controller: &str) -> Option<Lookup> {
         "persistentvolume-protection-controller" => |all, key| reference(&all.volumes, key),
         // Their keys stand for a whole collection, or are UIDs.
         "service-lb-controller"
+        | "node-lb-controller"
         | "garbage-collector-controller"
         | "node-ipam-controller"
         | "terminated-pod-controller" => |_, _| None,

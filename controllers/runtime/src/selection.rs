@@ -3,8 +3,8 @@
 use crate::{controllers::ALL_CONTROLLERS, engine::Controller};
 
 /// Controllers that `*` does not include. API servers of release 0.1 do not record when a legacy token is used, so beside
-/// one the cleaner would invalidate tokens that are in use.
-const OFF_BY_DEFAULT: [&str; 1] = ["legacy-serviceaccount-token-cleaner-controller"];
+/// one the cleaner would invalidate tokens that are in use. The second has no upstream counterpart; the installer adds it.
+const OFF_BY_DEFAULT: [&str; 2] = ["legacy-serviceaccount-token-cleaner-controller", "node-lb-controller"];
 /// Upstream's older names, as kubeadm passes them.
 const ALIASES: [(&str, &str); 2] =
     [("bootstrapsigner", "bootstrap-signer-controller"), ("tokencleaner", "token-cleaner-controller")];
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(names("job-controller").unwrap(), ["job-controller", "job-tracking-controller"]);
         assert_eq!(names("tokencleaner").unwrap(), ["token-cleaner-controller"]);
         assert!(!names("*").unwrap().contains(&OFF_BY_DEFAULT[0]));
-        assert_eq!(names("*,-job-controller").unwrap().len(), ALL_CONTROLLERS.len() - 3);
+        assert_eq!(names("*,-job-controller").unwrap().len(), ALL_CONTROLLERS.len() - OFF_BY_DEFAULT.len() - 2);
         assert!(names("*,-jobs").unwrap_err().contains("unknown controller \"-jobs\""));
     }
 }

@@ -29,6 +29,27 @@ pub fn value<'a>(args: &'a [String], flag: &str) -> Option<&'a str> {
     args.iter().map(|arg| split(arg)).rfind(|(name, _)| *name == flag).map(|(_, value)| value)
 }
 
+/// Whether a switch is on.
+pub fn is_on(args: &[String], flag: &str) -> bool {
+    value(args, flag).is_some_and(|value| value != "false")
+}
+
+/// Adds the controller of load balancers on the nodes' addresses to a master without a cloud provider, unless its flags speak
+/// against it. Beside another service proxy it stays off: with IPVS, kube-proxy would give every node all those addresses.
+pub fn enable_node_load_balancer(controllers: &mut Vec<String>, node: &[String]) {
+    const NAME: &str = "node-lb-controller";
+    let has_provider = value(controllers, "cloud-provider").is_some_and(|provider| provider != "none");
+    if has_provider || is_on(node, "disable-proxy") || controllers.iter().any(|arg| arg.contains(NAME)) {
+        return;
+    }
+
+    match value(controllers, "controllers") {
+        None => controllers.push(format!("controllers=*,{NAME}")),
+        Some(list) if list.contains('*') => controllers.push(format!("controllers={NAME}")),
+        Some(_) => {}
+    }
+}
+
 /// The files that an entry makes its component read.
 pub fn files(arg: &str) -> Vec<PathBuf> {
     let (flag, value) = split(arg);
@@ -99,6 +120,22 @@ mod tests {
 
     use super::*;
     use crate::testing::address;
+
+    #[test]
+    fn the_nodes_addresses_serve_load_balancers_unless_a_flag_speaks_against_it() {
+        for (controller, node, added) in [
+            ("a=b", "a=b", Some("controllers=*,node-lb-controller")),
+            ("controllers=*,-ttl-controller", "a=b", Some("controllers=node-lb-controller")),
+            ("controllers=*,-node-lb-controller", "a=b", None),
+            ("controllers=job-controller", "a=b", None),
+            ("cloud-provider=bare", "a=b", None),
+            ("a=b", "disable-proxy", None),
+        ] {
+            let mut controllers = vec![controller.to_owned()];
+            enable_node_load_balancer(&mut controllers, &[node.to_owned()]);
+            assert_eq!(controllers.get(1).map(String::as_str), added, "{controller} {node}");
+        }
+    }
 
     #[test]
     fn only_files_that_are_read_count() {

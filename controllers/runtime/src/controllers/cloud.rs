@@ -1,10 +1,18 @@
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::cloud::{self, Bare};
+use xebec_controllers_core::{
+    cloud::{self, Bare},
+    meta,
+    node_load_balancer::{self, Target},
+};
 
 use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
+    indexes::SERVICE,
+    work_queue::WorkQueue,
 };
 
 /// The one key of a controller that reconciles all objects together.
@@ -41,3 +49,37 @@ pub(crate) static SERVICES: Controller = Controller {
     }),
     concurrent: false,
 };
+
+/// Services of type LoadBalancer, on the nodes' own addresses.
+pub(crate) static NODE_LOAD_BALANCER: Controller = Controller {
+    name: "node-lb-controller",
+    synced: synced!(services, nodes, slices),
+    wake: wake_node_load_balancer,
+    keys: |_| vec![ObjectKey::cluster(ALL)],
+    decide: Decide::Cached(|context, _, _| {
+        let all = &context.informers;
+        let slices_of = |service: &Service| all.slices.indexed(SERVICE, &ObjectKey::of(service).to_string());
+        node_load_balancer::reconcile(&all.services.list(), &all.nodes.list(), slices_of, Timestamp::now())
+    }),
+    concurrent: false,
+};
+
+fn wake_node_load_balancer(context: &Context, queue: &WorkQueue) {
+    let keys = |service: &Service| {
+        if node_load_balancer::is_relevant(service) { vec![ObjectKey::cluster(ALL)] } else { Vec::new() }
+    };
+    context.informers.services.feed_with(queue, keys);
+
+    let services = context.informers.services.clone();
+    context.informers.slices.feed_with(queue, move |slice| {
+        let name = meta::label(slice, "kubernetes.io/service-name").unwrap_or_default();
+        services.get(&ObjectKey::new(meta::namespace(slice), name)).as_deref().map(keys).unwrap_or_default()
+    });
+
+    let queue = queue.clone();
+    context.informers.nodes.on_change(move |change| {
+        if change.old.as_deref().and_then(Target::of) != change.new.as_deref().and_then(Target::of) {
+            queue.add(ObjectKey::cluster(ALL));
+        }
+    });
+}

@@ -76,4 +76,5 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &devices::RESOURCE_CLAIM,
     &cloud::NODES,
     &cloud::SERVICES,
+    &cloud::NODE_LOAD_BALANCER,
 ];

@@ -15,7 +15,7 @@ use xebec_api::GroupResource;
 use xebec_controllers_core::{
     Action, Resource, Target, attach_detach, autoscaler, bootstrap_signer, cloud_manager, cluster_role, cron_job, csr,
     daemonset, deployment, disruption, endpoint, ephemeral_volume, garbage, job, legacy_token, local_volume, meta,
-    namespace, network_policy, node, node_cidr, node_ttl, pod_gc, protection, quota,
+    namespace, network_policy, node, node_cidr, node_load_balancer, node_ttl, pod_gc, protection, quota,
     replicaset::{self, Replicating},
     resource_claim, service_account, service_cidr, statefulset, token, volume,
 };
@@ -128,6 +128,9 @@ fn network(cluster: &Cluster, pods: &[Arc<Pod>]) {
         cluster.check("load balancer", || cloud_manager::service::next_step(&service, "metal", true));
         cluster.check("address pool", || cloud_manager::pool::allocate(&pool, &service, &[], &BTreeSet::new()).ok());
     }
+    cluster.check("node load balancer", || {
+        node_load_balancer::reconcile(&cluster.all(), &cluster.all(), |_| cluster.all(), NOW)
+    });
     cluster.check("service CIDR", || service_cidr::reconcile(&cluster.first(), &cluster.all(), &cluster.all(), NOW));
     resolve_policy(cluster, pods);
 }

@@ -96,11 +96,23 @@ impl Announcer {
             service.spec.as_ref().is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
         };
         let services = self.services.list();
-        services
+        let mut wanted: BTreeSet<_> = services
             .iter()
             .filter(|service| !is_local(service) || has_local_endpoint(service))
             .flat_map(|service| announcement::addresses(service))
-            .collect()
+            .collect();
+        if wanted.is_empty() {
+            return wanted;
+        }
+
+        // A Service from before the cluster had a range lists the nodes' addresses until it gets one of its own.
+        for node in self.nodes.list() {
+            let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+            for address in listed.filter_map(|entry| entry.address.parse().ok()) {
+                wanted.remove(&address);
+            }
+        }
+        wanted
     }
 }
 
