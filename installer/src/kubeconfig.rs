@@ -22,16 +22,19 @@ const PEM_LINE_BYTES: usize = 48;
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, cluster: &str, server: &str, ca_pem: &str, user: &Issued) -> Result<()> {
-    let config = json!({
+    crate::files::write_json(path, &document(cluster, server, ca_pem, "admin", user))
+}
+
+pub(crate) fn document(cluster: &str, server: &str, ca_pem: &str, name: &str, user: &Issued) -> serde_json::Value {
+    json!({
         "apiVersion": "v1", "kind": "Config", "current-context": cluster,
         "clusters": [{"name": cluster, "cluster": {
             "server": server, "certificate-authority-data": STANDARD.encode(ca_pem)}}],
-        "users": [{"name": "admin", "user": {
+        "users": [{"name": name, "user": {
             "client-certificate-data": STANDARD.encode(&user.certificate_pem),
             "client-key-data": STANDARD.encode(as_sec1(&user.key_pem).as_ref().unwrap_or(&user.key_pem))}}],
-        "contexts": [{"name": cluster, "context": {"cluster": cluster, "user": "admin"}}],
-    });
-    crate::files::write_json(path, &config)
+        "contexts": [{"name": cluster, "context": {"cluster": cluster, "user": name}}],
+    })
 }
 
 /// One of our P-256 keys as `EC PRIVATE KEY`; `None` for any other key. The fabric8 Java client takes `PRIVATE KEY` for RSA.

@@ -4,11 +4,13 @@
 
 mod backup;
 pub mod commands;
+mod endpoint;
 pub mod failpoints;
 mod files;
 pub mod kubeconfig;
 pub mod machine;
 pub mod maintenance;
+mod manifests;
 pub mod provision;
 mod role;
 #[cfg(test)]

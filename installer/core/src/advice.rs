@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{
+    manifests,
     report::{Report, RestartingChild},
     survey::{Local, Member, Survey},
 };
@@ -61,6 +62,10 @@ pub fn advise(survey: &Survey, seen: &Observation) -> Advice {
             advice.on_member(survey, member, seen);
         }
         advice.on_cluster(survey, seen);
+
+        let names = survey.members().iter().map(|member| member.name.as_str());
+        let reports = names.filter_map(|name| Some((name, &seen.reports.get(name)?.manifests)));
+        advice.warnings.extend(manifests::warnings(&reports.collect()));
     }
     advice
 }
@@ -248,7 +253,8 @@ mod tests {
 
     #[test]
     fn what_a_master_reports_is_shown() {
-        let cases: [(Change<Report>, &str); 4] = [
+        let cases: [(Change<Report>, &str); 5] = [
+            (|report| report.manifests.errors = [("a".into(), "b".into())].into(), "m2 failed to apply manifests/a: b"),
             (|report| report.version = "2".into(), "different versions"),
             (|report| report.certificates_expire = report.last_backup, "m2 has a certificate"),
             (|report| report.config_error = Some("audit-log-pth".into()), "audit-log-pth"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{plan::Refusal, settings::Settings, survey::Survey};
+use crate::{manifests::ManifestsReport, plan::Refusal, settings::Settings, survey::Survey};
 
 /// A master's report. Fields that an earlier release does not write have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,7 @@ pub struct Report {
     /// The settings with which it is running.
     pub settings: Option<Settings>,
     pub program: Option<Program>,
+    pub manifests: ManifestsReport,
 }
 
 /// A process of a master that keeps exiting.

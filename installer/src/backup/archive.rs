@@ -20,16 +20,21 @@ use crate::{
         named_files::NamedFiles,
         program, survey,
     },
+    manifests::directory::{Listing, Manifests},
 };
 
 /// The version of the layout. Additions that an earlier release can skip do not raise it.
 const FORMAT: u32 = 1;
 const MANIFEST_FILE: &str = "manifest.json";
 const NAMED_FILES_FILE: &str = "files.json";
+const MANIFESTS_DIR_FILE: &str = "manifests-dir.json";
+/// Archives of release 0.2 do not have these.
+const OPTIONAL: [&str; 2] = [NAMED_FILES_FILE, MANIFESTS_DIR_FILE];
 pub const SNAPSHOT_FILE: &str = "snapshot.db";
 /// In data that was moved aside: the store's data directory, in place of a snapshot.
 pub const STORE_DIR: &str = "store";
-const MEMBERS: [&str; 5] = [MANIFEST_FILE, config::FILE_NAME, KEYS_FILE, NAMED_FILES_FILE, SNAPSHOT_FILE];
+const MEMBERS: [&str; 6] =
+    [MANIFEST_FILE, config::FILE_NAME, KEYS_FILE, NAMED_FILES_FILE, MANIFESTS_DIR_FILE, SNAPSHOT_FILE];
 const PACKED_FILE: &str = "archive.tar.gz";
 
 /// What an archive says of itself. Release 0.2 wrote no address and no members.
@@ -50,6 +55,8 @@ pub struct Contents {
     pub keys: Keys,
     pub config: ConfigFile,
     pub files: NamedFiles,
+    /// The manifests directory.
+    pub manifests: Manifests,
 }
 
 impl Contents {
@@ -67,7 +74,7 @@ impl Contents {
             members: survey::last_known_members(machine),
         };
         let files = NamedFiles::read(&machine.with_config(config.clone())).files;
-        Ok(Self { manifest, keys: Keys::load(machine)?, config, files })
+        Ok(Self { manifest, keys: Keys::load(machine)?, config, files, manifests: Listing::read(machine).manifests })
     }
 
     pub fn read(dir: &Path) -> Result<Self> {
@@ -84,6 +91,7 @@ impl Contents {
             keys: read_json(&dir.join(KEYS_FILE))?.context("it has no keys")?,
             config: ConfigFile::load(dir)?.context("it has no configuration")?,
             files: read_json(&dir.join(NAMED_FILES_FILE))?.unwrap_or_default(),
+            manifests: read_json(&dir.join(MANIFESTS_DIR_FILE))?.unwrap_or_default(),
         })
     }
 
@@ -91,6 +99,7 @@ impl Contents {
         write_json(&dir.join(KEYS_FILE), &self.keys)?;
         files::write(&dir.join(config::FILE_NAME), self.config.to_yaml()?)?;
         write_json(&dir.join(NAMED_FILES_FILE), &self.files)?;
+        write_json(&dir.join(MANIFESTS_DIR_FILE), &self.manifests)?;
         write_json(&dir.join(MANIFEST_FILE), &self.manifest)
     }
 }
@@ -126,10 +135,9 @@ pub async fn unpack(archive: &Path, identity: Option<&Path>, dir: &Path) -> Resu
         packed = plain;
     }
 
-    // Only these names, so that tar cannot write anywhere else. Archives of release 0.2 have no named files.
+    // Only these names, so that tar cannot write anywhere else.
     let listed = program::run(Command::new("tar").arg("-tzf").arg(&packed)).await?;
-    let names =
-        MEMBERS.into_iter().filter(|name| *name != NAMED_FILES_FILE || listed.lines().any(|line| line == *name));
+    let names = MEMBERS.into_iter().filter(|name| !OPTIONAL.contains(name) || listed.lines().any(|line| line == *name));
     program::run(Command::new("tar").current_dir(dir).args(["--no-same-owner", "-xzf"]).arg(packed).args(names))
         .await?;
     Contents::read(dir)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use anyhow::{Result, ensure};
 use clap::Args;
 use ipnet::IpNet;
-use xebec_installer_core::plans::init::{self, Installed, Step};
+use xebec_installer_core::plans::init::{self, Installed, Options, Step};
 
 use super::{
     CheckArgs,
@@ -15,11 +15,13 @@ use super::{
     token::{self, JoinRole},
 };
 use crate::{
+    endpoint::Endpoint,
     files,
     machine::{
         Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, named_files::NamedFiles,
         preflight,
     },
+    manifests::ingress,
 };
 
 /// Flags of `xebec init`.
@@ -32,6 +34,9 @@ pub struct Init {
     /// A further DNS name or address for the API servers' certificates, such as a load balancer's. Repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     tls_san: Vec<String>,
+    /// DNS name or load balancer by which the printed tokens name the cluster; it is added to the certificates [default: this master's address]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    server: Option<Endpoint>,
     /// An unused address on the masters' subnet, which one live master holds for clients
     #[arg(long, value_name = "ADDRESS")]
     virtual_ip: Option<IpAddr>,
@@ -41,9 +46,15 @@ pub struct Init {
     /// CIDR range of Service ClusterIPs [default: 10.96.0.0/16]
     #[arg(long, value_name = "CIDR")]
     service_cidr: Option<IpNet>,
-    /// Unused addresses on the nodes' subnet for LoadBalancer Services: FIRST-LAST or a CIDR. Repeatable
+    /// Unused addresses on the nodes' subnet for LoadBalancer Services: FIRST-LAST or a CIDR. Repeatable [default: the nodes' own addresses]
     #[arg(long, value_name = "RANGE", value_delimiter = ',')]
     load_balancer_addresses: Vec<String>,
+    /// Install Traefik as the default controller of Ingresses and Gateways, behind a LoadBalancer Service
+    #[arg(long)]
+    ingress: bool,
+    /// Traefik's image
+    #[arg(long, value_name = "IMAGE", requires = "ingress", default_value = ingress::IMAGE)]
+    ingress_image: String,
 }
 
 pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
@@ -73,16 +84,17 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
         holder = interface::find_holder(machine.virtual_ip()).await?;
     }
 
-    let plan = init::plan(installed, holder, with_node, flags.plan.force)?;
+    let plan = init::plan(installed, holder, Options { with_node, ingress: flags.ingress, force: flags.plan.force })?;
     carry_out(plan, flags.plan.dry_run, async |step| match step {
         Step::CreateKeys => Keys::load_or_create(&machine).map(drop),
         Step::WriteInstallation => {
             machine.installation.master = Some(install::first_member(&machine)?);
             machine.save()
         }
+        Step::WriteIngress => ingress::manifests(&flags.ingress_image).install(&machine),
         Step::StartMaster => install::start_master(&mut machine).await,
         Step::StartNode => join_node::beside_master(&mut machine).await,
-        Step::CreateTokens => print_join_commands(&machine).await,
+        Step::CreateTokens => print_join_commands(&machine, flags.server.as_ref()).await,
     })
     .await
 }
@@ -94,7 +106,8 @@ impl Init {
         file.set_virtual_ip(self.virtual_ip.or(file.virtual_ip()));
 
         let cluster = &mut file.config.cluster;
-        for name in self.tls_san.iter().map(|name| name.trim().to_ascii_lowercase()) {
+        let names = self.tls_san.iter().chain(self.server.as_ref().map(|server| &server.host));
+        for name in names.map(|name| name.trim().to_ascii_lowercase()) {
             if !cluster.tls_sans.contains(&name) {
                 cluster.tls_sans.push(name);
             }
@@ -117,14 +130,14 @@ impl Init {
     }
 }
 
-async fn print_join_commands(machine: &Machine) -> Result<()> {
+async fn print_join_commands(machine: &Machine, server: Option<&Endpoint>) -> Result<()> {
     println!("export KUBECONFIG={}\n", machine.kubeconfig().display());
     println!("# On each of two more masters; these tokens work once, within two hours:");
     for role in [JoinRole::Master, JoinRole::Master, JoinRole::Node] {
         if role == JoinRole::Node {
             println!("# On any number of nodes, within a day:");
         }
-        println!("{}", token::create_for(machine, role, role.default_ttl_hours()).await?.command(role));
+        println!("{}", token::create_for(machine, role, role.default_ttl_hours(), server).await?.command(role));
     }
     Ok(())
 }

@@ -97,6 +97,7 @@ pub(super) fn check_no_data(machine: &Machine) -> Result<()> {
 /// Starts the master, and returns when it votes and serves.
 pub(super) async fn start_master(machine: &mut Machine) -> Result<()> {
     files::create_dir(&machine.master_dir(), 0o755)?;
+    files::create_dir(&machine.manifests_dir(), 0o700)?;
     start(machine, Role::Master, async || {
         machine.check_ready().await?;
         let store = StoreClient::local(machine)?;

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
@@ -16,8 +16,10 @@ use super::{
     token::{JoinRole, JoinToken},
 };
 use crate::{
+    endpoint::Endpoint,
     files,
-    machine::{API_PORT, Machine, config_file::ConfigFile, preflight, url},
+    machine::{Machine, config_file::ConfigFile, preflight},
+    wait::within,
 };
 
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +42,8 @@ pub struct Join {
 /// The cluster to join.
 pub(super) struct Target {
     pub token: JoinToken,
-    /// The master that responded.
+    /// The token's entry that responded, and the master behind it.
+    pub endpoint: Endpoint,
     pub master: IpAddr,
     pub ca_pem: String,
 }
@@ -51,7 +54,7 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     ensure!(is_master || !flags.machine.with_node, "--with-node needs --role master");
 
     let _lock = files::lock(&flags.machine.location.config_dir)?;
-    let installed = flags.machine.machine(token.masters.first().copied())?;
+    let installed = flags.machine.machine(routed_address(&token).await?)?;
     let machine = flags.machine.readdressed(&installed);
     let roles = &installed.installation;
     ensure!(
@@ -67,9 +70,12 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     check_args(&machine.config)?;
     preflight::check(&machine, is_master, with_node || !is_master).await?;
 
-    let (master, ca_pem) = discover(&token).await?;
+    let (endpoint, ca_pem) = discover(&token).await?;
+    let master = within(time_limit(&endpoint), endpoint.master_behind(&ca_pem)).await;
+    let master = master.with_context(|| format!("failed to verify {endpoint}; is it in cluster.tlsSANs?"))?;
+
     let options = ConnectOptions {
-        servers: vec![url(master, API_PORT)],
+        servers: vec![endpoint.url()],
         tls: Some(xebec_pki::client_config_from_pem(&ca_pem, Vec::new())?),
         token: (!is_master).then(|| token.bootstrap_token()),
         component: "join".into(),
@@ -78,7 +84,7 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     let client = Connection::open(options).await?.client()?;
     preflight::check_clock(preflight::server_time(&client).await?, Timestamp::now())?;
 
-    let target = Target { token, master, ca_pem };
+    let target = Target { token, endpoint, master, ca_pem };
     if is_master {
         join_master::Joining { installed, machine, target, with_node, check_args, grant: None }.run(flags.plan).await
     } else {
@@ -86,19 +92,34 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
     }
 }
 
-/// The first master that responds, and the CA that has the token's hash.
-async fn discover(token: &JoinToken) -> Result<(IpAddr, String)> {
+/// An address of the cluster, preferably one to which this machine has a route.
+async fn routed_address(token: &JoinToken) -> Result<Option<IpAddr>> {
+    let addresses = token.masters.first().context("the token names no master")?.resolve().await?;
+
+    // A load balancer on this machine tells nothing of the route to the masters.
+    let remote = addresses.into_iter().filter(|address| !address.is_loopback());
+    Ok(remote.min_by_key(|address| preflight::source_address(Some(*address)).is_err()))
+}
+
+/// The first of the token's entries that responds, and the CA that has the token's hash.
+async fn discover(token: &JoinToken) -> Result<(Endpoint, String)> {
     let mut failures = Vec::new();
-    for master in &token.masters {
-        let host = master.to_string();
-        match tokio::time::timeout(DISCOVERY_TIMEOUT, xebec_pki::discover_ca(&host, API_PORT, &token.ca_hash)).await {
-            Ok(Ok(Some(ca_pem))) => return Ok((*master, ca_pem)),
-            Ok(Ok(None)) => failures.push(format!("{master} has another CA than the token names")),
-            Ok(Err(error)) => failures.push(format!("{master}: {error}")),
-            Err(_) => failures.push(format!("{master}: timed out")),
+    for endpoint in &token.masters {
+        let url = endpoint.url();
+        let discovery = xebec_pki::discover_ca(&endpoint.host, endpoint.port, &token.ca_hash);
+        match tokio::time::timeout(time_limit(endpoint), discovery).await {
+            Ok(Ok(Some(ca_pem))) => return Ok((endpoint.clone(), ca_pem)),
+            Ok(Ok(None)) => failures.push(format!("{url} has another CA than the token names")),
+            Ok(Err(error)) => failures.push(format!("{url}: {error}")),
+            Err(_) => failures.push(format!("{url}: timed out")),
         }
     }
-    Err(anyhow!("failed to reach a master on port {API_PORT}: {}", failures.join("; ")))
+    Err(anyhow!("failed to reach a master: {}", failures.join("; ")))
+}
+
+/// A name may have the addresses of dead masters first, each of which takes seconds to fail.
+fn time_limit(endpoint: &Endpoint) -> Duration {
+    if endpoint.host.parse::<IpAddr>().is_ok() { DISCOVERY_TIMEOUT } else { DISCOVERY_TIMEOUT * 4 }
 }
 
 /// The machine with the cluster's configuration, unless the operator has written a file, which must then agree with it.

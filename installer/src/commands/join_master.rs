@@ -151,6 +151,7 @@ impl Joining {
         self.machine.forget_cluster()?;
 
         grant.files.install(&self.machine)?;
+        grant.manifests.install(&self.machine)?;
         (self.check_args)(&self.machine.config)?;
         grant.keys.install(&self.machine)
     }

@@ -19,7 +19,9 @@ use super::{
     token::{self, JoinRole, JoinToken},
 };
 use crate::{
-    Role, files,
+    Role,
+    endpoint::Endpoint,
+    files,
     machine::{
         API_PORT, Machine, NodeInstallation, SETTINGS_FILE, config_file::ConfigFile, interface,
         named_files::NamedFiles, pod_network, preflight, service::Service, url,
@@ -53,7 +55,7 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
         }
         found => found.context("failed to ask whether this machine's name is taken")?,
     };
-    let credentials = match credentials(&machine, target.master).await {
+    let credentials = match credentials(&machine, &target.endpoint).await {
         Credentials::Rejected if !has_joined_before(&machine, target, fingerprint.as_ref())? => Credentials::Foreign,
         found => found,
     };
@@ -68,9 +70,9 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
 
 /// Starts or reconnects the node on a running master's machine.
 pub(super) async fn beside_master(machine: &mut Machine) -> Result<()> {
-    let token = token::create_for(machine, JoinRole::Node, 1).await?;
+    let token = token::create_for(machine, JoinRole::Node, 1, None).await?;
     let virtual_ip = machine.virtual_ip();
-    for step in join_node::steps(credentials(machine, machine.installation.address).await) {
+    for step in join_node::steps(credentials(machine, &machine.installation.address.into()).await) {
         perform(machine, step, &token, virtual_ip).await?;
     }
 
@@ -113,10 +115,10 @@ pub(super) async fn own_node(machine: &Machine, servers: Vec<String>) -> Result<
     Ok(Api::<Node>::all(Connection::open(options).await?.client()?).get_opt(&machine.installation.name).await?)
 }
 
-async fn credentials(machine: &Machine, master: IpAddr) -> Credentials {
+async fn credentials(machine: &Machine, server: &Endpoint) -> Credentials {
     if !pki_dir(machine).join("ca.crt").exists() {
         Credentials::None
-    } else if own_node(machine, vec![url(master, API_PORT)]).await.is_ok() {
+    } else if own_node(machine, vec![server.url()]).await.is_ok() {
         Credentials::Accepted
     } else {
         Credentials::Rejected
@@ -150,7 +152,7 @@ async fn start(machine: &mut Machine, token: &JoinToken, virtual_ip: Option<IpAd
     pod_network::prepare(machine).await?;
 
     let servers: Vec<_> =
-        token.masters.iter().copied().chain(virtual_ip).map(|address| url(address, API_PORT)).collect();
+        token.masters.iter().map(Endpoint::url).chain(virtual_ip.map(|address| url(address, API_PORT))).collect();
     let ca_hash = format!("sha256:{}", token.ca_hash);
     machine.installation.node =
         Some(NodeInstallation { servers: servers.clone(), ca_hash, token: token.bootstrap_token() });

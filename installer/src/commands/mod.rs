@@ -7,6 +7,7 @@ mod install;
 mod join;
 mod join_master;
 pub(crate) mod join_node;
+mod kubeconfig;
 mod member;
 mod output;
 #[cfg(test)]
@@ -88,6 +89,8 @@ pub enum InstallerCommand {
     Base(Box<Command>),
     /// Compare config.yaml with this machine and its cluster
     Config(config::ConfigFlags),
+    /// Create a kubeconfig for a person
+    Kubeconfig(kubeconfig::KubeconfigFlags),
     /// Take a backup, and restart the masters into their installed package, one at a time
     Upgrade(upgrade::Upgrade),
     /// Write this machine's status, configuration, logs and metrics into one archive, without secrets
@@ -104,6 +107,7 @@ impl InstallerCommand {
         match self {
             Self::Base(command) => Box::pin(command.run(check_args)),
             Self::Config(flags) => Box::pin(config::run(flags, check_args)),
+            Self::Kubeconfig(flags) => Box::pin(kubeconfig::run(flags)),
             Self::Upgrade(flags) => Box::pin(upgrade::run(flags, check_args)),
             Self::SupportBundle(flags) => Box::pin(support_bundle::run(flags, check_args)),
         }

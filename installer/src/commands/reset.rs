@@ -71,7 +71,10 @@ async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> 
         },
         Step::RemoveMasterService => Service::new(machine, Role::Master).remove(),
         Step::MoveStoreAside => store_dir::move_aside(machine),
-        Step::DeleteMasterData => remove_master_files(machine),
+        Step::DeleteMasterData => {
+            remove_manifests(machine, options)?;
+            remove_master_files(machine)
+        }
         Step::RemovePods => {
             Service::new(machine, Role::Worker).remove()?;
             remove_pods(machine)
@@ -87,6 +90,19 @@ async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> 
         }
         Step::DeleteConfiguration => remove_configuration(machine),
     }
+}
+
+/// They must not be applied to this machine's next cluster, and this may be their only copy.
+fn remove_manifests(machine: &Machine, options: Options) -> Result<()> {
+    let dir = machine.manifests_dir();
+    if options.purge || !files::has_entries(&dir) {
+        return remove_dir(&dir);
+    }
+
+    let kept = files::unused_name(&dir.with_added_extension("replaced"));
+    files::move_dir(&dir, &kept)?;
+    eprintln!("moved the manifests to {}", kept.display());
+    Ok(())
 }
 
 fn remove_master_files(machine: &Machine) -> Result<()> {

@@ -302,6 +302,7 @@ fn put_in_place(installed: &Machine) -> Result<()> {
 
         machine.forget_cluster()?;
         contents.files.install(&machine)?;
+        contents.manifests.install(&machine)?;
         contents.keys.install(&machine)?;
         machine.save()?;
         store_dir::move_in(&machine, &staged.join(STORE_DIR))?;

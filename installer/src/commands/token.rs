@@ -1,7 +1,6 @@
 //! `xebec token`. A node's token is a Kubernetes bootstrap token; a master's is kept in the store, out of the API's reach.
 
 use std::{
-    net::IpAddr,
     path::{Path, PathBuf},
     str::FromStr,
 };
@@ -22,6 +21,7 @@ use serde_json::{from_value, json};
 use xebec_client::{ConnectOptions, Connection};
 
 use super::{Location, output::table};
+use crate::endpoint::Endpoint;
 use crate::machine::{
     Machine,
     keys::{Keys, active_ca, hash},
@@ -61,6 +61,9 @@ enum Action {
         /// Lifetime of the token, in hours [default: 24, and 2 for a master]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         ttl_hours: Option<u32>,
+        /// DNS name or load balancer by which the token names the cluster; it must be in cluster.tlsSANs [default: the masters' addresses]
+        #[arg(long, value_name = "HOST[:PORT]", requires = "role")]
+        server: Option<Endpoint>,
     },
     /// On a master: list the tokens, without their secrets
     List,
@@ -88,7 +91,7 @@ impl JoinRole {
 pub(super) struct JoinToken {
     pub id: String,
     pub secret: String,
-    pub masters: Vec<IpAddr>,
+    pub masters: Vec<Endpoint>,
     pub ca_hash: String,
 }
 
@@ -98,7 +101,7 @@ impl JoinToken {
     }
 
     pub fn command(&self, role: JoinRole) -> String {
-        let masters: Vec<_> = self.masters.iter().map(IpAddr::to_string).collect();
+        let masters: Vec<_> = self.masters.iter().map(Endpoint::to_string).collect();
         let flag = if role == JoinRole::Master { "--role master " } else { "" };
         format!("xebec join {flag}{}@{}/{}", self.bootstrap_token(), masters.join(","), self.ca_hash)
     }
@@ -129,13 +132,11 @@ impl Token {
     pub async fn run(self) -> Result<()> {
         let master = || Machine::load_master(&self.location.config_dir);
         match self.action {
-            Action::Create { role: Some(role), ttl_hours } => {
-                println!(
-                    "{}",
-                    create_for(&master()?, role, ttl_hours.unwrap_or(role.default_ttl_hours())).await?.command(role)
-                );
+            Action::Create { role: Some(role), ttl_hours, server } => {
+                let ttl_hours = ttl_hours.unwrap_or(role.default_ttl_hours());
+                println!("{}", create_for(&master()?, role, ttl_hours, server.as_ref()).await?.command(role));
             }
-            Action::Create { role: None, ttl_hours } => {
+            Action::Create { role: None, ttl_hours, .. } => {
                 let client = match &self.kubeconfig {
                     Some(path) => client_of(path).await?,
                     None => master().context("pass --kubeconfig")?.client().await?,
@@ -167,7 +168,16 @@ fn expiry(ttl_hours: u32) -> Result<Timestamp> {
     Timestamp::now().checked_add(SignedDuration::from_hours(ttl_hours.into())).context("--ttl-hours is too large")
 }
 
-pub(super) async fn create_for(machine: &Machine, role: JoinRole, ttl_hours: u32) -> Result<JoinToken> {
+pub(super) async fn create_for(
+    machine: &Machine,
+    role: JoinRole,
+    ttl_hours: u32,
+    server: Option<&Endpoint>,
+) -> Result<JoinToken> {
+    if let Some(server) = server {
+        server.require_certified(machine)?;
+    }
+
     let (id, secret, expires) = (random(ID_LENGTH), random(SECRET_LENGTH), expiry(ttl_hours)?);
     let store = StoreClient::local(machine)?;
     if role == JoinRole::Master {
@@ -186,6 +196,11 @@ pub(super) async fn create_for(machine: &Machine, role: JoinRole, ttl_hours: u32
     let members = store.members().await?;
     let voters = members.iter().filter(|member| !member.is_learner).map(|member| member.address);
     masters.extend(voters.filter(|address| *address != machine.installation.address));
+
+    let masters = match server {
+        Some(server) => vec![server.clone()],
+        None => masters.into_iter().map(Endpoint::from).collect(),
+    };
     Ok(JoinToken { id, secret, masters, ca_hash: active_ca(machine)?.key_hash })
 }
 
@@ -308,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_printed_token_is_read_back_and_a_cut_one_is_rejected_without_echo() {
-        let text = format!("abcdef.0123456789abcdef@192.0.2.1,2001:db8::1/{}", "0f".repeat(32));
+        let text = format!("abcdef.0123456789abcdef@192.0.2.1,2001:db8::1,api.example.com:443/{}", "0f".repeat(32));
         assert_eq!(
             text.parse::<JoinToken>().unwrap().command(JoinRole::Master),
             format!("xebec join --role master {text}")

@@ -26,6 +26,7 @@ use crate::{
         records::{MASTER_TOKENS_PREFIX, MasterToken},
         store_client::StoreClient,
     },
+    manifests::directory::{Listing, Manifests},
     wait::within,
 };
 
@@ -73,6 +74,8 @@ pub struct Grant {
     pub config: ConfigFile,
     #[serde(default)]
     pub files: NamedFiles,
+    #[serde(default)]
+    pub manifests: Manifests,
 }
 
 /// Why a master rejects a request.
@@ -186,7 +189,12 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
     let is_first = store.compare_and_put(&key, found.mod_revision, serde_json::to_vec(&token)?, found.lease).await?;
     ensure!(is_first, "another master is using the token");
     tracing::info!(master = request.name, token_id = request.token_id, "cluster keys sent to a joining master");
-    Ok(serde_json::to_value(Grant { keys, config: machine.config_file(), files: NamedFiles::read(machine).files })?)
+    Ok(serde_json::to_value(Grant {
+        keys,
+        config: machine.config_file(),
+        files: NamedFiles::read(machine).files,
+        manifests: Listing::read(machine).manifests,
+    })?)
 }
 
 /// The token as it is after this request has used it.

@@ -1,6 +1,6 @@
 //! What an installed master does beside running its components: it reports its state, checks its configuration, renews its
 //! certificates, follows rotations and upgrades, takes backups, admits joining masters, approves its own node's serving
-//! certificate, and holds the virtual IP.
+//! certificate, applies manifests, and holds the virtual IP.
 //!
 //! Each task has a thread of its own, so that none waits for another, or for a file system that another uses.
 
@@ -9,6 +9,7 @@ mod config_watch;
 pub(crate) mod join_server;
 mod local_node;
 mod local_records;
+mod manifests;
 pub(crate) mod report;
 mod restart;
 mod tasks;

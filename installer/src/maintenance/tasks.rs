@@ -18,7 +18,7 @@ use xebec_installer_core::{
     survey::Member,
 };
 
-use super::{backup, config_watch, join_server, local_node, local_records, report, restart, virtual_ip};
+use super::{backup, config_watch, join_server, local_node, local_records, manifests, report, restart, virtual_ip};
 use crate::{
     files,
     machine::{Machine, config, config_check, keys::Keys},
@@ -129,6 +129,7 @@ impl Maintenance {
             self.spawn("config-watch", &tasks_stop, config_watch::run)?,
             self.spawn("restart", &tasks_stop, restart::wait_until_due)?,
             self.spawn("backup", &tasks_stop, backup::on_schedule)?,
+            self.spawn("manifests", &tasks_stop, manifests::keep_applied)?,
             self.spawn("join", &tasks_stop, join_server::serve)?,
             self.spawn("local-node", &tasks_stop, local_node::approve_serving_certificates)?,
         ]);

@@ -21,29 +21,39 @@ pub enum Installed {
 pub enum Step {
     CreateKeys,
     WriteInstallation,
+    WriteIngress,
     StartMaster,
     StartNode,
     CreateTokens,
+}
+
+/// What the flags ask for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    pub with_node: bool,
+    pub ingress: bool,
+    pub force: bool,
 }
 
 /// `holder` is the other host that answers for the virtual IP.
 ///
 /// # Errors
 /// The machine is in another cluster, or the virtual IP is in use.
-pub fn plan(installed: Installed, holder: Option<Holder>, with_node: bool, force: bool) -> Result<Plan<Step>, Refusal> {
+pub fn plan(installed: Installed, holder: Option<Holder>, options: Options) -> Result<Plan<Step>, Refusal> {
     let mut plan = Plan::of([]);
     match installed {
         Installed::Joined => return Err(Refusal::new("this machine has joined a cluster", "run `xebec reset` first")),
         // Another master of this cluster may hold the virtual IP by now.
         Installed::FirstMaster => {}
         Installed::Nothing => {
-            plan.require(Holder::require_none(holder, "choose an unused address"), force)?;
+            plan.require(Holder::require_none(holder, "choose an unused address"), options.force)?;
             plan.steps.extend([Step::CreateKeys, Step::WriteInstallation]);
         }
     }
 
+    plan.steps.extend(options.ingress.then_some(Step::WriteIngress));
     plan.steps.push(Step::StartMaster);
-    plan.steps.extend(with_node.then_some(Step::StartNode));
+    plan.steps.extend(options.with_node.then_some(Step::StartNode));
     plan.steps.push(Step::CreateTokens);
     Ok(plan)
 }
@@ -53,6 +63,7 @@ impl fmt::Display for Step {
         out.write_str(match self {
             Self::CreateKeys => "create the CAs and keys that the pki directory lacks",
             Self::WriteInstallation => "record this machine as the first master",
+            Self::WriteIngress => "add Traefik and the Gateway API to the manifests directory",
             Self::StartMaster => "start the master",
             Self::StartNode => "start the node",
             Self::CreateTokens => "create join tokens",
@@ -68,14 +79,17 @@ mod tests {
     #[test]
     fn a_virtual_ip_that_answers_stops_only_the_first_run() {
         let holder = Some(Holder { address: address(100), mac: Some([2, 0, 0, 0, 0, 11]) });
-        assert_refused(plan(Installed::Nothing, holder, false, false), "02:00:00:00:00:0b");
+        assert_refused(plan(Installed::Nothing, holder, Options::default()), "02:00:00:00:00:0b");
 
-        let repeated = plan(Installed::FirstMaster, holder, false, false).unwrap();
+        let repeated = plan(Installed::FirstMaster, holder, Options::default()).unwrap();
         assert_eq!(repeated.steps, [Step::StartMaster, Step::CreateTokens]);
     }
 
     #[test]
     fn force_does_not_make_a_joined_machine_a_first_master() {
-        assert_refused(plan(Installed::Joined, None, false, true), "has joined a cluster");
+        assert_refused(
+            plan(Installed::Joined, None, Options { force: true, ..Options::default() }),
+            "has joined a cluster",
+        );
     }
 }

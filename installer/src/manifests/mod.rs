@@ -1,0 +1,6 @@
+//! The manifests directory (`docs/manifests.md`): its files, their objects, and how those are applied.
+
+pub mod apply;
+pub mod directory;
+pub mod ingress;
+pub mod objects;
