@@ -131,7 +131,7 @@ pub fn remove_file(path: &Path) -> Result<()> {
     unless_missing(fs::remove_file(path)).map(drop).with_context(|| format!("failed to remove {}", path.display()))
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

@@ -1,6 +1,9 @@
 //! `xebec reset`: removes everything that `init`, `join` and the services made, but backups and data of which it has the last copy.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -133,8 +136,29 @@ fn move_volumes_aside(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-fn unmount_below(dir: &Path) -> Result<()> {
-    mounts::under(dir)?.iter().try_for_each(|mount| shell::run("umount", &["--lazy", mount]).map(drop))
+/// Returns the directory's real path, with nothing mounted below it; `None` if it does not exist.
+fn unmount_below(dir: &Path) -> Result<Option<PathBuf>> {
+    // The kernel lists mounts by their real paths.
+    let resolved = files::unless_missing(dir.canonicalize());
+    let Some(dir) = resolved.with_context(|| format!("failed to resolve {}", dir.display()))? else { return Ok(None) };
+
+    // One unmount can take others with it, so the list decides, not the exit status.
+    for mount in mounts::under(&dir)? {
+        if let Err(error) = shell::run("umount", &["--lazy", &mount]) {
+            eprintln!("warning: {error:#}");
+        }
+    }
+    let left = mounts::under(&dir)?;
+    ensure!(left.is_empty(), "refused: unmount {}, and run `xebec reset` again", left.join(", "));
+    Ok(Some(dir))
+}
+
+/// A mount leads into a volume, whose data is not ours to delete.
+fn unmount_and_remove(dir: &Path) -> Result<()> {
+    match unmount_below(dir)? {
+        Some(real) => remove_dir(&real),
+        None => Ok(()),
+    }
 }
 
 fn remove_configuration(machine: &Machine) -> Result<()> {
@@ -176,13 +200,15 @@ async fn remove_pods(machine: &Machine) -> Result<()> {
 
 fn remove_node_files(machine: &Machine) -> Result<()> {
     let (config, name) = (&machine.config, &machine.installation.name);
-    // Resolved, because the kernel lists mounts by their real paths.
-    let pods = Path::new(config.node_arg("kubelet-dir").unwrap_or("/var/lib/kubelet")).join("pods").canonicalize();
-    for dir in pods.into_iter().chain([machine.node_dir(), Path::new("/run/xebec").join(name)]) {
-        // Unmounted first: a subPath mount leads into a volume, whose data is not ours to delete.
-        unmount_below(&dir)?;
-        remove_dir(&dir)?;
+    let kubelet_dir = Path::new(config.node_arg("kubelet-dir").unwrap_or("/var/lib/kubelet"));
+    for dir in [kubelet_dir.join("pods"), machine.node_dir(), Path::new("/run/xebec").join(name)] {
+        unmount_and_remove(&dir)?;
     }
+    // CSI's staging mounts. The drivers' own files stay.
+    unmount_below(&kubelet_dir.join("plugins"))?;
+    // If it was a link.
+    remove_dir(&machine.node_dir())?;
+
     // The runtime leaves the logs of the pods that it removed.
     for (flag, default) in [("pod-logs-dir", "/var/log/pods"), ("container-logs-dir", "/var/log/containers")] {
         let entries = fs::read_dir(config.node_arg(flag).unwrap_or(default)).into_iter().flatten().flatten();
@@ -215,4 +241,33 @@ fn remove_network() -> Result<()> {
         shell::run("ip", &["link", "delete", link])?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_that_is_mounted_behind_a_link_keeps_its_data() {
+        if !xebec_machine::skip::has_root("a bind mount") {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let script = "cd $0; mkdir -p volume/data real/node/pod; ln -s real link; mount --bind volume real/node/pod";
+        shell::run("sh", &["-ec", script, &dir.path().to_string_lossy()]).unwrap();
+
+        unmount_and_remove(&dir.path().join("link/node")).unwrap();
+        assert_eq!(["volume/data", "real/node"].map(|name| dir.path().join(name).exists()), [true, false]);
+    }
+
+    #[test]
+    fn only_a_missing_directory_counts_as_having_no_mounts() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(unmount_below(&dir.path().join("loop")).unwrap(), None);
+
+        symlink("loop", dir.path().join("loop")).unwrap();
+        unmount_below(&dir.path().join("loop")).unwrap_err();
+    }
 }
