@@ -7,6 +7,7 @@ pub mod commands;
 mod endpoint;
 pub mod failpoints;
 mod files;
+mod kubeadm;
 pub mod kubeconfig;
 pub mod machine;
 pub mod maintenance;

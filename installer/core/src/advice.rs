@@ -33,6 +33,7 @@ pub struct Observation {
     pub virtual_ip_error: Option<String>,
     /// Masters from before a restore that still run.
     pub former_masters: Vec<String>,
+    pub has_unverified_kubelets: bool,
     pub is_rotating: bool,
     pub is_restoring: bool,
     pub backup_interval: SignedDuration,
@@ -164,6 +165,10 @@ impl Advice {
             self.warnings.push(format!(
                 "{name} still runs the cluster from before the restore: unless this one is a test copy, stop it and join it to this one."
             ));
+        }
+        if seen.has_unverified_kubelets {
+            let remedy = "once the last node is converted, see \"Finish\" on the kubeadm migration page";
+            self.warnings.push(format!("Kubelets' certificates are not verified: {remedy}."));
         }
         if seen.is_rotating {
             self.warnings.push("A rotation is not finished: run `xebec certs rotate`.".into());

@@ -9,6 +9,10 @@ use serde_json::Value;
 
 /// The API server's flag for an EncryptionConfiguration.
 pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
+/// The API server's flag for kubelets with self-signed certificates.
+pub const KUBELET_INSECURE_FLAG: &str = "kubelet-insecure-tls";
+/// The entries of a node that leaves the pod network, Services and DNS to other software.
+pub const OTHER_NETWORK: [&str; 3] = ["pod-network=none", "disable-proxy", "disable-dns"];
 /// How the names of flags end whose value is a file that is read. Those of logs and directories end in `path` and `dir`.
 const FILE_SUFFIXES: [&str; 5] = ["file", "config", "-certificate", "-key", "-authority"];
 /// The fields by which kubeconfigs, and admission and authorization configurations, name further files.

@@ -46,8 +46,16 @@ pub fn merge(mut own: Value, installer: &Value) -> Value {
 
 /// The prefixes of the stored Secrets that a configuration reads; it writes with the first. That of `identity` is empty.
 pub fn readable_prefixes(config: &Value) -> Vec<String> {
+    prefixes(entries(config).into_iter().flat_map(|index| items(&config["resources"][index]["providers"])))
+}
+
+/// The prefixes that a configuration reads for any resource.
+pub fn all_prefixes(config: &Value) -> Vec<String> {
+    prefixes(items(&config["resources"]).flat_map(|entry| items(&entry["providers"])))
+}
+
+fn prefixes<'a>(providers: impl Iterator<Item = &'a Value>) -> Vec<String> {
     let name = |named: &Value| named["name"].as_str().unwrap_or_default().to_owned();
-    let providers = entries(config).into_iter().flat_map(|index| items(&config["resources"][index]["providers"]));
 
     let mut prefixes = Vec::new();
     for (kind, provider) in providers.filter_map(Value::as_object).flatten() {

@@ -6,6 +6,7 @@
 pub mod advice;
 pub mod args;
 pub mod encryption;
+pub mod kubeadm;
 pub mod manifests;
 pub mod neighbor;
 pub mod plan;

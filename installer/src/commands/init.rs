@@ -1,6 +1,6 @@
 //! `xebec init`.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::PathBuf};
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use xebec_installer_core::plans::init::{self, Installed, Options, Step};
 
 use super::{
-    CheckArgs,
+    CheckArgs, from_kubeadm,
     install::{self, MachineFlags},
     join_node,
     output::{PlanFlags, carry_out},
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     endpoint::Endpoint,
-    files,
+    files, kubeadm,
     machine::{
         Machine, config::CloudProvider, config_file::ConfigFile, interface, keys::Keys, named_files::NamedFiles,
         preflight,
@@ -28,9 +28,9 @@ use crate::{
 #[derive(Args)]
 pub struct Init {
     #[command(flatten)]
-    machine: MachineFlags,
+    pub(super) machine: MachineFlags,
     #[command(flatten)]
-    plan: PlanFlags,
+    pub(super) plan: PlanFlags,
     /// A further DNS name or address for the API servers' certificates, such as a load balancer's. Repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     tls_san: Vec<String>,
@@ -55,10 +55,24 @@ pub struct Init {
     /// Traefik's image
     #[arg(long, value_name = "IMAGE", requires = "ingress", default_value = ingress::IMAGE)]
     ingress_image: String,
+    /// Take over a kubeadm cluster, from a master's /etc/kubernetes or a copy of it in DIR. Try --dry-run first
+    #[arg(long, value_name = "DIR", requires = "etcd_snapshot", num_args = 0..=1)]
+    #[arg(default_missing_value = kubeadm::source::DEFAULT_DIR)]
+    from_kubeadm: Option<PathBuf>,
+    /// The kubeadm cluster's data, from `etcdctl snapshot save` after its API servers have stopped
+    #[arg(long, value_name = "FILE", requires = "from_kubeadm")]
+    etcd_snapshot: Option<PathBuf>,
 }
 
 pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
     let _lock = files::lock(&flags.machine.location.config_dir)?;
+    if let Some(dir) = &flags.from_kubeadm
+        && let Some(snapshot) = &flags.etcd_snapshot
+        && !from_kubeadm::resume(&flags, snapshot)?
+    {
+        return Box::pin(from_kubeadm::run(&flags, dir, snapshot, check_args)).await;
+    }
+
     let found = flags.machine.machine(None)?;
     let installed = match (&found.installation.master, &found.installation.node) {
         (None, None) => Installed::Nothing,
@@ -84,24 +98,31 @@ pub(super) async fn run(flags: Init, check_args: CheckArgs) -> Result<()> {
         holder = interface::find_holder(machine.virtual_ip()).await?;
     }
 
-    let plan = init::plan(installed, holder, Options { with_node, ingress: flags.ingress, force: flags.plan.force })?;
-    carry_out(plan, flags.plan.dry_run, async |step| match step {
-        Step::CreateKeys => Keys::load_or_create(&machine).map(drop),
-        Step::WriteInstallation => {
-            machine.installation.master = Some(install::first_member(&machine)?);
-            machine.save()
-        }
-        Step::WriteIngress => ingress::manifests(&flags.ingress_image).install(&machine),
-        Step::StartMaster => install::start_master(&mut machine).await,
-        Step::StartNode => join_node::beside_master(&mut machine).await,
-        Step::CreateTokens => print_join_commands(&machine, flags.server.as_ref()).await,
-    })
-    .await
+    let plan = init::plan(installed, holder, flags.options())?;
+    carry_out(plan, flags.plan.dry_run, async |step| flags.perform(&mut machine, step).await).await
 }
 
 impl Init {
+    pub(super) fn options(&self) -> Options {
+        Options { with_node: self.machine.with_node, ingress: self.ingress, force: self.plan.force }
+    }
+
+    pub(super) async fn perform(&self, machine: &mut Machine, step: Step) -> Result<()> {
+        match step {
+            Step::CreateKeys => Keys::load_or_create(machine).map(drop),
+            Step::WriteInstallation => {
+                machine.installation.master = Some(install::first_member(machine)?);
+                machine.save()
+            }
+            Step::WriteIngress => ingress::manifests(&self.ingress_image).install(machine),
+            Step::StartMaster => install::start_master(machine).await,
+            Step::StartNode => join_node::beside_master(machine).await,
+            Step::CreateTokens => print_join_commands(machine, self.server.as_ref()).await,
+        }
+    }
+
     /// The machine's configuration with the flags applied.
-    fn config(&self, machine: &Machine) -> Result<ConfigFile> {
+    pub(super) fn config(&self, machine: &Machine) -> Result<ConfigFile> {
         let mut file = machine.config_file();
         file.set_virtual_ip(self.virtual_ip.or(file.virtual_ip()));
 

@@ -10,7 +10,10 @@ use kube::{
 };
 use serde_json::json;
 use xebec_client::{ConnectOptions, Connection};
-use xebec_installer_core::plans::join_node::{self, Credentials, ExistingNode, Observation, Step};
+use xebec_installer_core::{
+    args::{self, OTHER_NETWORK},
+    plans::join_node::{self, Credentials, ExistingNode, Observation, Step},
+};
 
 use super::{
     install,
@@ -45,6 +48,7 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
     // A node's own configuration file need not name it.
     let virtual_ip = offered.virtual_ip();
     let mut machine = adopt_config(&machine, offered, JoinRole::Node)?;
+    adopt_network(&mut machine, &published.remove("nodeArgs").unwrap_or_default());
     NamedFiles::read(&machine).require_for_node()?;
     preflight::check(&machine, false, true).await?;
 
@@ -66,6 +70,19 @@ pub(super) async fn run(machine: Machine, target: &Target, client: Client, flags
 
     machine.installation.cluster_fingerprint = fingerprint;
     carry_out(plan, flags.dry_run, async |step| perform(&mut machine, step, &target.token, virtual_ip).await).await
+}
+
+/// A new node leaves to other software the parts of the network that the master's configuration does.
+fn adopt_network(machine: &mut Machine, published: &str) {
+    if machine.installation.node.is_some() {
+        return;
+    }
+    for arg in OTHER_NETWORK {
+        if published.split(' ').any(|each| each == arg) && machine.config.node_arg(args::split(arg).0).is_none() {
+            eprintln!("args.node gets `{arg}`, as on the master");
+            machine.config.args.node.push(arg.to_owned());
+        }
+    }
 }
 
 /// Starts or reconnects the node on a running master's machine.

@@ -2,6 +2,7 @@
 
 mod certs;
 mod config;
+mod from_kubeadm;
 mod init;
 mod install;
 mod join;

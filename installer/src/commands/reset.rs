@@ -163,6 +163,7 @@ fn unmount_and_remove(dir: &Path) -> Result<()> {
 
 fn remove_configuration(machine: &Machine) -> Result<()> {
     remove_dir(&machine.cert_dir())?;
+    remove_dir(&machine.kubeadm_dir())?;
     // Without config.yaml, a repeated reset would look for the roles' data in the default directory.
     files::write_json(
         &machine.dir.join(INSTALLATION_FILE),

@@ -36,7 +36,7 @@ use crate::{
         INSTALLATION_FILE, Machine, config, interface,
         keys::Keys,
         named_files::NamedFiles,
-        preflight, program,
+        preflight,
         records::{FORMER_MASTERS_KEY, MASTER_TOKENS_PREFIX, MASTERS_PREFIX},
         service::Service,
         store_client::StoreClient,
@@ -247,15 +247,7 @@ impl Restoring {
     async fn build_store(&mut self, revision: i64) -> Result<()> {
         let dir = &self.staging.0;
         let member = install::first_member(&self.machine)?;
-        let mut restore = program::store(&["snapshot", "restore", "--name", &self.machine.installation.name]);
-        restore.args(["--initial-cluster", &member.initial_cluster, "--initial-cluster-token", &member.cluster_token]);
-        restore.args([
-            "--initial-advertise-peer-urls",
-            &self.machine.peer_url(),
-            "--bump-revision-to",
-            &revision.to_string(),
-        ]);
-        program::run(restore.arg("--data-dir").arg(dir.join(STORE_DIR)).arg(dir.join(SNAPSHOT_FILE))).await?;
+        store_dir::build(&self.machine, &member, &dir.join(SNAPSHOT_FILE), revision, &dir.join(STORE_DIR)).await?;
 
         // What was unpacked is not synced, and the same content would not be written again.
         archive::remove_unpacked(dir)?;

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use xebec_installer_core::{
     advice::{self, Observation},
+    args::{self, KUBELET_INSECURE_FLAG},
     report::Report,
     settings::VIRTUAL_IP,
     survey::{Member, Response, Survey},
@@ -40,7 +41,7 @@ pub(super) const REPORT_DELAY: Duration = Duration::from_secs(3);
 const RESTART_MAX: Duration = Duration::from_secs(10);
 pub(super) const CONTROL_PLANE_PATH: &str = "/xebec.io/v1/controlplane";
 /// Needs every Secret decrypted, and returns none.
-const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
+pub(super) const SECRETS_PATH: &str = "/api/v1/secrets?labelSelector=xebec.io/status-probe";
 const LEADERSHIPS: [(&str, &str); 3] =
     [("scheduler", "kube-scheduler"), ("controllers", "kube-controller-manager"), ("virtual-ip", "xebec-virtual-ip")];
 
@@ -61,6 +62,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     let mut seen = Observation {
         name: machine.installation.name.clone(),
         log: Service::new(machine, Role::Master).log(),
+        has_unverified_kubelets: args::is_on(&machine.config.args.apiserver, KUBELET_INSECURE_FLAG),
         is_rotating: Keys::load(machine).is_ok_and(|keys| keys.shared.rotation.is_some()),
         is_restoring: machine.staged_restore_dir().exists(),
         backup_interval: machine.config.backup.interval,

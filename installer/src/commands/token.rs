@@ -19,6 +19,7 @@ use kube::{
 use rand::RngExt as _;
 use serde_json::{from_value, json};
 use xebec_client::{ConnectOptions, Connection};
+use xebec_installer_core::args::{self, OTHER_NETWORK};
 
 use super::{Location, output::table};
 use crate::endpoint::Endpoint;
@@ -234,8 +235,13 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
     let_tokens_read_nodes(machine).await?;
 
     let name = CLUSTER_CONFIG_MAP;
-    let cluster = json!(machine.running_config()?)["cluster"].to_string();
-    let data = json!({"cluster": cluster, "fingerprint": Keys::load(machine)?.fingerprint()});
+    let running = machine.running_config()?;
+    let has = |arg: &&str| running.config.args.node.iter().any(|own| args::split(own) == args::split(arg));
+    let data = json!({
+        "cluster": json!(running)["cluster"].to_string(),
+        "fingerprint": Keys::load(machine)?.fingerprint(),
+        "nodeArgs": OTHER_NETWORK.into_iter().filter(has).collect::<Vec<_>>().join(" "),
+    });
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
     let apply = PatchParams::apply("xebec").force();
     Api::<ConfigMap>::namespaced(client.clone(), "kube-system").patch(name, &apply, &Patch::Apply(config_map)).await?;

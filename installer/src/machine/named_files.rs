@@ -16,8 +16,8 @@ use xebec_installer_core::args;
 use super::{Machine, encryption};
 use crate::files;
 
-const FILES_MAX: usize = 64;
-const FILE_BYTES_MAX: u64 = 4 << 20;
+pub const FILES_MAX: usize = 64;
+pub const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The stems of the files that each master derives from the keyring.
 const GENERATED: [&str; 13] = [
     "ca",

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use xebec_installer_core::args;
 
-use super::{Machine, program};
+use super::{Machine, MasterInstallation, program};
 use crate::{
     backup::archive::{Contents, STORE_DIR},
     files,
@@ -32,6 +32,20 @@ pub fn create_aside(machine: &Machine) -> Result<PathBuf> {
 
 pub async fn export(store_dir: &Path, snapshot: &Path) -> Result<()> {
     program::run(program::store(&["export", "--data-dir"]).arg(store_dir).arg(snapshot)).await.map(drop)
+}
+
+/// Makes `store_dir` a store of one member with the snapshot's data, at `revision` or above.
+pub async fn build(
+    machine: &Machine,
+    member: &MasterInstallation,
+    snapshot: &Path,
+    revision: i64,
+    store_dir: &Path,
+) -> Result<()> {
+    let mut restore = program::store(&["snapshot", "restore", "--name", &machine.installation.name]);
+    restore.args(["--initial-cluster", &member.initial_cluster, "--initial-cluster-token", &member.cluster_token]);
+    restore.args(["--initial-advertise-peer-urls", &machine.peer_url(), "--bump-revision-to", &revision.to_string()]);
+    program::run(restore.arg("--data-dir").arg(store_dir).arg(snapshot)).await.map(drop)
 }
 
 fn separate_log(machine: &Machine) -> Option<PathBuf> {

@@ -51,11 +51,15 @@ pub fn plan(installed: Installed, holder: Option<Holder>, options: Options) -> R
         }
     }
 
-    plan.steps.extend(options.ingress.then_some(Step::WriteIngress));
-    plan.steps.push(Step::StartMaster);
-    plan.steps.extend(options.with_node.then_some(Step::StartNode));
-    plan.steps.push(Step::CreateTokens);
+    plan.steps.extend(start(options));
     Ok(plan)
+}
+
+/// The steps of a machine that is recorded as the first master.
+pub(super) fn start(options: Options) -> impl Iterator<Item = Step> {
+    let ingress = options.ingress.then_some(Step::WriteIngress);
+    let node = options.with_node.then_some(Step::StartNode);
+    [ingress, Some(Step::StartMaster), node, Some(Step::CreateTokens)].into_iter().flatten()
 }
 
 impl fmt::Display for Step {

@@ -107,7 +107,7 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
 
 /// The time in microseconds. No store makes a million revisions a second, so this is above every revision of the lost cluster
 /// and of earlier restores, from whichever backups and on whichever machines they were made.
-fn first_revision(highest_known: i64, now: Timestamp) -> i64 {
+pub(super) fn first_revision(highest_known: i64, now: Timestamp) -> i64 {
     if now.as_microsecond() > highest_known { now.as_microsecond() } else { highest_known + REVISION_BUMP }
 }
 

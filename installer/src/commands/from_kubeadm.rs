@@ -1,0 +1,246 @@
+//! `xebec init --from-kubeadm`. All input is first tried in a temporary directory, so bad input changes nothing.
+
+use std::{net::SocketAddr, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
+use jiff::Timestamp;
+use xebec_installer_core::{
+    plan::Plan,
+    plans::from_kubeadm::{self, Observation, Step},
+};
+
+use super::{
+    CheckArgs,
+    init::Init,
+    install,
+    output::{carry_out, table},
+    restore,
+    status::SECRETS_PATH,
+};
+use crate::{
+    backup::archive::STORE_DIR,
+    endpoint::Endpoint,
+    files::{self, Staging},
+    kubeadm::{
+        configuration,
+        flags::{self, Flag},
+        pods,
+        snapshot::{self, Snapshot},
+        source::Source,
+    },
+    machine::{Machine, encryption, interface, keys::Keys, preflight, service::ENVIRONMENT_FILE, store_dir},
+    wait::within,
+};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The checksum of the snapshot that this machine's store was built from.
+const CHECKSUM_FILE: &str = "snapshot-checksum";
+
+/// Whether an earlier run has put this snapshot in place, so that only the steps of any `init` are left.
+pub(super) fn resume(flags: &Init, snapshot: &Path) -> Result<bool> {
+    let Some(machine) = Machine::find(&flags.machine.location.config_dir)? else { return Ok(false) };
+    let roles = &machine.installation;
+    if roles.master.is_none() && roles.node.is_none() {
+        return Ok(false);
+    }
+
+    let imported = files::read_json(&machine.kubeadm_dir().join(CHECKSUM_FILE))?;
+    ensure!(
+        imported == Some(snapshot::checksum(snapshot)?),
+        "refused: this machine is in a cluster that was not made from this snapshot; run `xebec reset` first"
+    );
+    if !flags.plan.dry_run && roles.master.as_ref().is_some_and(|master| !master.has_data) {
+        move_store_in(&machine)?;
+    }
+    Ok(true)
+}
+
+/// One run of the command, with input that has passed all checks.
+struct Import<'a> {
+    source: &'a Source,
+    snapshot_path: &'a Path,
+    checksum: [u8; 32],
+    kept: Vec<Flag<'a>>,
+    keys: Keys,
+    machine: Machine,
+}
+
+pub(super) async fn run(flags: &Init, dir: &Path, snapshot: &Path, check_args: CheckArgs) -> Result<()> {
+    let source = Source::read(dir)?;
+    let (mut import, plan) = prepare(flags, &source, snapshot, check_args).await?;
+
+    carry_out(plan, flags.plan.dry_run, async |step| match step {
+        Step::BuildStore { revision } => import.build_store(revision).await,
+        Step::Install => import.install(),
+        Step::Init(step) => flags.perform(&mut import.machine, step).await,
+    })
+    .await?;
+
+    // The snapshot tells only the names of its encryption keys.
+    if !flags.plan.dry_run {
+        let read = import.machine.get(import.machine.installation.address, SECRETS_PATH).await;
+        read.context("the master runs, but cannot read every Secret; check its encryption-provider-config")?;
+    }
+    Ok(())
+}
+
+async fn prepare<'a>(
+    flags: &Init,
+    source: &'a Source,
+    snapshot_path: &'a Path,
+    check_args: CheckArgs,
+) -> Result<(Import<'a>, Plan<Step>)> {
+    let found = flags.machine.machine(Some(source.server.ip()))?;
+    let mut machine = flags.machine.readdressed(&found.with_config(flags.config(&found)?));
+    configuration::adopt_cluster(source, &mut machine)?;
+    install::check_no_data(&machine)?;
+    check_no_other_keys(source, &machine)?;
+
+    let checksum = snapshot::checksum(snapshot_path)?;
+    let snapshot = Snapshot::read(snapshot_path, source.api_server.value("etcd-prefix").unwrap_or("/registry"))?;
+    let staging = Staging::temporary()?;
+    let (trial, keys) = trial_master(source, &machine, &staging.0)?;
+    snapshot.require_ca(&source.pki_file("ca.crt")?)?;
+
+    let verdicts = flags::examine(source, &trial, check_args).await?;
+    print_findings(&verdicts.unsupported, &pods::unsupported(&snapshot)?);
+
+    let trial = configure(source, &verdicts.kept, &trial)?;
+    flags::check(&trial, check_args).await?;
+    snapshot.require_keys(&encryption::effective_config(&trial, &keys.shared.keyring)?)?;
+    if flags.plan.dry_run {
+        let yaml = trial.config_file().to_yaml()?;
+        println!("{}", yaml.replace(&*trial.dir.to_string_lossy(), &machine.dir.to_string_lossy()));
+    }
+
+    let seen = Observation {
+        minor_version: source.api_server.minor_version(),
+        own_minor_version: OWN_MINOR,
+        unsupported_flags: verdicts.unsupported.len(),
+        running_servers: running_servers(source, &snapshot).await?,
+        holder: interface::find_holder(machine.virtual_ip()).await?,
+        revision: snapshot.revision,
+        last_heartbeat: snapshot.last_heartbeat()?,
+        now: Timestamp::now(),
+    };
+    let mut plan = from_kubeadm::plan(&seen, flags.options(), flags.plan.dry_run)?;
+    plan.warnings.extend(warnings(source, &snapshot, &machine)?);
+
+    // In a dry run, the old control plane may hold the ports.
+    match preflight::check(&machine.with_config(trial.config_file()), true, flags.machine.with_node).await {
+        Err(error) if flags.plan.dry_run => plan.warnings.push(format!("for a real run, {error}")),
+        checked => checked?,
+    }
+    Ok((Import { source, snapshot_path, checksum, kept: verdicts.kept, keys, machine }, plan))
+}
+
+fn check_no_other_keys(source: &Source, machine: &Machine) -> Result<()> {
+    for name in ["ca.key", "front-proxy-ca.key", "sa.key"] {
+        let path = machine.cert_dir().join(name);
+        if let Some(found) = files::read_optional(&path)? {
+            ensure!(found == source.pki_file(name)?, "{} is not the old cluster's; move it away", path.display());
+        }
+    }
+    Ok(())
+}
+
+/// The machine as a master whose configuration directory is `dir`.
+fn trial_master(source: &Source, machine: &Machine, dir: &Path) -> Result<(Machine, Keys)> {
+    let mut trial = Machine { dir: dir.to_owned(), ..machine.clone() };
+    trial.installation.master = Some(install::first_member(machine)?);
+    trial.save_installation()?;
+
+    source.copy_keys(&trial.cert_dir())?;
+    let keys = Keys::load_or_create(&trial)?;
+    keys.write_files(&trial)?;
+    Ok((trial, keys))
+}
+
+fn configure(source: &Source, kept: &[Flag], machine: &Machine) -> Result<Machine> {
+    let mut configured = flags::add(source, kept, machine)?;
+    configuration::keep_behaviour(source, &mut configured)?;
+    Ok(configured)
+}
+
+fn print_findings(flags: &[[String; 3]], pods: &[[String; 3]]) {
+    if flags.is_empty() {
+        println!("Xebec supports every flag.");
+    } else {
+        println!("Flags that Xebec does not support:\n{}", table(["COMPONENT", "FLAG", "REASON"], flags.to_vec()));
+    }
+
+    if pods.is_empty() {
+        println!("No pod was found that Xebec's node agent would reject.\n");
+    } else {
+        println!("Pods that need their kubelet, since Xebec's node agent would reject them:");
+        println!("{}", table(["POD", "NODE", "UNSUPPORTED"], pods.to_vec()));
+    }
+}
+
+async fn running_servers(source: &Source, snapshot: &Snapshot) -> Result<Vec<SocketAddr>> {
+    let mut servers = pods::api_servers(snapshot)?;
+    servers.insert(source.server);
+
+    let ca_pem = source.pki_file("ca.crt")?;
+    let probe = async |server: SocketAddr| {
+        let endpoint = Endpoint { port: server.port(), ..server.ip().into() };
+        within(PROBE_TIMEOUT, endpoint.connect(&ca_pem)).await.is_ok().then_some(server)
+    };
+    Ok(join_all(servers.into_iter().map(|server| probe(server))).await.into_iter().flatten().collect())
+}
+
+fn warnings(source: &Source, snapshot: &Snapshot, machine: &Machine) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for resource in snapshot.unexamined() {
+        warnings.push(format!("the snapshot's {resource} are encrypted, and were not examined"));
+    }
+    for pod in source.pods().filter(|pod| !pod.variables.is_empty()) {
+        let variables = pod.variables.join(", ");
+        warnings.push(format!(
+            "{} has {variables}; a master reads variables from {ENVIRONMENT_FILE}",
+            pod.component.name()
+        ));
+    }
+
+    let configured =
+        snapshot.cluster_configuration()?["controlPlaneEndpoint"].as_str().and_then(|text| text.parse().ok());
+    let endpoint = configured.unwrap_or(Endpoint { port: source.server.port(), ..source.server.ip().into() });
+    if ![machine.installation.address].into_iter().chain(machine.virtual_ip()).any(|own| endpoint == own.into()) {
+        warnings.push(format!("the kubelets and kube-proxy use {}, which must lead to this master", endpoint.url()));
+    }
+    Ok(warnings)
+}
+
+impl Import<'_> {
+    async fn build_store(&mut self, revision: i64) -> Result<()> {
+        let staging = Staging::create(restore::staging_dir(&self.machine))?;
+        let member = install::first_member(&self.machine)?;
+        store_dir::build(&self.machine, &member, self.snapshot_path, revision, &staging.0.join(STORE_DIR)).await?;
+        self.machine.installation.master = Some(member);
+
+        // No master starts while this directory exists.
+        files::remove_dir_atomically(&self.machine.staged_restore_dir())?;
+        files::move_dir(&staging.0, &self.machine.staged_restore_dir())
+    }
+
+    /// Until the installation is saved, a repeated command begins again. From then on it resumes.
+    fn install(&mut self) -> Result<()> {
+        files::create_dir(&self.machine.dir, 0o755)?;
+        files::create_dir(&self.machine.kubeadm_dir(), 0o700)?;
+        files::write_json(&self.machine.kubeadm_dir().join(CHECKSUM_FILE), &self.checksum)?;
+
+        self.machine = configure(self.source, &self.kept, &self.machine)?;
+        self.keys.install(&self.machine)?;
+        self.machine.save()?;
+        move_store_in(&self.machine)
+    }
+}
+
+fn move_store_in(machine: &Machine) -> Result<()> {
+    let staged = machine.staged_restore_dir();
+    if store_dir::has_member(&staged.join(STORE_DIR)) {
+        store_dir::move_in(machine, &staged.join(STORE_DIR))?;
+    }
+    files::remove_dir_atomically(&staged)
+}
