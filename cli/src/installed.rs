@@ -68,6 +68,12 @@ pub fn check_args(config: &Config) -> Result<()> {
     check::<shared_flags::Apiserver>("apiserver", &config.args.apiserver)?;
     check::<shared_flags::Scheduler>("scheduler", &config.args.scheduler)?;
     check::<shared_flags::Controllers>("controllers", &config.args.controllers)?;
+    for (_, list) in
+        config.args.controllers.iter().map(|arg| args::split(arg)).filter(|(flag, _)| *flag == "controllers")
+    {
+        let entries: Vec<_> = list.split(',').map(str::to_owned).collect();
+        xebec_controllers::check_selection(&entries).context("args.controllers in config.yaml")?;
+    }
     check::<shared_flags::CloudController>("cloud-controller", &config.args.cloud_controller)?;
     check::<shared_flags::Node>("node", &config.args.node)
 }

@@ -94,7 +94,7 @@ pub fn reconcile(
             break;
         }
 
-        if wants_load_balancer(service) && !has_foreign_address(service) {
+        if wants_load_balancer(service) && foreign_ingress(service).is_empty() {
             let found = claim_ports(service, &mut owners).and_then(|()| addresses(service, &targets, &slices_of));
             actions.extend(publish(service, found, now));
         } else if condition(service).is_some() {
@@ -112,9 +112,10 @@ fn describe(ingress: &[LoadBalancerIngress]) -> String {
     ingress.iter().filter_map(|entry| entry.ip.as_deref()).collect::<Vec<_>>().join(",")
 }
 
-/// Whether another controller, such as MetalLB, has written the status.
-fn has_foreign_address(service: &Service) -> bool {
-    !ingress(service).is_empty() && condition(service).is_none_or(|own| own.message != describe(ingress(service)))
+/// The Service's addresses, if another controller, such as MetalLB, has written them.
+pub fn foreign_ingress(service: &Service) -> &[LoadBalancerIngress] {
+    let listed = ingress(service);
+    if condition(service).is_some_and(|own| own.message == describe(listed)) { &[] } else { listed }
 }
 
 fn claim_ports<'a>(service: &'a Service, owners: &mut BTreeMap<(i32, &'a str), &'a Service>) -> Result<(), Pending> {
@@ -285,6 +286,8 @@ mod tests {
     #[test]
     fn another_controllers_address_is_left_alone() {
         let mut services = written(&[service("a", 80)], &["True", "True"]);
+        assert_eq!(foreign_ingress(&from_value(services[0].clone()).unwrap()), []);
+
         let foreign = json!({"ingress": [{"ip": "192.0.2.1"}]});
         services[0]["status"]["loadBalancer"] = foreign.clone();
 

@@ -39,3 +39,4 @@ mod write_events;
 
 pub use flags::Flags;
 pub use run::{ClientAs, ControllerManager, Error, run, run_limited};
+pub use selection::check_selection;

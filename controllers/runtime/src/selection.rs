@@ -16,6 +16,14 @@ fn look_up(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     table.iter().find(|(key, _)| *key == name).map(|(_, value)| *value)
 }
 
+/// Checks the entries of `--controllers` as a start does.
+///
+/// # Errors
+/// One names no controller.
+pub fn check_selection(entries: &[String]) -> Result<(), crate::Error> {
+    select(entries).map(drop).map_err(crate::Error::Flags)
+}
+
 /// The controllers that the flag's entries select, or what is wrong with them.
 pub(crate) fn select(entries: &[String]) -> Result<Vec<&'static Controller>, String> {
     let (mut added, mut removed) = (Vec::new(), Vec::new());

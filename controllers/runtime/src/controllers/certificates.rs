@@ -17,7 +17,7 @@ use x509_parser::{
 };
 use xebec_api::typed::pod_cidr;
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{Action, cloud_manager::service::ingress, csr, meta};
+use xebec_controllers_core::{Action, csr, meta, node_load_balancer::foreign_ingress};
 
 use super::synced;
 use crate::{
@@ -107,11 +107,13 @@ fn reserved(context: &Context) -> csr::Reserved {
         reserved.ranges.extend(routable.into_iter().map(|(_, range)| range));
     }
 
-    // Not `externalIPs`: with those, any editor could keep a node from its certificate.
+    // Not `externalIPs`: with those, any editor could keep a node from its certificate. Nor the nodes' own addresses.
     for service in informers.services.list() {
-        reserved.api_server_names.extend(ingress(&service).iter().filter_map(|ingress| ingress.hostname.clone()));
+        reserved
+            .api_server_names
+            .extend(foreign_ingress(&service).iter().filter_map(|ingress| ingress.hostname.clone()));
         let cluster_ips = service.spec.iter().flat_map(|spec| spec.cluster_ips.iter().flatten());
-        let addresses = cluster_ips.chain(ingress(&service).iter().filter_map(|ingress| ingress.ip.as_ref()));
+        let addresses = cluster_ips.chain(foreign_ingress(&service).iter().filter_map(|ingress| ingress.ip.as_ref()));
         reserved.ranges.extend(addresses.filter_map(|ip| Some(ipnet::IpNet::from(ip.parse::<IpAddr>().ok()?))));
     }
     reserved

@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use xebec_client::ObjectKey;
@@ -64,7 +66,7 @@ pub(crate) static NODE_LOAD_BALANCER: Controller = Controller {
     concurrent: false,
 };
 
-fn wake_node_load_balancer(context: &Context, queue: &WorkQueue) {
+fn wake_node_load_balancer(context: &Arc<Context>, queue: &WorkQueue) {
     let keys = |service: &Service| {
         if node_load_balancer::is_relevant(service) { vec![ObjectKey::cluster(ALL)] } else { Vec::new() }
     };
