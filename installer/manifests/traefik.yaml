@@ -103,11 +103,16 @@ spec:
             - --ping=true
             - --metrics.prometheus=true
             - --log.level=INFO
+            - --log.noColor=true
             - --providers.kubernetesIngress.ingressEndpoint.publishedService=traefik/traefik
             - --providers.kubernetesIngress.allowEmptyServices=true
             - --providers.kubernetesIngress.strictPrefixMatching=true
             - --providers.kubernetesGateway.statusAddress.service.namespace=traefik
             - --providers.kubernetesGateway.statusAddress.service.name=traefik
+          env:
+            # By default, the watches take 45 s to leave a master that has lost power.
+            - {name: HTTP2_READ_IDLE_TIMEOUT_SECONDS, value: "5"}
+            - {name: HTTP2_PING_TIMEOUT_SECONDS, value: "7"}
           ports:
             - {name: web, containerPort: 80}
             - {name: websecure, containerPort: 443}

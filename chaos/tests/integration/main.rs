@@ -3,5 +3,6 @@
 mod chaos_run;
 mod dashboard;
 mod failure_domains;
+mod from_kubeadm;
 mod installed;
 mod reference_cluster;

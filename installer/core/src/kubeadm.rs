@@ -14,16 +14,19 @@ const ETCD_WIRING: &str = "name data-dir wal-dir advertise-client-urls listen-cl
     initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token force-new-cluster cert-file \
     key-file trusted-ca-file client-cert-auth peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth";
 /// Entries that say what a master does anyway. `PKI` stands for kubeadm's certificate directory.
-const IMPLIED: [&str; 27] = [
+const IMPLIED: [&str; 28] = [
+    "allocate-node-cidrs=true",
     "allow-privileged=true",
     "authorization-mode=Node,RBAC",
     "client-ca-file=PKI/ca.crt",
+    "cluster-name=kubernetes",
     "cluster-signing-cert-file=PKI/ca.crt",
     "cluster-signing-key-file=PKI/ca.key",
     "controllers=*,bootstrapsigner,tokencleaner",
     "enable-admission-plugins=NodeRestriction",
     "enable-bootstrap-token-auth=true",
     "kubelet-certificate-authority=PKI/ca.crt",
+    "profiling=false",
     "proxy-client-cert-file=PKI/front-proxy-client.crt",
     "proxy-client-key-file=PKI/front-proxy-client.key",
     "requestheader-allowed-names=front-proxy-client",
@@ -40,8 +43,11 @@ const IMPLIED: [&str; 27] = [
     "tls-cert-file=PKI/apiserver.crt",
     "tls-private-key-file=PKI/apiserver.key",
     "use-service-account-credentials=true",
-    "allocate-node-cidrs=true",
-    "cluster-name=kubernetes",
+];
+/// What kubeadm passes to etcd 3.5, and its name since 3.6.
+const RENAMED: [(&str, &str); 2] = [
+    ("experimental-initial-corrupt-check=", "feature-gates=InitialCorruptCheck="),
+    ("experimental-watch-progress-notify-interval=", "watch-progress-notify-interval="),
 ];
 /// The API server's flags that `join` and the other commands rely on.
 const FIXED: [&str; 3] = ["secure-port", "tls-cert-file", "tls-private-key-file"];
@@ -91,6 +97,10 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+fn with_current_name(arg: String) -> String {
+    RENAMED.iter().find_map(|(old, new)| Some(format!("{new}{}", arg.strip_prefix(old)?))).unwrap_or(arg)
+}
+
 impl StaticPod {
     /// `None` unless the manifest runs the component's program directly, with flags.
     pub fn parse(component: Component, manifest: &Value) -> Option<Self> {
@@ -119,7 +129,7 @@ impl StaticPod {
         };
         Some(Self {
             component,
-            args,
+            args: args.into_iter().map(with_current_name).collect(),
             variables: items(&container["env"]).filter_map(|each| Some(each["name"].as_str()?.to_owned())).collect(),
             image: container["image"].as_str()?.to_owned(),
             mounts: items(&container["volumeMounts"]).filter_map(on_host).collect(),
@@ -179,8 +189,9 @@ mod tests {
 
     #[test]
     fn flags_version_and_mounts_are_read() {
-        let read = pod(Component::ApiServer, "kube-apiserver --a=b -v 2 --c").unwrap();
-        assert_eq!(read.args, ["a=b", "v=2", "c"]);
+        let read = pod(Component::ApiServer, "kube-apiserver --a=b -v 2 --c --experimental-initial-corrupt-check=true")
+            .unwrap();
+        assert_eq!(read.args, ["a=b", "v=2", "c", "feature-gates=InitialCorruptCheck=true"]);
         assert_eq!(read.minor_version(), Some(34));
 
         let on_host = ["/in/a", "/in/policy", "/inner"].map(|path| read.host_path(path.as_ref()).into_os_string());

@@ -116,7 +116,7 @@ async fn prepare<'a>(
 
     let seen = Observation {
         minor_version: source.api_server.minor_version(),
-        own_minor_version: OWN_MINOR,
+        own_minor_version: xebec_api::version::minor(),
         unsupported_flags: verdicts.unsupported.len(),
         running_servers: running_servers(source, &snapshot).await?,
         holder: interface::find_holder(machine.virtual_ip()).await?,

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     endpoint::Endpoint,
     files,
-    machine::{Machine, config_file::ConfigFile, preflight},
+    machine::{Machine, config::Config, config_file::ConfigFile, preflight},
     wait::within,
 };
 
@@ -68,7 +68,12 @@ pub(super) async fn run(flags: Join, check_args: CheckArgs) -> Result<()> {
 
     let with_node = flags.machine.with_node || roles.node.is_some();
     check_args(&machine.config)?;
-    preflight::check(&machine, is_master, with_node || !is_master).await?;
+    if roles.master.is_some() {
+        preflight::check(&machine, true, with_node).await?;
+    } else {
+        // All checks run again with the cluster's configuration.
+        preflight::check_without_pod_network(&machine, is_master, with_node || !is_master).await?;
+    }
 
     let (endpoint, ca_pem) = discover(&token).await?;
     let master = within(time_limit(&endpoint), endpoint.master_behind(&ca_pem)).await;
@@ -136,11 +141,36 @@ pub(super) fn adopt_config(machine: &Machine, offered: ConfigFile, role: JoinRol
         }
         (file.virtual_ip(), file.config.cluster)
     };
+    if compared(machine.config_file()) == compared(offered.clone()) {
+        return Ok(machine.clone());
+    }
+
+    // A new node's file may hold only its own flags.
+    let is_new_node = role == JoinRole::Node && machine.installation.node.is_none();
     ensure!(
-        compared(machine.config_file()) == compared(offered.clone()),
+        is_new_node && !ConfigFile::states_cluster(&machine.dir)?,
         "{}/config.yaml differs from the cluster's; give it this line:\ncluster: {}",
         machine.dir.display(),
         json!(offered)["cluster"]
     );
-    Ok(machine.clone())
+    let config = Config { cluster: offered.config.cluster, ..machine.config.clone() };
+    Ok(machine.with_config(ConfigFile { config, ..offered }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn a_node_takes_the_clusters_section_only_if_its_file_has_none() {
+        let (dir, machine) = testing::machine("args: {node: [max-pods=9]}");
+        let offered = ConfigFile::parse("cluster: {serviceCIDR: 10.96.0.0/12}").unwrap();
+        assert!(adopt_config(&machine, offered.clone(), JoinRole::Node).is_err());
+
+        std::fs::write(dir.path().join("config.yaml"), "args: {node: [max-pods=9]}").unwrap();
+        let adopted = adopt_config(&machine, offered.clone(), JoinRole::Node).unwrap().config;
+        assert_eq!(adopted.cluster, offered.config.cluster);
+        assert_eq!(adopted.args.node, ["max-pods=9"]);
+    }
 }

@@ -36,6 +36,12 @@ impl ConfigFile {
         files::read_optional(path)?.map(parse).transpose()
     }
 
+    /// Whether the config.yaml in `dir` has the section `cluster`.
+    pub fn states_cluster(dir: &Path) -> Result<bool> {
+        let stated: Value = from_yaml(&files::read_optional(&dir.join(FILE_NAME))?.unwrap_or_default())?;
+        Ok(!stated["cluster"].is_null())
+    }
+
     pub fn parse(text: &str) -> Result<Self> {
         let config: Config = from_yaml(text)?;
         config.validate()?;

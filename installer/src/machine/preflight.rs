@@ -29,6 +29,19 @@ const KUBELET_PORT: u16 = 10250;
 
 /// Runs every check for the machine's future roles, and reports all failures at once.
 pub async fn check(machine: &Machine, is_master: bool, is_node: bool) -> Result<()> {
+    let mut results = check_host(machine, is_master, is_node).await?;
+    if is_node {
+        results.extend(pod_network::check(machine).await);
+    }
+    report(results)
+}
+
+/// As [`check`], for a machine that has yet to learn its cluster's pod range, and whose plugin provides the network.
+pub async fn check_without_pod_network(machine: &Machine, is_master: bool, is_node: bool) -> Result<()> {
+    report(check_host(machine, is_master, is_node).await?)
+}
+
+async fn check_host(machine: &Machine, is_master: bool, is_node: bool) -> Result<Vec<Result<()>>> {
     ensure!(preflight::is_root(), "this command needs root; run it with sudo");
     let installed = &machine.installation;
     let mut results = vec![check_address(machine), check_clock_is_set()];
@@ -54,9 +67,12 @@ pub async fn check(machine: &Machine, is_master: bool, is_node: bool) -> Result<
         let programs = [("ip", "iproute2"), ("conntrack", "conntrack")];
         results.extend(programs.map(|(program, package)| check_program(program, package)));
         results.extend([check_nftables(), check_cgroups(), check_runtime(&machine.config).await]);
-        results.extend(pod_network::check(machine).await);
     }
     results.extend(ports.iter().map(|port| preflight::check_port_free((Ipv4Addr::UNSPECIFIED, *port).into())));
+    Ok(results)
+}
+
+fn report(results: Vec<Result<()>>) -> Result<()> {
     let failures: Vec<_> = results.into_iter().filter_map(Result::err).map(|error| format!("\n  - {error}")).collect();
     ensure!(failures.is_empty(), "this machine is not ready, and nothing was changed:{}", failures.concat());
     Ok(())

@@ -1,0 +1,88 @@
+//! `xebec init --from-kubeadm` on small, made-up input. `cargo xtask kubeadm` moves a real cluster.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+/// Runs commands after `from_kubeadm.sh`, and returns all that they printed. Their processes end with them.
+fn run(commands: &str) -> Result<String> {
+    // A master refuses a data directory in memory, as /tmp may be.
+    let dir = tempfile::tempdir_in("/var/tmp")?;
+    let script = format!("exec 2>&1\n{}{commands}", include_str!("from_kubeadm.sh"));
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", &script]).current_dir(&dir);
+
+    let output = command.output()?;
+    let printed = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(output.status.success(), "`{commands}` failed: {printed}");
+    Ok(printed)
+}
+
+fn require(printed: &str, parts: &[&str]) -> Result<()> {
+    for part in parts {
+        ensure!(printed.contains(part), "no `{part}` in: {printed}");
+    }
+    Ok(())
+}
+
+#[test]
+fn bad_or_partial_input_changes_nothing() -> Result<()> {
+    for (damage, expected) in [
+        ("rm old/manifests/kube-scheduler.yaml", "failed to read old/manifests/kube-scheduler.yaml"),
+        ("echo '{' >old/manifests/kube-apiserver.yaml", "is not a static pod"),
+        ("sed -i /ip-range/d old/manifests/*", "no valid --service-cluster-ip-range"),
+        ("sed -i s/v1.34/v1.30/ old/manifests/*", "runs Kubernetes 1.30"),
+        ("flag kube-scheduler no-such-flag", "1 of the flags would be left out"),
+        ("rm old/audit.yaml", "failed to read old/audit.yaml"),
+        ("rm old/pki/ca.key", "failed to read old/pki/ca.key"),
+        ("cp old/pki/sa.key old/pki/ca.key", "not the key of the first certificate"),
+        ("certificate sa", "is not the public key of sa.key"),
+        ("certificate ca", "another CA"),
+        ("truncate -s -4096 etcd.db", "not a whole file"),
+        (": >etcd.db", "not a whole file"),
+        ("etcdctl del --prefix /; snapshot", "no Kubernetes cluster"),
+        ("put /registry/pods/a/b garbage; snapshot", "pods/a/b cannot be decoded"),
+        ("put /registry/secrets/a/b k8s:enc:aescbc:v1:lost:x; snapshot", "encrypted as `k8s:enc:aescbc:v1:lost:`"),
+        ("put /xebec/keyring sealed; snapshot", "earlier Xebec masters"),
+        ("sed -i 's/^{/{cluster: {domain: other.test}, /' new/config.yaml", "the old cluster has \"corp.test\""),
+    ] {
+        let printed = run(&format!("{damage}; state >before; if init; then exit 1; fi; state | diff before -"))?;
+        require(&printed, &[expected])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_dry_run_lists_each_unsupported_flag_and_running_pod() -> Result<()> {
+    let printed = run(r#"
+        for entry in no-such-flag=1 enable-admission-plugins=NoSuchPlugin secure-port=443 oidc-issuer-url=https://192.0.2.1 oidc-client-id=a; do
+            flag kube-apiserver $entry
+        done
+        flag kube-controller-manager controllers=no-such-controller
+        for phase in Running Failed; do
+            object pods/a/$phase Pod a '"spec": {"nodeName": "n1", "volumes": [{"iscsi": {}}]}, "status": {"phase": "'$phase'"}'
+        done
+        object persistentvolumes/disk PersistentVolume '' '"spec": {"fc": {}, "claimRef": {"namespace": "a", "name": "c"}}'
+        object pods/a/claiming Pod a '"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "c"}}]}'
+        snapshot; state >before; init --dry-run --force; state | diff before -"#)?;
+
+    require(
+        &printed,
+        &["kube-apiserver --no-such-flag", "NoSuchPlugin", "kube-apiserver --secure-port", "4 of the flags"],
+    )?;
+    require(&printed, &["a/Running n1 spec.volumes.iscsi", "PersistentVolume disk", "- oidc-client-id=a"])?;
+    ensure!(!printed.contains("a/Failed"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn the_master_has_the_old_data_and_settings_and_applies_its_manifests() -> Result<()> {
+    let printed = run(r#"
+        init; init --ingress; cat new/config.yaml
+        api /api/v1/namespaces/kube-system/secrets/kept
+        api /apis/gateway.networking.k8s.io/v1/gatewayclasses/traefik --retry 120 --retry-delay 1 --retry-all-errors
+        put /later write; snapshot; if init; then exit 1; fi"#)?;
+
+    require(&printed, &["serviceCIDR: 10.96.0.0/12", "domain: corp.test", "- api.example.com", "a2VwdA=="])?;
+    require(&printed, &["traefik.io/gateway-controller", "was not made from this snapshot"])
+}
