@@ -3,7 +3,7 @@ groups:
   - name: xebec
     rules:
       - alert: XebecMasterDown
-        expr: up{job="xebec-store"} == 0
+        expr: up{job=~"xebec-store|kube-etcd"} == 0
         for: 3m
         labels: {severity: warning}
         annotations:
@@ -21,25 +21,25 @@ groups:
         annotations:
           summary: "{{ $labels.component }} fails on an object. Look for Events with the reason InternalError."
       - alert: XebecQuorumLost
-        expr: sum(etcd_server_has_leader{job="xebec-store"}) == 0 or absent(etcd_server_has_leader{job="xebec-store"})
+        expr: sum(etcd_server_has_leader{job=~"xebec-store|kube-etcd"}) == 0 or absent(etcd_server_has_leader{job=~"xebec-store|kube-etcd"})
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No member of the store has a leader, so nothing can be written."
       - alert: XebecFrequentLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total{job="xebec-store"}[15m]) > 3
+        expr: increase(etcd_server_leader_changes_seen_total{job=~"xebec-store|kube-etcd"}[15m]) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The store's leader changes often. Check the masters' network and disks."
       - alert: XebecSlowFsync
-        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="xebec-store"}[5m])) > 0.5
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"xebec-store|kube-etcd"}[5m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "An fsync of the Raft log takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
       - alert: XebecStoreAlarm
-        expr: etcd_debugging_server_alarms{job="xebec-store"} > 0
+        expr: etcd_debugging_server_alarms{job=~"xebec-store|kube-etcd"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
