@@ -12,12 +12,12 @@ use xebec_installer::{
 };
 use xebec_store::LogLevel;
 
-use crate::{envtest, installed, log, master, package, shared_flags};
+use crate::{envtest, flag_reference, installed, log, master, package, shared_flags};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
 #[command(name = "xebec", version = xebec_machine::version::describe())]
-struct Arguments {
+pub(crate) struct Arguments {
     #[command(subcommand)]
     command: Command,
 }
@@ -42,6 +42,9 @@ enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Print docs/flags.md
+    #[command(hide = true)]
+    FlagReference,
     /// Write the man pages and the systemd units, for packages
     #[command(hide = true)]
     PackageFiles {
@@ -133,6 +136,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Cluster(command) => command.run(),
         Command::Envtest { dir } => envtest::run(&dir),
         Command::Completion { shell } => package::print_completion(Arguments::command(), shell),
+        Command::FlagReference => flag_reference::print(&Arguments::command()),
         Command::PackageFiles { prefix } => package::write_files(Arguments::command(), &prefix),
     }
 }

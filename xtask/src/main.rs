@@ -19,7 +19,9 @@ mod fuzz;
 mod lifecycle;
 mod parity;
 mod profile;
+mod release_check;
 mod rocksdb;
+mod scenarios;
 mod sim;
 mod tests;
 mod tidy;
@@ -77,6 +79,12 @@ enum Command {
     Operator,
     /// Install a cluster on hosts made of namespaces, then replace a master, rotate all keys, and restore a backup
     Lifecycle,
+    #[command(flatten)]
+    Scenario(scenarios::Scenario),
+    /// Run what CI leaves out, and print one table; a second run resumes
+    ReleaseCheck(release_check::Flags),
+    /// Write docs/flags.md from the command line's definition
+    Flags,
     /// Serve the stand-in images; `conformance` starts this on each node
     #[command(hide = true)]
     ConformanceRegistry(conformance::registry::Flags),
@@ -187,6 +195,9 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Dashboard => tests::dashboard(),
         Command::Aws => aws::test(),
         Command::Lifecycle => lifecycle::run(),
+        Command::Scenario(scenario) => scenario.run(),
+        Command::ReleaseCheck(flags) => release_check::run(&flags),
+        Command::Flags => dist::write_flag_reference(),
         Command::Operator => conformance::operator::run(),
         Command::ConformanceRegistry(flags) => conformance::registry::serve(&flags),
         Command::Vm(flags) => vm::run(&flags),

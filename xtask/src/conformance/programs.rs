@@ -62,6 +62,16 @@ pub fn coredns() -> Result<PathBuf> {
     from_conda_forge("coredns", "coredns=1.8.4", "coredns")
 }
 
+/// kubeadm.
+pub fn kubeadm() -> Result<PathBuf> {
+    from_conda_forge("kubernetes", "kubernetes-node=1.34.3", "kubeadm")
+}
+
+/// Traefik, in the version of the installer's manifest.
+pub fn traefik() -> Result<PathBuf> {
+    from_conda_forge("traefik", "traefik=3.7.1", "traefik")
+}
+
 /// Builds the main package of a Go module of the checkout.
 pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))

@@ -104,7 +104,7 @@ fn empty_response(mut stream: &TcpStream, status: &str) -> Result<()> {
 /// The file of `/v2/NAME/manifests/REFERENCE` or `/v2/NAME/blobs/DIGEST`. It is one path segment that contains a colon.
 fn file_name(target: &str) -> Option<String> {
     let segments: Vec<_> = target.split('?').next()?.split('/').collect();
-    let ["", "v2", name, "manifests" | "blobs", reference] = segments[..] else { return None };
+    let ["", "v2", .., name, "manifests" | "blobs", reference] = segments[..] else { return None };
     Some(if reference.starts_with("sha256:") { reference.to_owned() } else { format!("{name}:{reference}") })
 }
 

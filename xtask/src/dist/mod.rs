@@ -38,6 +38,13 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
+/// `cargo xtask flags`.
+pub fn write_flag_reference() -> Result<()> {
+    build::install_missing(Need::Build)?;
+    let page = shell::run(&build::xebec(Profile::Dev)?.to_string_lossy(), &["flag-reference"])?;
+    Ok(fs::write(build::root().join("docs/flags.md"), page)?)
+}
+
 /// Packs `binary` into files in `dir`.
 pub fn package(binary: &Path, dir: &Path) -> Result<Packages> {
     let root = dir.join("package-staging");

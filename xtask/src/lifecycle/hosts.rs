@@ -15,12 +15,13 @@ use crate::{conformance::cluster::Background, wait};
 /// The namespace of the hosts' bridge and of the client. It has no route out.
 pub const CLIENT_NAMESPACE: &str = "lifecycle";
 const SUBNET: &str = "10.78.0";
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const BOOT_MAX: Duration = Duration::from_secs(120);
-/// The PID 1 of a host: `$1` is its name, `$2` its directory and `$3` the package. `wait` also reaps orphans.
+/// The PID 1 of a host: `$1` is its name, `$2` its directory and `$3` installs Xebec. `wait` also reaps orphans.
 const INIT: &str = r#"set -e; hostname "$1"; cd "$2"; mkdir -p lib/dpkg log backups
 overlay() { mkdir -p "upper$1" "work$1"; mount -t overlay overlay -o "lowerdir=$1,upperdir=$PWD/upper$1,workdir=$PWD/work$1" "$2"; }
-overlay /etc /etc; overlay /usr /usr; overlay /var/lib/dpkg lib/dpkg; mount -t tmpfs tmpfs /run
-for dir in lib log backups; do mount --rbind $dir /var/$dir; done; dpkg --no-triggers --force-unsafe-io --install "$3" >log/install.log
+overlay /etc /etc; overlay /usr /usr; overlay /opt /opt; overlay /var/lib/dpkg lib/dpkg; mount -t tmpfs tmpfs /run
+for dir in lib log backups; do mount --rbind $dir /var/$dir; done; sh -ec "$3" >log/install.log
 mount --make-rshared /; touch booted; while :; do sleep 3600 & wait; done"#;
 
 /// The bridge; removed when this is dropped.
@@ -54,7 +55,7 @@ impl Network {
     }
 
     /// Boots a host with an empty disk at the subnet's address `number`.
-    pub fn boot(&self, name: &str, number: u8, dir: &Path, package: &Path) -> Result<Host> {
+    pub fn boot(&self, name: &str, number: u8, dir: &Path, install: &str) -> Result<Host> {
         let (namespace, address, dir) =
             (format!("{CLIENT_NAMESPACE}-{name}"), format!("{SUBNET}.{number}"), dir.join(name));
         fs::create_dir_all(&dir)?;
@@ -81,7 +82,7 @@ impl Network {
             "--kill-child",
         ]);
         host.init = Some(Background(
-            init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(package).stdin(Stdio::null()).spawn()?,
+            init.args(["bash", "-c", INIT, "init", name]).arg(dir).arg(install).stdin(Stdio::null()).spawn()?,
         ));
         wait::until(&format!("{name} has booted"), BOOT_MAX, || Ok(fs::metadata(host.dir.join("booted"))?))?;
         Ok(host)
@@ -95,10 +96,18 @@ impl Drop for Network {
 }
 
 impl Host {
+    /// The command that opens a shell on the host.
+    pub fn entrance(&self) -> Option<String> {
+        let unshare = self.init.as_ref()?.0.id();
+        Some(format!("nsenter --target {unshare} --mount --uts --net --pid=/proc/{unshare}/ns/pid_for_children"))
+    }
+
     /// Runs a shell command as root, and returns its output.
     pub fn run(&self, command: &str) -> Result<String> {
         let unshare = self.init.as_ref().context("the host is off")?.0.id();
         let mut nsenter = Command::new("nsenter");
+        // Without the caller's proxies, kubeconfig and home directory.
+        nsenter.env_clear().env("PATH", PATH).env("HOME", "/var/lib");
         nsenter.args(["--target", &unshare.to_string(), "--mount", "--uts", "--net"]);
         let output =
             nsenter.arg(format!("--pid=/proc/{unshare}/ns/pid_for_children")).args(["sh", "-c", command]).output()?;

@@ -2,7 +2,7 @@
 //! commands, while a client writes and a Service is polled.
 
 mod client;
-mod hosts;
+pub mod hosts;
 
 use std::{fs, path::PathBuf, sync::atomic::Ordering, thread, time::Duration};
 
@@ -57,7 +57,8 @@ pub fn run() -> Result<()> {
 
 impl Run {
     fn boot(&self, name: &str, number: u8) -> Result<Host> {
-        self.network.boot(name, number, &self.dir, &self.package)
+        let install = format!("dpkg --no-triggers --force-unsafe-io --install {:?}", self.package);
+        self.network.boot(name, number, &self.dir, &install)
     }
 
     fn scenario(&self) -> Result<()> {

@@ -1,0 +1,164 @@
+//! `cargo xtask release-check`: everything that CI leaves out, on one binary (`docs/testing/release-check.md`).
+
+use std::{
+    env,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Instant,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use serde_json::{Value, json};
+use xebec_machine::{files::write_atomically, preflight, shell};
+
+use crate::{
+    build::{self, Need, Profile},
+    conformance::oci::digest,
+};
+
+/// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS` and `OUT` stand for paths.
+const STEPS: [(&str, &str); 14] = [
+    ("tutorial", "tutorial"),
+    ("ingress", "ingress"),
+    ("upgrade", "upgrade --previous PREVIOUS"),
+    ("kubeadm", "kubeadm"),
+    ("lifecycle", "lifecycle"),
+    ("clients", "clients"),
+    ("parity-api", "parity api"),
+    ("parity-node", "parity node"),
+    ("parity-loops", "parity loops"),
+    ("sim-loops", "sim loops"),
+    ("chaos-store", "chaos --time 10m --out OUT"),
+    ("chaos-cluster", "chaos --reference --time 10m --out OUT"),
+    ("chaos-installed", "chaos --installed --time 10m --out OUT"),
+    ("conformance", "conformance --out OUT"),
+];
+/// Hashes the checkout as it is, committed or not, without the pages that no step reads.
+const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \
+    | sort -z | xargs -0 sha256sum 2>&1 | sha256sum";
+
+#[derive(Args)]
+pub struct Flags {
+    /// The last release's `xebec`, for the step `upgrade`
+    #[arg(long, value_name = "BINARY")]
+    previous: Option<PathBuf>,
+    /// Run only these steps; the table still has all
+    #[arg(long, value_name = "STEPS", value_delimiter = ',', value_parser = STEPS.map(|(name, _)| name))]
+    only: Vec<String>,
+    /// Also run the steps that have passed
+    #[arg(long)]
+    again: bool,
+}
+
+/// The attempts at each step, for one binary and one state of the sources.
+struct Results {
+    dir: PathBuf,
+}
+
+pub fn run(flags: &Flags) -> Result<()> {
+    let is_selected = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
+    let previous = flags.previous.as_deref().map(Path::canonicalize).transpose().context("--previous")?;
+    ensure!(previous.is_some() || !is_selected("upgrade"), "name the last release's binary with --previous");
+    ensure!(preflight::is_root(), "the steps run real containers, which needs root");
+
+    build::install_missing(Need::Cluster)?;
+    let results = Results::open(&build::xebec(Profile::Release)?)?;
+    eprintln!("logs and results: {}", results.dir.display());
+
+    let xtask = env::current_exe()?;
+    for (name, arguments) in STEPS {
+        if !is_selected(name) || (results.has_passed(name) && !flags.again) {
+            continue;
+        }
+
+        let arguments = arguments.split(' ').map(|word| match word {
+            "PREVIOUS" => previous.clone().unwrap_or_default(),
+            "OUT" => results.dir.join(name),
+            word => word.into(),
+        });
+        results.attempt(name, Command::new(&xtask).args(arguments).env("XEBEC_BINARY", results.dir.join("xebec")))?;
+    }
+
+    print!("{}", results.table());
+    let failed: Vec<_> =
+        STEPS.iter().map(|(name, _)| *name).filter(|name| is_selected(name) && !results.has_passed(name)).collect();
+    ensure!(failed.is_empty(), "failed: {}; the logs are in {}", failed.join(", "), results.dir.display());
+    Ok(())
+}
+
+impl Results {
+    /// Keeps a copy of the binary, which a build during the run cannot replace.
+    fn open(binary: &Path) -> Result<Self> {
+        let sources = shell::run("sh", &["-ec", HASH_SOURCES, &build::root().to_string_lossy()])?;
+        let name = format!("{:.12}-{sources:.12}", digest(binary)?.trim_start_matches("sha256:"));
+        let dir = std::path::absolute(build::cache_dir().join("release-check").join(name))?;
+
+        fs::create_dir_all(&dir)?;
+        write_atomically(&dir.join("xebec"), fs::read(binary)?, 0o755)?;
+        Ok(Self { dir })
+    }
+
+    /// A record that cannot be read counts as none, so the step runs again.
+    fn attempts(&self, step: &str) -> Vec<Value> {
+        serde_json::from_slice(&fs::read(self.dir.join(format!("{step}.json"))).unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn has_passed(&self, step: &str) -> bool {
+        self.attempts(step).last().is_some_and(|last| last["result"] == "passed")
+    }
+
+    fn attempt(&self, step: &str, command: &mut Command) -> Result<()> {
+        let mut attempts = self.attempts(step);
+        let log_name = format!("{step}-{}.log", attempts.len() + 1);
+        let log = File::create(self.dir.join(&log_name))?;
+
+        eprintln!("{step}: running, see {log_name}");
+        let started = Instant::now();
+        let status = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).status()?;
+        let result = if status.success() { "passed" } else { "FAILED" };
+        eprintln!("{step}: {result}");
+
+        attempts.push(json!({"result": result, "minutes": started.elapsed().as_secs().div_ceil(60), "log": log_name}));
+        Ok(write_atomically(&self.dir.join(format!("{step}.json")), serde_json::to_vec(&attempts)?, 0o644)?)
+    }
+
+    fn table(&self) -> String {
+        let row = |[step, result, attempts, minutes, log]: [&str; 5]| {
+            format!("{step:<18}{result:<10}{attempts:<11}{minutes:<10}{log}\n")
+        };
+
+        let mut table = row(["STEP", "RESULT", "ATTEMPTS", "MINUTES", "LOG"]);
+        for (step, _) in STEPS {
+            let attempts = self.attempts(step);
+            table += &match attempts.last() {
+                Some(last) => {
+                    let text = |key: &str| last[key].as_str().unwrap_or_default();
+                    row([step, text("result"), &attempts.len().to_string(), &last["minutes"].to_string(), text("log")])
+                }
+                None => row([step, "not run", "0", "-", "-"]),
+            };
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_attempt_counts_and_the_table_shows_that_there_were_two() {
+        let dir = tempfile::tempdir().unwrap();
+        let results = Results { dir: dir.path().to_owned() };
+        results.attempt("ingress", &mut Command::new("false")).unwrap();
+        assert!(!results.has_passed("ingress"));
+
+        results.attempt("ingress", &mut Command::new("true")).unwrap();
+        assert!(results.has_passed("ingress") && !results.has_passed("tutorial"));
+
+        let table = results.table().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(table.contains("tutorial not run 0 - - ingress passed 2"), "{table}");
+    }
+}
