@@ -86,3 +86,27 @@ fn the_master_has_the_old_data_and_settings_and_applies_its_manifests() -> Resul
     require(&printed, &["serviceCIDR: 10.96.0.0/12", "domain: corp.test", "- api.example.com", "a2VwdA=="])?;
     require(&printed, &["traefik.io/gateway-controller", "was not made from this snapshot"])
 }
+
+#[test]
+fn encryption_named_files_and_manifests_outlast_the_old_files_and_a_restore() -> Result<()> {
+    let printed = run(r#"
+        zeros=00000000000000000000000000000000
+        echo "{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: [{resources: [secrets],
+            providers: [{aescbc: {keys: [{name: a, secret: $(head -c 16 /dev/zero | base64)}]}}]}]}" >old/keys.yaml
+        flag kube-apiserver encryption-provider-config=/etc/kubernetes/keys.yaml
+        key=/registry/secrets/kube-system/kept
+        { printf k8s:enc:aescbc:v1:a:; head -c 16 /dev/zero; etcdctl get $key --print-value-only | openssl aes-128-cbc -K $zeros -iv $zeros; } | put $key
+
+        echo "{apiVersion: apiserver.config.k8s.io/v1, kind: AdmissionConfiguration,
+            plugins: [{name: PodSecurity, path: /etc/kubernetes/security.yaml}]}" >old/admission.yaml
+        echo "{apiVersion: pod-security.admission.config.k8s.io/v1, kind: PodSecurityConfiguration}" >old/security.yaml
+        flag kube-apiserver admission-control-config-file=/etc/kubernetes/admission.yaml
+
+        cp new/config.yaml .; snapshot; init; rm old/*.yaml; touch new/manifests/own.yaml
+        xebec() { "$XEBEC_BINARY" "$@" --config-dir "$PWD/new"; }
+        archive=$(xebec backup); xebec reset --yes --purge; test ! -e new/manifests; test ! -e new/kubeadm
+        cp config.yaml new; xebec restore $archive --name m1 --address 192.0.2.1
+        ls new/manifests; api /api/v1/namespaces/kube-system/secrets/kept"#)?;
+
+    require(&printed, &["own.yaml", "a2VwdA=="])
+}

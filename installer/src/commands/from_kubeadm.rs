@@ -192,6 +192,10 @@ async fn running_servers(source: &Source, snapshot: &Snapshot) -> Result<Vec<Soc
 
 fn warnings(source: &Source, snapshot: &Snapshot, machine: &Machine) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
+    if source.etcd.is_none() {
+        warnings
+            .push("there is no etcd.yaml; put an external etcd's settings, such as its quota, in args.store".into());
+    }
     for resource in snapshot.unexamined() {
         warnings.push(format!("the snapshot's {resource} are encrypted, and were not examined"));
     }

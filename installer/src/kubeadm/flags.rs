@@ -118,7 +118,8 @@ pub async fn examine<'a>(source: &'a Source, trial: &Machine, check_args: CheckA
 
 /// The cause alone, without clap's usage.
 fn first_line(error: &anyhow::Error) -> String {
-    let cause = error.root_cause().to_string();
+    // Unlike its source, clap's error names the value.
+    let cause = error.chain().find(|cause| cause.is::<clap::Error>()).unwrap_or(error.root_cause()).to_string();
     let paragraph = cause.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
     let reason = paragraph.split_once("-arg: ").map_or(paragraph, |(_, rest)| rest);
     reason.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -23,7 +23,7 @@ pub struct Source {
     pub controllers: StaticPod,
     scheduler: StaticPod,
     /// `None` with an external etcd.
-    etcd: Option<StaticPod>,
+    pub etcd: Option<StaticPod>,
     /// The certificate directory, as the flags name it.
     pub pki_dir: String,
     /// Where the API server listened.

@@ -90,9 +90,10 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     shell::run("install", &["-D", "--strip", &binary.to_string_lossy(), &format!("{target}/bin/xebec")])?;
     shell::run(&binary.to_string_lossy(), &["package-files", &target])?;
     shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
-    for (dir, sources) in
-        [("share/doc/xebec", &["README.md", "CHANGELOG.md", "docs"][..]), ("share/xebec", &["monitoring"])]
-    {
+    for (dir, sources) in [
+        ("share/doc/xebec", &["README.md", "CHANGELOG.md", "docs"][..]),
+        ("share/xebec", &["monitoring", "installer/manifests"]),
+    ] {
         fs::create_dir_all(prefix.join(dir))?;
         for source in sources {
             shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;
