@@ -187,7 +187,7 @@ async fn running_servers(source: &Source, snapshot: &Snapshot) -> Result<Vec<Soc
         let endpoint = Endpoint { port: server.port(), ..server.ip().into() };
         within(PROBE_TIMEOUT, endpoint.connect(&ca_pem)).await.is_ok().then_some(server)
     };
-    Ok(join_all(servers.into_iter().map(|server| probe(server))).await.into_iter().flatten().collect())
+    Ok(join_all(servers.into_iter().map(probe)).await.into_iter().flatten().collect())
 }
 
 fn warnings(source: &Source, snapshot: &Snapshot, machine: &Machine) -> Result<Vec<String>> {

@@ -155,6 +155,8 @@ impl Run {
         drop(masters.pop());
         wait::until("the survivor takes over", STEP_MAX, || masters[0].run("xebec restore --from-this-master"))?;
         self.report("the quorum was lost, and restored from the surviving master")?;
+        // The store that the restore moved aside: only the operator deletes it.
+        masters[0].run("rm -r /var/lib/xebec/replaced-*")?;
 
         let secrets = wait::until("the API responds", STEP_MAX, || self.client.kubectl("get secrets --output=name"))?;
         let lost: Vec<_> =
