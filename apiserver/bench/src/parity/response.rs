@@ -11,7 +11,9 @@ use xebec_api::meta;
 use crate::api::{Api, JSON};
 
 /// Fields whose value each server chooses by itself. Only their presence is compared.
-const CHOSEN: [&str; 12] = [
+const CHOSEN: [&str; 13] = [
+    // The client has another certificate for each server.
+    "authentication.kubernetes.io/credential-id",
     "uid",
     "resourceVersion",
     "creationTimestamp",
