@@ -116,7 +116,7 @@ fn tar(dir: &Path, archive: &Path, members: &[&str]) -> Result<()> {
 }
 
 fn put_blob(blobs: &Path, media_type: &str, content: &[u8]) -> Result<Value> {
-    let digest = Sha256::digest(content).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
+    let digest = data_encoding::HEXLOWER.encode(&Sha256::digest(content));
     fs::write(blobs.join(&digest), content)?;
     Ok(json!({"mediaType": media_type, "digest": format!("sha256:{digest}"), "size": content.len()}))
 }

@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
-use xebec_machine::entrance;
+use xebec_machine::{entrance, files::write_atomically};
 
 /// The hosts that belong to the cluster, beyond its masters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,9 +34,6 @@ impl State {
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<()> {
-        let staged = dir.join("cluster.json.new");
-        fs::write(&staged, serde_json::to_vec_pretty(self)?)?;
-        fs::rename(&staged, dir.join("cluster.json"))?;
-        Ok(())
+        Ok(write_atomically(&dir.join("cluster.json"), serde_json::to_vec_pretty(self)?, 0o644)?)
     }
 }

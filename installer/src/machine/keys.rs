@@ -146,5 +146,5 @@ pub fn active_ca(machine: &Machine) -> Result<CertificateSummary> {
 
 /// SHA-256 in hex.
 pub fn hash(secret: &str) -> String {
-    Sha256::digest(secret).iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&Sha256::digest(secret))
 }

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -83,7 +83,7 @@ impl NamedFiles {
             match self.content(machine, &path) {
                 Ok(content) => {
                     // Certificates and token lists are not YAML, and name nothing.
-                    let document = serde_saphyr::from_slice(&content).unwrap_or_default();
+                    let document = xebec_yaml::read(&content).unwrap_or_default().value;
                     pending.extend(args::files_in_document(&document, path.parent().unwrap_or(&path)));
                     found.0.insert(path, STANDARD.encode(content));
                 }
@@ -138,10 +138,11 @@ fn is_generated(machine: &Machine, path: &Path) -> bool {
 /// Reads a YAML or JSON file. An error quotes nothing of it.
 pub fn read_document(path: &Path) -> Result<Value> {
     let content = fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
-    serde_saphyr::from_slice(&content).map_err(|error| {
-        let line = error.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
-        anyhow!("{} is not valid YAML{line}", path.display())
-    })
+    match xebec_yaml::read(&content) {
+        Ok(document) => Ok(document.value),
+        Err(xebec_yaml::Error::Invalid { line, .. }) => bail!("{} is not valid YAML at line {line}", path.display()),
+        Err(error) => bail!("{}: {error}", path.display()),
+    }
 }
 
 #[cfg(test)]
