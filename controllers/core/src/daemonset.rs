@@ -1,5 +1,6 @@
 //! DaemonSets: one pod on every node that takes it.
 
+mod backoff;
 mod rolling;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use k8s_openapi::api::{
     core::v1::{Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration},
 };
 
+pub use self::backoff::Backoff;
 use crate::{
     Failure,
     action::Action,
@@ -60,6 +62,7 @@ pub struct Observed {
 struct Plan<'a> {
     observed: &'a Observed,
     spec: &'a DaemonSetSpec,
+    backoff: &'a Backoff,
     /// Pods by node: the bound ones first, and of those the oldest.
     by_node: BTreeMap<&'a str, Vec<&'a Pod>>,
     /// Hash of the present template.
@@ -81,6 +84,26 @@ struct Changes<'a> {
 /// Creates missing pods, removes those that are out of place, and replaces old ones within `maxUnavailable`.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    decide(observed, &Backoff::default())
+}
+
+/// As [`reconcile`], with a growing delay between the deletions of a node's failed pods.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, backoff: &mut Backoff) -> Vec<Action> {
+    backoff.expire(&observed.set, observed.now);
+    let actions = decide(observed, backoff);
+
+    for pod in observed.pods.iter().filter(|pod| pods::phase(pod) == "Failed") {
+        if let Some(node) = node_of(pod)
+            && actions.contains(&Action::delete(&**pod))
+        {
+            backoff.record(node, pod, observed.now);
+        }
+    }
+    actions
+}
+
+fn decide(observed: &Observed, backoff: &Backoff) -> Vec<Action> {
     let set = &*observed.set;
     let Some(spec) = set.spec.as_ref().filter(|spec| !selector::is_empty(&spec.selector)) else {
         return Vec::new();
@@ -104,6 +127,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     let plan = Plan {
         observed,
         spec,
+        backoff,
         by_node: by_node(&claimed.owned),
         hash: &revisions.hash,
         superseded: superseded(set, spec, &history.owned),
@@ -305,14 +329,16 @@ impl<'a> Plan<'a> {
     }
 
     fn remove_terminated(&self, pod: &'a Pod, node: &str, changes: &mut Changes<'a>) {
-        if let Some(after) = pods::stays_for(pod, self.observed.now) {
+        let now = self.observed.now;
+        let has_failed = pods::phase(pod) == "Failed";
+        if has_failed && let Some(after) = pods::stays_for(pod, now).max(self.backoff.remaining(node, pod, now)) {
             changes.notes.push(Action::Wake { after });
             return;
         }
 
         let set = &*self.observed.set;
         let which = format!("daemon pod {}/{} on node {node}", meta::namespace(pod), meta::name(pod));
-        changes.notes.push(if pods::phase(pod) == "Failed" {
+        changes.notes.push(if has_failed {
             Action::event(set, true, "FailedDaemonPod", format!("Found failed {which}, will try to kill it"))
         } else {
             Action::event(set, false, "SucceededDaemonPod", format!("Found succeeded {which}, will try to delete it"))

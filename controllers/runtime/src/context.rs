@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     autoscaler::ScaleHistory,
-    csr, job,
+    csr, daemonset, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
 };
 
@@ -56,6 +56,7 @@ pub(crate) struct Term {
     pub(crate) unneeded: HashMap<String, HashMap<String, Instant>>,
     /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
     pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
+    pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
     pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
@@ -70,6 +71,7 @@ impl Term {
             attaching: HashMap::new(),
             unneeded: HashMap::new(),
             eviction_deadlines: HashMap::new(),
+            daemon_backoffs: HashMap::new(),
             job_backoffs: HashMap::new(),
         }
     }

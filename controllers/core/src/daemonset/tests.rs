@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 
-use super::{Observed, TEMPLATE_GENERATION, reconcile};
+use super::{Backoff, Observed, TEMPLATE_GENERATION, reconcile, reconcile_with};
 use crate::{
-    Action,
+    Action, meta,
     sets_tests::{NOW, created, deleted, described_pod, set, status_of},
     testing::{parse, printed},
 };
@@ -84,5 +84,39 @@ fn deletions_have_upstreams_events() {
         ("b Failed", "SuccessfulDelete: Deleted pod: b"),
     ] {
         assert!(printed(&step("rolling", pod, &[])).contains(&format!("event {event}")), "{event}");
+    }
+}
+
+#[test]
+fn a_nodes_failed_pods_are_deleted_with_a_doubling_delay() {
+    let mut backoff = Backoff::default();
+    for (second, generation, name, is_deleted) in [
+        (0, 1, "a.1", true),
+        (0, 1, "a.1", true),
+        (0, 1, "a.2", false),
+        (0, 1, "b.1", true),
+        (1, 1, "a.2", true),
+        (2, 1, "a.3", false),
+        (3, 1, "a.3", true),
+        (3, 2, "a.4", true),
+        (2000, 2, "a.5", true),
+        (2001, 2, "a.6", true),
+    ] {
+        let mut set = set(json!({ "updateStrategy": { "type": "OnDelete" } }));
+        set["metadata"]["generation"] = json!(generation);
+        let mut pod = described_pod(&format!("{name} Failed"));
+        pod["metadata"]["uid"] = json!(name);
+        let observed = Observed {
+            set: parse(set),
+            pods: vec![parse(pod)],
+            nodes: ["a", "b"].into_iter().map(|name| parse(json!({ "metadata": { "name": name } }))).collect(),
+            revisions: Vec::new(),
+            failure: None,
+            now: meta::after_seconds(NOW.parse().unwrap(), second),
+        };
+
+        let actions = reconcile_with(&observed, &mut backoff);
+        assert_eq!(deleted(&actions).len(), usize::from(is_deleted), "{name} at {second}");
+        assert_eq!(printed(&actions).contains(&"wake after 1s".to_owned()), !is_deleted, "{name} at {second}");
     }
 }

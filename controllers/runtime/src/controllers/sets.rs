@@ -45,15 +45,20 @@ pub(crate) static DAEMON_SET: Controller = Controller {
     keys: |context| context.informers.daemon_sets.keys(),
     decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
+        let mut backoff = context.term.lock().daemon_backoffs.remove(key).unwrap_or_default();
         let Some(set) = informers.daemon_sets.get(key) else { return Vec::new() };
-        let actions = daemonset::reconcile(&daemonset::Observed {
+
+        let observed = daemonset::Observed {
             pods: informers.pods.claimable_by(&*set),
             nodes: informers.nodes.list(),
             revisions: informers.revisions.claimable_by(&*set),
             set,
             failure,
             now: Timestamp::now(),
-        });
+        };
+        let actions = daemonset::reconcile_with(&observed, &mut backoff);
+        context.term.lock().daemon_backoffs.insert(key.clone(), backoff);
+
         skip_existing_revision(informers, key, actions)
     }),
     concurrent: true,
