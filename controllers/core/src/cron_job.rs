@@ -15,7 +15,7 @@ use k8s_openapi::{
 };
 use xebec_api::cron::{self, Schedule};
 
-use crate::{action::Action, job, meta};
+use crate::{Failure, action::Action, job, meta};
 
 /// The time that a Job was started for.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -36,6 +36,12 @@ pub struct Observed {
 /// Clears away old Jobs, starts what is due, and sleeps until the next time.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_after(observed, None)
+}
+
+/// As [`reconcile`], after an attempt that may have failed.
+#[must_use]
+pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Action> {
     let cron_job = &*observed.cron_job;
     let Some(spec) = &cron_job.spec else { return Vec::new() };
     let mut actions = Vec::new();
@@ -49,7 +55,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         return actions;
     }
 
-    actions.extend(surplus(observed, spec));
+    // Old Jobs go first, since they may use up a quota; but last if that was rejected, so that it does not stop the schedule.
+    let mut deletions = surplus(observed, spec);
+    if failure.is_none_or(|failure| failure.reason != "FailedDelete") {
+        actions.append(&mut deletions);
+    }
+
     if !meta::is_deleting(cron_job) && spec.suspend != Some(true) {
         match plan(spec) {
             Ok((schedule, zone)) => {
@@ -67,6 +78,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         let at = actions.iter().position(|action| matches!(action, Action::Wake { .. })).unwrap_or(actions.len());
         actions.insert(at, Action::update_status(&copy));
     }
+    actions.extend(deletions);
     actions
 }
 
@@ -250,7 +262,7 @@ fn make(cron_job: &CronJob, spec: &CronJobSpec, due: Timestamp, zone: &TimeZone)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{parse, written};
+    use crate::testing::{parse, printed, written};
     use serde_json::{Value, json};
 
     /// A CronJob of 00:00 with Jobs for these minutes, of which some have ended; what is done at a time.
@@ -398,6 +410,23 @@ mod tests {
             let actions = reconcile(&Observed { cron_job, jobs: vec![parse(job)], now: Timestamp::UNIX_EPOCH });
             assert_eq!(actions.len(), 1);
             assert_eq!(written(&actions)["status"], status);
+        }
+    }
+
+    #[test]
+    fn neither_a_rejected_deletion_nor_a_rejected_creation_blocks_the_other() {
+        let observed = Observed {
+            cron_job: parse(json!({ "spec": { "schedule": "@hourly", "failedJobsHistoryLimit": 0 } })),
+            jobs: vec![parse(json!({ "status": { "conditions": [{ "type": "Failed", "status": "True" }] } }))],
+            now: meta::after_seconds(Timestamp::UNIX_EPOCH, 3600),
+        };
+
+        for (reason, expected) in
+            [("FailedCreate", "delete event create update wake"), ("FailedDelete", "create update wake delete event")]
+        {
+            let actions = printed(&reconcile_after(&observed, Some(&Failure { reason, message: String::new() })));
+            let verbs: Vec<&str> = actions.iter().filter_map(|action| action.split(' ').next()).collect();
+            assert_eq!(verbs.join(" "), expected);
         }
     }
 }

@@ -198,11 +198,11 @@ pub(crate) static CRON_JOB: Controller = Controller {
         context.informers.jobs.feed_with(queue, |job| owner_key(job, "CronJob").into_iter().collect());
     },
     keys: |context| context.informers.cron_jobs.keys(),
-    decide: Decide::Cached(|context, key, _| {
+    decide: Decide::Cached(|context, key, failure| {
         let informers = &context.informers;
         let Some(cron_job) = informers.cron_jobs.get(key) else { return Vec::new() };
         let jobs = informers.jobs.controlled_by(&*cron_job);
-        cron_job::reconcile(&cron_job::Observed { cron_job, jobs, now: Timestamp::now() })
+        cron_job::reconcile_after(&cron_job::Observed { cron_job, jobs, now: Timestamp::now() }, failure.as_ref())
     }),
     concurrent: true,
 };
