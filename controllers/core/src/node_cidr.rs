@@ -9,6 +9,33 @@ use xebec_api::typed::pod_cidr;
 
 use crate::{action::Action, meta};
 
+/// Ranges of deleted nodes that are remembered.
+const RELEASED_MAX: usize = 1024;
+
+/// The ranges of deleted nodes, oldest first. They are given out last, because routes to them and pods in them may remain.
+#[derive(Clone, Debug, Default)]
+pub struct Released(Vec<IpNet>);
+
+impl Released {
+    /// Records the ranges of a node that was deleted.
+    pub fn add(&mut self, node: &Node) {
+        for range in pod_cidr::claimed(node) {
+            self.0.retain(|known| *known != range.trunc());
+            self.0.push(range.trunc());
+            if self.0.len() > RELEASED_MAX {
+                self.0.remove(0);
+            }
+        }
+    }
+
+    /// The subnets of `all`, in the order in which they are given out.
+    fn candidates(&self, all: IpNet, mask: u8) -> Option<impl Iterator<Item = IpNet>> {
+        let unused = all.subnets(mask).ok()?.filter(move |range| !self.0.contains(range));
+        let used = self.0.iter().copied().filter(move |range| all.contains(range) && range.prefix_len() == mask);
+        Some(unused.chain(used))
+    }
+}
+
 /// What is seen of all nodes. The nodes themselves are the state of the allocation, so that a new leader knows it.
 #[derive(Debug)]
 pub struct Observed {
@@ -31,6 +58,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 /// As [`reconcile`], with a range of the other family too: `secondary` is that of all pods, and a node's prefix length.
 #[must_use]
 pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>) -> Vec<Action> {
+    reconcile_with(observed, secondary, &Released::default())
+}
+
+/// As [`reconcile_dual_stack`], but uses the `released` ranges only when no other is free.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, released: &Released) -> Vec<Action> {
     let families = [(observed.cluster, observed.mask)].into_iter().chain(secondary);
     // No node routes an oversized range, and one that a node gave itself must not use up the cluster's.
     let counts = |range: &IpNet| {
@@ -49,7 +82,8 @@ pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>)
         .collect();
     without.sort_by_key(|node| (meta::created(&***node), meta::name(&***node).to_owned()));
 
-    let Ok(mut families) = families.map(|(all, mask)| all.subnets(mask)).collect::<Result<Vec<_>, _>>() else {
+    let Some(mut families) = families.map(|(all, mask)| released.candidates(all, mask)).collect::<Option<Vec<_>>>()
+    else {
         return Vec::new();
     };
     let mut actions = Vec::new();
@@ -60,7 +94,7 @@ pub fn reconcile_dual_stack(observed: &Observed, secondary: Option<(IpNet, u8)>)
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
             actions.push(Action::event(&**node, false, "CIDRNotAvailable", message));
-            break;
+            continue;
         };
         let body = json!({
             "metadata": { "resourceVersion": node.metadata.resource_version },
@@ -120,5 +154,38 @@ mod tests {
         for claimed in ["0.0.0.0/0", "10.1.0.0/16", "10.1.0.0/17"] {
             assert_eq!(ranges(vec![node("a", Some(claimed)), node("b", None)], "10.1.0.0/16", None), ["b 10.1.0.0/24"]);
         }
+    }
+
+    #[test]
+    fn the_range_of_a_deleted_node_is_given_out_last() {
+        for (deleted, expected) in
+            [(vec![0], 1), (vec![1, 0], 1), (vec![0, 1], 0), (vec![0, 1, 0], 1), (vec![7, 0, 1], 0)]
+        {
+            let mut released = Released::default();
+            for subnet in &deleted {
+                released.add(&node("old", Some(&format!("10.1.{subnet}.0/24"))));
+            }
+
+            let observed = Observed {
+                nodes: vec![node("new", None)],
+                cluster: "10.1.0.0/23".parse().unwrap(),
+                services: None,
+                mask: 24,
+            };
+            let actions = reconcile_with(&observed, None, &released);
+            assert_eq!(
+                crate::testing::written(&actions)["spec"]["podCIDR"],
+                format!("10.1.{expected}.0/24"),
+                "{deleted:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_node_without_a_range_gets_an_event() {
+        let nodes = vec![node("a", Some("10.1.0.0/24")), node("b", None), node("c", None)];
+        let expected =
+            ["b", "c"].map(|name| format!("event CIDRNotAvailable: Node {name} status is now: CIDRNotAvailable"));
+        assert_eq!(ranges(nodes, "10.1.0.0/24", None), expected);
     }
 }

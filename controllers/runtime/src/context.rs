@@ -10,6 +10,7 @@ use xebec_controllers_core::{
     autoscaler::ScaleHistory,
     csr, daemonset, job,
     node::{EvictionLimiter, EvictionLimits, ZoneStates},
+    node_cidr,
 };
 
 use crate::{
@@ -57,6 +58,7 @@ pub(crate) struct Term {
     /// For each pod that tolerates its node's taints for a limited time: the pod's UID, and when it is evicted.
     pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
     pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
+    pub(crate) released_ranges: node_cidr::Released,
     pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
@@ -72,6 +74,7 @@ impl Term {
             unneeded: HashMap::new(),
             eviction_deadlines: HashMap::new(),
             daemon_backoffs: HashMap::new(),
+            released_ranges: node_cidr::Released::default(),
             job_backoffs: HashMap::new(),
         }
     }

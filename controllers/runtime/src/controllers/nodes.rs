@@ -143,7 +143,12 @@ pub(crate) static NODE_IPAM: Controller = Controller {
     wake: |context, queue| {
         // One key for all nodes: two at once could be given the same range.
         let queue = queue.clone();
+        let weak = Arc::downgrade(context);
         context.informers.nodes.on_change(move |change| {
+            if let (Some(old), None, Some(context)) = (&change.old, &change.new, weak.upgrade()) {
+                context.term.lock().released_ranges.add(old);
+            }
+
             // A deleted node frees a range that another may be waiting for.
             if change.new.as_ref().and_then(|node| node.spec.as_ref()?.pod_cidr.as_ref()).is_none() {
                 queue.add(ObjectKey::cluster(ALL));
@@ -159,7 +164,8 @@ pub(crate) static NODE_IPAM: Controller = Controller {
             services: context.settings.service_cidr,
             mask: context.settings.node_mask,
         };
-        node_cidr::reconcile_dual_stack(&observed, context.settings.secondary_cidr)
+        let released = context.term.lock().released_ranges.clone();
+        node_cidr::reconcile_with(&observed, context.settings.secondary_cidr, &released)
     }),
     concurrent: false,
 };
