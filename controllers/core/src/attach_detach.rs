@@ -88,6 +88,12 @@ fn is_own(attachment: &VolumeAttachment) -> bool {
 /// The Node stops reporting a volume as attached before its attachment is deleted.
 #[must_use]
 pub fn reconcile(observed: &Observed) -> Vec<Action> {
+    reconcile_with(observed, None)
+}
+
+/// As [`reconcile`]. If the Node is deleted, `last_seen` tells which volumes its machine may still have mounted.
+#[must_use]
+pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Action> {
     let (mut reported, mut actions) = (Vec::new(), Vec::new());
     let own = observed.attached.iter().filter(|attached| is_own(&attached.attachment));
     for attached in own.filter(|attached| !meta::is_deleting(&*attached.attachment)) {
@@ -97,7 +103,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         });
         let (users, status): (Vec<_>, _) = (users.collect(), attachment.status.clone().unwrap_or_default());
         if users.is_empty() {
-            let Some(wait) = detach_wait(observed.node.as_deref(), attached) else {
+            let Some(wait) = detach_wait(observed.node.as_deref(), last_seen, attached) else {
                 actions.push(Action::delete(attachment));
                 continue;
             };
@@ -147,15 +153,16 @@ fn is_reported(node: &Node, name: &str) -> bool {
 }
 
 /// `None` if a volume that no pod needs may be detached now; otherwise when to look again.
-fn detach_wait(node: Option<&Node>, attached: &Attached) -> Option<Duration> {
-    let (node, name) = (node?, unique_name(attached.volume.as_deref()?)?);
+fn detach_wait(present: Option<&Node>, last_seen: Option<&Node>, attached: &Attached) -> Option<Duration> {
+    let node = present.or(last_seen)?;
+    let name = unique_name(attached.volume.as_deref()?)?;
     let status = node.status.as_ref()?;
     let is_ready =
         status.conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "True");
     let is_out_of_service =
         node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
     match status.volumes_in_use.as_ref()?.contains(&name) && !is_out_of_service {
-        true if is_ready => Some(UNMOUNT_WAIT_MAX),
+        true if is_ready && present.is_some() => Some(UNMOUNT_WAIT_MAX),
         true => UNMOUNT_WAIT_MAX.checked_sub(attached.unneeded_for),
         false => None,
     }
@@ -259,5 +266,27 @@ mod tests {
         assert_eq!(detach("True", &mounted, 9999), ["wake"]);
         assert_eq!(detach("Unknown", &mounted, 300), ["wake"]);
         assert_eq!(detach("Unknown", &mounted, 361), ["delete"]);
+    }
+
+    #[test]
+    fn a_deleted_node_keeps_what_it_had_mounted_for_six_minutes() {
+        let mounted = "kubernetes.io/csi/d^h";
+        for (in_use, taint, seconds, wait) in [
+            (mounted, "other", 60, Some(300)),
+            (mounted, "other", 361, None),
+            (mounted, OUT_OF_SERVICE, 0, None),
+            ("other", "other", 0, None),
+        ] {
+            let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "volumesInUse": [in_use]});
+            let node: Node =
+                serde_json::from_value(json!({"spec": {"taints": [{"key": taint}]}, "status": status})).unwrap();
+            let attached = Attached {
+                attachment: attachment("a"),
+                volume: Some(volume()),
+                unneeded_for: Duration::from_secs(seconds),
+            };
+
+            assert_eq!(detach_wait(None, Some(&node), &attached), wait.map(Duration::from_secs));
+        }
     }
 }

@@ -225,8 +225,19 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
             body["currentVolumeAttributesClassName"] = json!(has.volume_attributes_class_name);
         }
         actions.push(Action::patch_status(claim, body));
+    } else if awaits_resizer(claim, volume) == Some(true) {
+        let message = "waiting for an external controller to expand this PVC";
+        actions.push(Action::event(claim, false, "ExternalExpanding", message.to_owned()));
     }
     actions
+}
+
+/// Whether a claim asks for more than its volume has, and no resizer has set a condition yet.
+fn awaits_resizer(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<bool> {
+    let bytes = |size: &Quantity| size.0.parse::<xebec_api::Quantity>().ok().map(|size| size.as_f64());
+    let requested = bytes(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?)?;
+    let capacity = bytes(volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?)?;
+    Some(requested > capacity && claim.status.as_ref()?.conditions.as_ref().is_none_or(Vec::is_empty))
 }
 
 fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> Vec<Action> {
@@ -529,6 +540,22 @@ mod tests {
             hide_held_volumes(&mut observed, &claims);
             let is_reserved = printed(&reconcile_claim(&observed)) == ["patch persistentvolumes v"];
             assert_eq!(is_reserved, meta::name(&**claim) == "owner");
+        }
+    }
+
+    #[test]
+    fn a_claim_that_outgrows_its_volume_reports_that_it_waits() {
+        let event = "event ExternalExpanding: waiting for an external controller to expand this PVC";
+        for (size, conditions, expected) in
+            [("1Gi", json!([]), ""), ("1Mi", json!([]), event), ("1Mi", json!([{ "type": "Resizing" }]), "")]
+        {
+            let mut claim = claim(json!({ "volumeName": "v" }));
+            claim.metadata.annotations = Some([(BIND_COMPLETED.to_owned(), "yes".to_owned())].into());
+            let modes = ["ReadWriteOnce", "ReadOnlyMany"];
+            let status = json!({ "phase": "Bound", "accessModes": modes, "capacity": {}, "conditions": conditions });
+            claim.status = serde_json::from_value(status).unwrap();
+
+            assert_eq!(printed(&bind(&claim, &volume("v", size))).concat(), expected);
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use xebec_client::ObjectKey;
@@ -59,6 +60,10 @@ pub(crate) struct Term {
     pub(crate) eviction_deadlines: HashMap<ObjectKey, (String, Instant)>,
     pub(crate) daemon_backoffs: HashMap<ObjectKey, daemonset::Backoff>,
     pub(crate) released_ranges: node_cidr::Released,
+    /// The UID of each Node that has had its RegisteredNode Event.
+    pub(crate) registered_nodes: HashMap<ObjectKey, String>,
+    /// The last known state of each Node that has attachments, which outlives its deletion.
+    pub(crate) attached_nodes: HashMap<ObjectKey, Arc<Node>>,
     pub(crate) job_backoffs: HashMap<ObjectKey, job::Backoff>,
 }
 
@@ -75,6 +80,8 @@ impl Term {
             eviction_deadlines: HashMap::new(),
             daemon_backoffs: HashMap::new(),
             released_ranges: node_cidr::Released::default(),
+            registered_nodes: HashMap::new(),
+            attached_nodes: HashMap::new(),
             job_backoffs: HashMap::new(),
         }
     }

@@ -34,6 +34,8 @@ mod node_tests;
 mod pod_metrics;
 mod run;
 mod selection;
+#[cfg(test)]
+mod wiring_tests;
 mod work_queue;
 mod write_events;
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
+use kube::{Api, api::ObjectMeta};
 use tokio::time::Instant;
 use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
@@ -47,9 +47,34 @@ pub(crate) static LIFECYCLE: Controller = Controller {
         });
     },
     keys: |context| context.informers.nodes.keys(),
-    decide: Decide::Cached(|context, key, _| monitor_node(context, key)),
+    decide: Decide::Cached(|context, key, _| {
+        let mut actions = registration_events(context, key);
+        actions.extend(monitor_node(context, key));
+        actions
+    }),
     concurrent: true,
 };
+
+/// The Events for a Node that this leader starts or stops monitoring.
+fn registration_events(context: &Context, key: &ObjectKey) -> Vec<Action> {
+    let current = context.informers.nodes.get(key).map(|node| meta::uid(&*node).to_owned());
+    let previous = match &current {
+        Some(uid) => context.term.lock().registered_nodes.insert(key.clone(), uid.clone()),
+        None => context.term.lock().registered_nodes.remove(key),
+    };
+    if previous == current {
+        return Vec::new();
+    }
+
+    let name = &key.name;
+    let event = |uid: String, reason: &'static str, what: String| {
+        let metadata = ObjectMeta { name: Some(name.clone()), uid: Some(uid), ..ObjectMeta::default() };
+        Action::event(&Node { metadata, ..Node::default() }, false, reason, format!("Node {name} event: {what}"))
+    };
+    let removed = previous.map(|uid| event(uid, "RemovingNode", format!("Removing Node {name} from Controller")));
+    let added = current.map(|uid| event(uid, "RegisteredNode", format!("Registered Node {name} in Controller")));
+    removed.into_iter().chain(added).collect()
+}
 
 fn monitor_node(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let (informers, settings) = (&context.informers, &context.settings);

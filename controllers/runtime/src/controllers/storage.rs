@@ -16,6 +16,7 @@ use super::synced;
 use crate::{
     context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
     indexes::{CLAIM, NODE, VOLUME},
     informers::Informers,
 };
@@ -68,10 +69,39 @@ pub(crate) static ATTACH_DETACH: Controller = Controller {
             .chain(context.informers.nodes.keys())
             .collect()
     },
-    decide: Decide::Cached(|context, key, _| attach_detach::reconcile(&observe(context, key))),
+    decide: Decide::Live(|context, executor, key| Box::pin(attach_and_detach(context, executor, key))),
     // Two nodes at once could both be given an exclusive volume.
     concurrent: false,
 };
+
+async fn attach_and_detach(
+    context: &Context,
+    executor: &Executor,
+    key: &ObjectKey,
+) -> Result<Vec<Action>, kube::Error> {
+    let mut observed = observe(context, key);
+    let last_seen = remember_node(context, key, &observed);
+    let actions = attach_detach::reconcile_with(&observed, last_seen.as_deref());
+    if !actions.iter().any(|action| matches!(action, Action::Delete { .. })) {
+        return Ok(actions);
+    }
+
+    // Detaching a mounted volume can corrupt it, and the cache may lack the kubelet's latest `volumesInUse`.
+    let nodes: kube::Api<Node> = kube::Api::all(executor.client.clone());
+    observed.node = nodes.get_opt(&key.name).await?.map(Arc::new);
+    Ok(attach_detach::reconcile_with(&observed, last_seen.as_deref()))
+}
+
+/// Keeps a Node's last known state for as long as it has attachments, and returns it.
+fn remember_node(context: &Context, key: &ObjectKey, observed: &Observed) -> Option<Arc<Node>> {
+    let mut term = context.term.lock();
+    let remembered = term.attached_nodes.remove(key);
+    let node = observed.node.clone().or(remembered)?;
+    if !observed.attached.is_empty() {
+        term.attached_nodes.insert(key.clone(), Arc::clone(&node));
+    }
+    Some(node)
+}
 
 fn has_volumes(node: &Node) -> bool {
     node.status.as_ref().is_some_and(|status| status.volumes_in_use.is_some() || status.volumes_attached.is_some())
