@@ -46,9 +46,16 @@ impl DiscoveredResource {
 pub(crate) struct DiscoveredResources {
     pub(crate) kinds: Vec<DiscoveredResource>,
     pub(crate) failures: Vec<String>,
+    /// The kinds of each group version; `kinds` has each resource in one version only.
+    kinds_by_version: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl DiscoveredResources {
+    /// Whether the kind is served in exactly this version.
+    pub(crate) fn serves(&self, api_version: &str, kind: &str) -> bool {
+        self.kinds_by_version.get(api_version).is_some_and(|kinds| kinds.contains(kind))
+    }
+
     /// The kind an owner reference names, in whatever version.
     pub(crate) fn find(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         let group = api_version.rsplit_once('/').map_or("", |(group, _)| group);
@@ -195,6 +202,9 @@ async fn discover(client: &Client) -> Result<DiscoveredResources, kube::Error> {
 impl DiscoveredResources {
     /// Adds the resources of a version that no earlier one has.
     fn add(&mut self, group_version: &str, list: APIResourceList) {
+        let kinds = list.resources.iter().map(|found| found.kind.clone()).collect();
+        self.kinds_by_version.insert(group_version.to_owned(), kinds);
+
         let (group, version) = group_version.rsplit_once('/').unwrap_or(("", group_version));
         let known: BTreeSet<String> = self
             .kinds
@@ -240,6 +250,12 @@ mod tests {
         let found: Vec<_> =
             catalog.kinds.iter().map(|kind| format!("{}/{}", kind.resource.version, kind.resource.plural)).collect();
         assert_eq!(found, ["v1/widgets", "v1beta1/gadgets"]);
+
+        for (version, kind, is_served) in
+            [("e.com/v1", "K", true), ("e.com/v1beta1", "K", true), ("e.com/v2", "K", false), ("e.com/v1", "L", false)]
+        {
+            assert_eq!(catalog.serves(version, kind), is_served, "{version} {kind}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{
 
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use http::Request;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{
     Api, Client,
     api::DynamicObject,
@@ -17,7 +17,6 @@ use kube::{
     runtime::{WatchStreamExt, watcher},
 };
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use xebec_client::{ObjectKey, failure};
@@ -43,12 +42,14 @@ const UNWATCHED_OWNER: Duration = Duration::from_secs(15);
 /// How long the collector waits at startup for a resource that fails to list, such as one of an unavailable
 /// aggregated API (upstream's `initialSyncTimeout`).
 const FAILING_LIST_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Attempts to delete an object at its cached version, before it counts as changing too often for that.
+const VERSIONED_DELETIONS_MAX: u32 = 3;
 /// Objects per page of a list.
 const PAGE_OBJECTS: u32 = 500;
 
-/// An owner as a dependent names it: namespace, kind, name and UID. The UID alone would let a wrong reference in one
-/// namespace mark a live owner in another as absent.
-type OwnerKey = [String; 4];
+/// An owner as a dependent names it: namespace, API version, kind, name and UID. The UID alone would let a wrong reference
+/// in one namespace mark a live owner in another as absent.
+type OwnerKey = [String; 5];
 
 /// Counts a resource in [`GraphBuilder::unsynced`] until it is dropped.
 struct Unsynced(watch::Sender<Option<usize>>);
@@ -81,6 +82,8 @@ pub(crate) struct GraphBuilder {
     /// Called after every complete list of a kind.
     list_listeners: Mutex<Vec<ListListener>>,
     absent: Mutex<HashSet<OwnerKey>>,
+    /// Attempts to delete each object of the graph, by its UID.
+    deletions: Mutex<HashMap<String, u32>>,
     rediscover: Notify,
 }
 
@@ -238,6 +241,7 @@ impl GraphBuilder {
 
     fn drop_item(&self, namespace: &str, uid: &str) {
         let wake = self.graph.lock().remove(uid);
+        self.deletions.lock().remove(uid);
         self.wake_all(wake);
         if !namespace.is_empty() {
             self.listeners.lock().iter().for_each(|listener| listener(namespace));
@@ -290,6 +294,21 @@ impl GraphBuilder {
         self.graph.lock().suspects().into_iter().map(ObjectKey::cluster).collect()
     }
 
+    /// The actions for an object, and the object if they delete it after too many failed attempts.
+    fn reconcile(&self, uid: &str, absent: BTreeSet<String>) -> (Vec<Action>, Option<Item>) {
+        let graph = self.graph.lock();
+        let actions = garbage::reconcile(&garbage::Observed { graph: &graph, uid, absent });
+        if !matches!(actions.last(), Some(Action::Delete { .. })) {
+            return (actions, None);
+        }
+
+        let mut deletions = self.deletions.lock();
+        let attempts = deletions.entry(uid.to_owned()).or_default();
+        *attempts = attempts.saturating_add(1);
+        let busy = if *attempts > VERSIONED_DELETIONS_MAX { graph.get(uid).cloned() } else { None };
+        (actions, busy)
+    }
+
     /// Whether an owner is known to be deleted.
     fn is_known_absent(&self, owner: &OwnerKey) -> bool {
         self.absent.lock().contains(owner)
@@ -305,7 +324,7 @@ impl GraphBuilder {
 }
 
 fn owner_key(owner: &OwnerReference, namespace: Option<&str>) -> OwnerKey {
-    [namespace.unwrap_or_default(), &owner.kind, &owner.name, &owner.uid].map(str::to_owned)
+    [namespace.unwrap_or_default(), &owner.api_version, &owner.kind, &owner.name, &owner.uid].map(str::to_owned)
 }
 
 fn key_of(object: &PartialObjectMeta<DynamicObject>) -> ObjectKey {
@@ -338,8 +357,14 @@ pub(crate) fn decide<'a>(
                 OwnerState::Unknown => return Ok(vec![Action::Wake { after: UNKNOWN_KIND }]),
             }
         }
-        let graph = garbage.graph.lock();
-        let mut actions = garbage::reconcile(&garbage::Observed { graph: &graph, uid: &key.name, absent });
+
+        let (mut actions, busy) = garbage.reconcile(&key.name, absent);
+        if let Some(item) = busy
+            && has_same_ownership(&executor.client, &item).await?
+            && let Some(Action::Delete { options, .. }) = actions.last_mut()
+        {
+            options.resource_version = None;
+        }
         actions.extend(recheck);
         Ok(actions)
     }
@@ -367,6 +392,10 @@ async fn look_up_owner(
         let is_deleted = context.garbage.graph.lock().saw_deleted(&owner.uid);
         return Ok(if is_deleted { OwnerState::Absent } else { OwnerState::Unknown });
     };
+    if !catalog.serves(&owner.api_version, &owner.kind) {
+        // Upstream cannot resolve such a reference, so a cluster that is taken over may rely on its dependent.
+        return Ok(OwnerState::Unknown);
+    }
     if resource.namespaced && namespace.is_none() {
         // A namespaced object cannot own one of the cluster's scope; upstream leaves such objects alone too.
         return Ok(OwnerState::Unknown);
@@ -375,14 +404,74 @@ async fn look_up_owner(
         // Such a name would address another URL. Leaving the dependent alone is the safe choice.
         return Ok(OwnerState::Unknown);
     }
-    let request = Request::get(resource.path(namespace, Some(&owner.name), None))
+
+    let live = read_metadata(&executor.client, resource.path(namespace, Some(&owner.name), None)).await?;
+    let exists = live.is_some_and(|live| live.uid.as_ref() == Some(&owner.uid));
+    Ok(if exists { OwnerState::Present } else { OwnerState::Absent })
+}
+
+/// Whether a live read differs from the cached item in nothing but its version.
+async fn has_same_ownership(client: &Client, cached: &Item) -> Result<bool, kube::Error> {
+    let target = &cached.target;
+    let path = target.resource.path(target.namespace.as_deref(), Some(&target.name), None);
+    let Some(mut live) = read_metadata(client, path).await? else { return Ok(false) };
+
+    live.resource_version.clone_from(&cached.resource_version);
+    Ok(Item::new(&target.resource, &live).as_ref() == Some(cached))
+}
+
+async fn read_metadata(client: &Client, path: String) -> Result<Option<ObjectMeta>, kube::Error> {
+    let request = Request::get(path)
         .header(http::header::ACCEPT, "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json")
         .body(Vec::new())
         .map_err(kube::Error::HttpError)?;
-    match executor.client.request::<Value>(request).await {
-        Ok(object) if object["metadata"]["uid"] == owner.uid.as_str() => Ok(OwnerState::Present),
-        Ok(_) => Ok(OwnerState::Absent),
-        Err(error) if failure::is_not_found(&error) => Ok(OwnerState::Absent),
+    match client.request::<PartialObjectMeta<DynamicObject>>(request).await {
+        Ok(object) => Ok(Some(object.metadata)),
+        Err(error) if failure::is_not_found(&error) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::ConfigMap;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fake::Fake;
+
+    fn metadata() -> Value {
+        json!({ "name": "c", "namespace": "a", "uid": "c", "ownerReferences": [{ "uid": "gone" }] })
+    }
+
+    fn cached() -> Item {
+        Item::new(&Resource::of::<ConfigMap>(), &serde_json::from_value(metadata()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn an_object_is_busy_after_three_failed_deletions() {
+        let builder = GraphBuilder::default();
+        builder.wake_all(builder.graph.lock().upsert(cached()));
+
+        for is_busy in [false, false, false, true] {
+            assert_eq!(builder.reconcile("c", ["gone".to_owned()].into()).1.is_some(), is_busy);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_busy_object_is_deleted_at_any_version_only_if_its_ownership_is_unchanged() {
+        for (field, value, is_same) in [
+            ("labels", json!({ "tick": "2" }), true),
+            ("ownerReferences", json!([{ "uid": "adopter" }]), false),
+            ("finalizers", json!(["orphan"]), false),
+            ("uid", json!("new"), false),
+        ] {
+            let mut live = metadata();
+            live[field] = value;
+            let fake = Fake::new();
+            fake.put("configmaps", "a", json!({ "metadata": live }));
+
+            assert_eq!(has_same_ownership(&fake.client(), &cached()).await.unwrap(), is_same, "{field}");
+        }
     }
 }
