@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{Action, DeleteOptions, Target, meta};
 
@@ -64,25 +64,27 @@ fn clean_up(observed: &Observed) -> Option<Action> {
     is_old(invalid_since).then(|| Action::Delete { target: Target::of(secret), options })
 }
 
-/// Whether a pod mounts the Secret or reads it into its environment.
+/// Whether a pod needs the Secret for a volume, a container's environment or an image.
 fn uses(pod: &Pod, secret: &Secret) -> bool {
-    let Some(spec) = &pod.spec else { return false };
-    let volumes = || spec.volumes.iter().flatten();
-    let mounted = volumes().filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref());
-    let sources = volumes().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
-    let projected = sources.filter_map(|source| Some(&source.secret.as_ref()?.name));
-    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let variables = containers().flat_map(|container| container.env.iter().flatten());
-    let keys = variables.filter_map(|variable| Some(&variable.value_from.as_ref()?.secret_key_ref.as_ref()?.name));
-    let imports = containers().flat_map(|container| container.env_from.iter().flatten());
-    let imported = imports.filter_map(|source| Some(&source.secret_ref.as_ref()?.name));
-    mounted.chain(projected).chain(keys).chain(imported).any(|name| name == meta::name(secret))
+    refers_to(&json!(pod.spec), meta::name(secret))
+}
+
+/// Searches a part of a pod's spec, whose type bounds the depth. Volume plugins and containers share these field names.
+fn refers_to(part: &Value, secret: &str) -> bool {
+    match part {
+        Value::Array(items) => items.iter().any(|item| refers_to(item, secret)),
+        Value::Object(fields) => fields.iter().any(|(field, value)| match field.as_str() {
+            "secretName" => value.as_str() == Some(secret),
+            "secret" | "secretRef" | "secretKeyRef" | "nodePublishSecretRef" if value["name"] == secret => true,
+            "imagePullSecrets" => value.as_array().into_iter().flatten().any(|item| item["name"] == secret),
+            _ => refers_to(value, secret),
+        }),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
     use crate::testing::{parse, printed};
 
@@ -115,5 +117,23 @@ mod tests {
         let pod =
             json!({ "spec": { "containers": [], "volumes": [{ "name": "v", "secret": { "secretName": "t" } }] } });
         assert!(action(json!({}), |observed| observed.pods = vec![parse(pod)]).is_empty());
+    }
+
+    #[test]
+    fn every_reference_of_a_pod_keeps_a_token() {
+        let named = json!({ "name": "t" });
+        for (field, item, is_kept) in [
+            ("imagePullSecrets", named.clone(), true),
+            ("ephemeralContainers", json!({ "envFrom": [{ "secretRef": named }] }), true),
+            ("initContainers", json!({ "env": [{ "valueFrom": { "secretKeyRef": named } }] }), true),
+            ("volumes", json!({ "projected": { "sources": [{ "secret": named }] } }), true),
+            ("volumes", json!({ "csi": { "nodePublishSecretRef": named } }), true),
+            ("volumes", json!({ "iscsi": { "secretRef": named } }), true),
+            ("volumes", json!({ "azureFile": { "secretName": "t" } }), true),
+            ("volumes", json!({ "name": "t", "configMap": named }), false),
+        ] {
+            let pods = vec![parse(json!({ "spec": { field: [item] } }))];
+            assert_eq!(action(json!({}), |observed| observed.pods = pods).is_empty(), is_kept, "{item}");
+        }
     }
 }
