@@ -10,7 +10,7 @@ use xebec_pki::{Authority, SignOptions, Usage};
 
 use crate::{
     accounts::{self, Delegation},
-    write_events,
+    pod_conditions, write_events,
 };
 
 /// Writes of one key in flight at once.
@@ -196,14 +196,21 @@ impl Executor {
     ) -> Result<Value, kube::Error> {
         let name = Some(target.name.as_str()).filter(|name| !name.is_empty() && method != Method::POST);
         let path = target.resource.path(target.namespace.as_deref(), name, subresource);
-        let content = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let (content, body) = if method != Method::PATCH {
+            ("application/json", body.to_string())
+        } else if let Some(patch) = pod_conditions::strategic_patch(target, body) {
+            ("application/strategic-merge-patch+json", patch.to_string())
+        } else {
+            ("application/merge-patch+json", body.to_string())
+        };
+
         let delegate = self.delegate.as_ref().filter(|(to, _)| to.covers(&method, &target.resource.plural));
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(http::header::CONTENT_TYPE, content)
             .header(http::header::ACCEPT, "application/json")
-            .body(body.to_string().into_bytes())
+            .body(body.into_bytes())
             .map_err(kube::Error::HttpError)?;
         delegate.map_or(&self.client, |(_, client)| client).request(request).await
     }

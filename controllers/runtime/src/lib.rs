@@ -31,6 +31,7 @@ mod key_objects;
 mod metrics;
 #[cfg(test)]
 mod node_tests;
+mod pod_conditions;
 mod pod_metrics;
 mod run;
 mod selection;
