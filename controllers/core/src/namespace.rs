@@ -283,4 +283,21 @@ mod tests {
         let seen = observed(vec![left(Resource::of::<Secret>(), 0), left(Resource::of::<Pod>(), 2)]);
         assert!(status(&seen, None).conditions.unwrap().iter().all(|condition| condition.status == "False"));
     }
+
+    #[test]
+    fn pods_are_overdue_after_their_grace_period_unless_a_finalizer_holds_them() {
+        for (seconds, phase, finalizer, is_overdue) in [
+            (29, "Running", None, false),
+            (30, "Running", None, true),
+            (30, "Failed", None, false),
+            (30, "Running", Some("example.com/hold"), false),
+        ] {
+            let mut seen = observed(vec![left(Resource::of::<Pod>(), 2)]);
+            seen.remaining[0].finalizers.extend(finalizer.map(|name: &str| (name.to_owned(), 1)));
+            seen.now = meta::after_seconds("2026-01-01T00:00:00Z".parse().unwrap(), seconds);
+            let pod = json!({ "spec": { "terminationGracePeriodSeconds": 30 }, "status": { "phase": phase } });
+
+            assert_eq!(overdue_pods(&seen, &[crate::testing::parse(pod)]).is_some(), is_overdue, "{seconds} {phase}");
+        }
+    }
 }

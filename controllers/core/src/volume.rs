@@ -558,4 +558,23 @@ mod tests {
             assert_eq!(printed(&bind(&claim, &volume("v", size))).concat(), expected);
         }
     }
+
+    #[test]
+    fn a_bound_volume_passes_to_no_other_claim_while_the_cache_lacks_its_holder() {
+        for (phase, name, is_given) in
+            [("Available", "", true), ("Available", "v", true), ("Bound", "", false), ("Bound", "v", false)]
+        {
+            let mut volume = volume("v", "1Gi");
+            volume.status.get_or_insert_default().phase = Some(phase.to_owned());
+            let claim = Arc::new(claim(json!({ "volumeName": name })));
+            let mut observed = ClaimObserved { claim, class: None, volumes: vec![Arc::new(volume)] };
+
+            hide_held_volumes(&mut observed, &[]);
+            assert_eq!(
+                printed(&reconcile_claim(&observed)) == ["patch persistentvolumes v"],
+                is_given,
+                "{phase} {name}"
+            );
+        }
+    }
 }

@@ -47,3 +47,36 @@ async fn a_mounted_volume_outlasts_the_deletion_of_its_node() {
     tokio::time::advance(Duration::from_secs(361)).await;
     fake.wait_for("the volume is detached", |fake| fake.of("volumeattachments").is_empty()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_update_keeps_fields_that_our_types_lack() {
+    let fake = Fake::new();
+    let spec = json!({ "replicas": 0, "selector": { "matchLabels": { "app": "web" } }, "template": {}, "future": 1 });
+    let metadata = json!({ "name": "web", "generation": 7 });
+    fake.put("replicasets", "a", json!({ "metadata": metadata, "spec": spec, "status": { "future": 2 } }));
+    let _cluster = start(&fake, &["replicaset-controller"]);
+    fake.wait_for("a status", |fake| fake.of("replicasets")[0]["status"]["observedGeneration"] == 7).await;
+
+    let set = fake.of("replicasets").remove(0);
+    assert!(fake.read(|state| state.log.iter().any(|request| request.starts_with("PUT"))));
+    assert_eq!(set["spec"]["future"], 1);
+    assert_eq!(set["status"]["future"], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_follows_its_workloads_size_while_no_pod_changes() {
+    let fake = Fake::new();
+    let owner = json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": "s", "controller": true });
+    fake.put("pods", "a", json!({ "metadata": { "name": "s-0", "ownerReferences": [owner] } }));
+    let spec = json!({ "maxUnavailable": 1, "selector": {} });
+    fake.put("poddisruptionbudgets", "a", json!({ "metadata": { "name": "b" }, "spec": spec }));
+    let _cluster = start(&fake, &["disruption-controller"]);
+
+    for replicas in [1, 3] {
+        let metadata = json!({ "name": "s", "uid": "s", "generation": replicas });
+        fake.put("statefulsets", "a", json!({ "metadata": metadata, "spec": { "replicas": replicas } }));
+        let is_counted = |fake: &Fake| fake.of("poddisruptionbudgets")[0]["status"]["expectedPods"] == replicas;
+        fake.wait_for("the budget has the set's size", is_counted).await;
+        run_dry().await;
+    }
+}

@@ -280,3 +280,21 @@ fn only_a_valid_selector_is_kept_for_other_autoscalers() {
         assert_eq!(reconcile(&observed).1.selector().is_some(), is_valid);
     }
 }
+
+#[test]
+fn an_adapters_failure_names_the_metric_and_the_api() {
+    for (source, is_down, expected) in [
+        ("external", true, "external metric n/m/nil: unable to fetch metrics from external metrics API: down"),
+        ("external", false, "external metric n/m/nil: no metrics returned from external metrics API"),
+        ("pods", true, "metric m: unable to fetch metrics from custom metrics API: down"),
+        ("pods", false, "metric m: no metrics returned from custom metrics API"),
+        ("object", true, "metric m: Service on n s/unable to fetch metrics from custom metrics API: down"),
+    ] {
+        let fields = json!({"metric": {"name": "m"}, "describedObject": {"kind": "Service", "name": "s"}});
+        let metric = serde_json::from_value(json!({source: fields})).unwrap();
+        let response = if is_down { Err(Unavailable::from("down")) } else { Ok(json!({"items": []})) };
+
+        let error = adapter::recommend(&observed(json!({}), &[None]), &metric, &response, 1).unwrap_err();
+        assert_eq!(error.0, format!("unable to get {expected}"));
+    }
+}

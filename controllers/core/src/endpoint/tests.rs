@@ -183,3 +183,15 @@ fn endpoints_leave_out_a_pod_without_the_named_port() {
     let actions = reconcile_legacy(&LegacyObserved { service, pods: vec![pod(0, true, false, 80)], endpoints: None });
     assert!(crate::testing::written(&actions)["subsets"].is_null());
 }
+
+#[test]
+fn an_orphaned_placeholder_stays_until_there_are_endpoints() {
+    let service = service(json!({}));
+    for (pods, expected) in [(Vec::new(), ""), (vec![pod(0, true, false, 80)], "create delete")] {
+        let mut world = slices();
+        world.run(&service, &[]);
+        Arc::make_mut(world.slices.get_mut("web-1").unwrap()).metadata.owner_references = None;
+
+        assert_eq!(world.run(&service, &pods).join(" "), expected);
+    }
+}

@@ -67,3 +67,20 @@ fn adoption_replaces_a_plain_reference_to_the_same_owner() {
     let actions = step(set(json!({})), &[pod], None);
     assert_eq!(written(&actions[..2])["metadata"]["ownerReferences"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn restarts_count_only_between_pods_that_became_ready_in_the_same_second() {
+    let pod = |name: &str, ready_seconds: i64, restarts: i32| {
+        let since = meta::after_seconds(NOW.parse().unwrap(), -ready_seconds).to_string();
+        let mut pod = old_pod(name, name);
+        pod["metadata"]["uid"] = json!(name);
+        pod["status"]["conditions"] = json!([{ "type": "Ready", "status": "True", "lastTransitionTime": since }]);
+        pod["status"]["containerStatuses"] = json!([{ "name": "c", "restartCount": restarts }]);
+        pod
+    };
+
+    for (ready_seconds, restarts, victim) in [(100, 0, "a"), (100, 1, "b"), (99, 1, "a"), (10, 0, "b")] {
+        let pods = [pod("b", ready_seconds, restarts), pod("a", 100, 0)];
+        assert_eq!(deleted(&step(set(json!({ "replicas": 1 })), &pods, None)), [victim], "{ready_seconds} {restarts}");
+    }
+}
