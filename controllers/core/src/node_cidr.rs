@@ -20,8 +20,8 @@ impl Released {
     /// Records the ranges of a node that was deleted.
     pub fn add(&mut self, node: &Node) {
         for range in pod_cidr::claimed(node) {
-            self.0.retain(|known| *known != range.trunc());
-            self.0.push(range.trunc());
+            self.0.retain(|known| *known != range);
+            self.0.push(range);
             if self.0.len() > RELEASED_MAX {
                 self.0.remove(0);
             }
