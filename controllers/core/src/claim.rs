@@ -39,7 +39,7 @@ where
             Some(controller) if controller.uid != meta::uid(owner) => {}
             Some(_) if selected => claim.owned.push(candidate),
             Some(_) => {
-                if !meta::is_deleting(owner) && !meta::is_deleting(&*candidate) {
+                if !meta::is_deleting(owner) {
                     claim.actions.push(release(owner, &*candidate));
                 }
             }
@@ -93,4 +93,22 @@ where
             "resourceVersion": object.metadata().resource_version,
         } }),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Pod};
+
+    use super::*;
+    use crate::testing::{parse, written};
+
+    #[test]
+    fn a_terminating_pod_that_no_longer_matches_is_released() {
+        let owner: Arc<DaemonSet> = parse(json!({"metadata": {"name": "web", "uid": "web"}}));
+        let owners = [meta::controller_reference(&*owner)];
+        let pod: Arc<Pod> = parse(json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z", "ownerReferences": owners}}));
+
+        let claimed = claim(&*owner, &parse::<LabelSelector>(json!({"matchLabels": {"app": "web"}})), [pod]);
+        assert_eq!(written(&claimed.actions)["metadata"]["ownerReferences"], json!([]));
+    }
 }

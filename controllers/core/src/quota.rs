@@ -89,6 +89,7 @@ pub fn may_use_less(old: &Pod, new: &Pod) -> bool {
     pods::is_terminated(old) != pods::is_terminated(new)
         || old.metadata.deletion_timestamp != new.metadata.deletion_timestamp
         || deadline(old) != deadline(new)
+        || old.metadata.generation != new.metadata.generation
         || containers.any(|(old, new)| {
             old.resources.is_some()
                 && (old.resources != new.resources || old.allocated_resources != new.allocated_resources)

@@ -1,5 +1,7 @@
 //! Creates a pod's ResourceClaims from their templates (upstream `pkg/controller/resourceclaim`).
 
+pub mod reservations;
+
 use std::{collections::HashMap, sync::Arc};
 
 use k8s_openapi::{
@@ -7,11 +9,11 @@ use k8s_openapi::{
         core::v1::{Pod, PodResourceClaimStatus},
         resource::v1::{ResourceClaim, ResourceClaimTemplate},
     },
-    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
 };
 use serde_json::json;
 
-use crate::{Action, batch::Batch, meta, pods};
+use crate::{Action, batch::Batch, meta};
 
 /// The annotation that names the entry of `spec.resourceClaims` for which a claim was created.
 const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
@@ -29,11 +31,15 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
     let by_entry: HashMap<_, _> =
         claims.iter().rev().filter_map(|claim| Some((meta::annotation(&**claim, POD_CLAIM_NAME)?, claim))).collect();
     let generated = |entry: &str| by_entry.get(entry).copied();
-    if !pods::is_active(pod) {
+    if reservations::is_done(pod) {
         let live =
             templates_of(pod).filter_map(|(entry, _)| generated(entry)).filter(|claim| !meta::is_deleting(&***claim));
-        return live.filter(|_| pods::is_terminated(pod)).map(|claim| Action::delete(&**claim)).collect();
+        return live.map(|claim| Action::delete(&**claim)).collect();
     }
+    if meta::is_deleting(pod) {
+        return Vec::new();
+    }
+
     let before = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
     let mut statuses = before.clone();
     let mut batch = Batch::default();
@@ -68,7 +74,7 @@ fn from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate) -> Re
         namespace: pod.metadata.namespace.clone(),
         labels: given.labels,
         annotations: Some(annotations),
-        owner_references: Some(vec![meta::controller_reference(pod)]),
+        owner_references: Some(vec![OwnerReference { block_owner_deletion: None, ..meta::controller_reference(pod) }]),
         ..ObjectMeta::default()
     };
     ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None }

@@ -41,7 +41,7 @@ pub(crate) fn account(controller: &str) -> Option<&str> {
         "token-cleaner-controller" => "token-cleaner",
         "legacy-serviceaccount-token-cleaner-controller" => "legacy-service-account-token-cleaner",
         "service-cidr-controller" => "service-cidrs-controller",
-        "resourceclaim-controller" => "resource-claim-controller",
+        "resourceclaim-controller" | "resourceclaim-release-controller" => "resource-claim-controller",
         same => same,
     })
 }

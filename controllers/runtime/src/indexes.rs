@@ -10,7 +10,7 @@ use k8s_openapi::api::{
 use xebec_controllers_core::{
     endpoint::SERVICE_NAME,
     meta::{self, Object},
-    pods, protection,
+    pods, protection, resource_claim::reservations,
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.
@@ -27,6 +27,8 @@ pub(crate) const SERVICE: &str = "service";
 pub(crate) const LABEL: &str = "label";
 /// Pods by the keys of the claims that they use.
 pub(crate) const CLAIM: &str = "claim";
+/// Pods by the keys of their ResourceClaims.
+pub(crate) const RESOURCE_CLAIM_USER: &str = "resource-claim";
 /// Terminated pods, under this same word.
 pub(crate) const TERMINATED: &str = "terminated";
 /// CertificateSigningRequests by their user.
@@ -65,6 +67,10 @@ pub(crate) fn by_service(slice: &EndpointSlice) -> Vec<String> {
 
 pub(crate) fn by_claim(pod: &Pod) -> Vec<String> {
     protection::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
+}
+
+pub(crate) fn by_resource_claim(pod: &Pod) -> Vec<String> {
+    reservations::claims_of(pod).iter().map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
 }
 
 pub(crate) fn if_terminated(pod: &Pod) -> Vec<String> {

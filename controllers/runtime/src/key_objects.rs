@@ -35,6 +35,7 @@ pub(crate) fn lookup_of(controller: &str) -> Option<Lookup> {
         | "pod-garbage-collector-controller"
         | "job-tracking-controller"
         | "ephemeral-volume-controller" => |all, key| reference(&all.pods, key),
+        "resourceclaim-release-controller" => |all, key| reference(&all.resource_claims, key),
         "resourcequota-controller" => |all, key| reference(&all.quotas, key),
         "replicaset-controller" => |all, key| reference(&all.replica_sets, key),
         "replicationcontroller-controller" => |all, key| reference(&all.replication_controllers, key),

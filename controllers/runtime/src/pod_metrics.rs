@@ -66,6 +66,8 @@ struct CpuStats {
     time: Timestamp,
     #[serde(rename = "usageCoreNanoSeconds")]
     total: Option<u64>,
+    #[serde(rename = "usageNanoCores")]
+    nanocores: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -106,11 +108,12 @@ async fn ask(client: &kube::Client, node: &str) -> Result<Summary, kube::Error> 
 }
 
 impl NodeSample {
-    /// A rate takes two readings, so processor use is unknown after the first.
+    /// A rate takes two readings, so after the first only the kubelet's own is known.
     fn take(&mut self, summary: Summary) {
         let (before, mut totals, mut usage) = (std::mem::take(&mut self.totals), Of::new(), Of::new());
         for pod in summary.pods {
             for container in pod.containers {
+                let reported = container.cpu.as_ref().and_then(|cpu| cpu.nanocores).map(|rate| rate as f64 / 1e6);
                 let total = container.cpu.and_then(|cpu| Some((cpu.time, cpu.total?)));
                 let earlier = before.get(&pod.pod.uid).and_then(|containers| containers.get(&container.name));
                 let cpu_milli = total.zip(earlier.copied()).and_then(|((now, total), (then, earlier))| {
@@ -119,7 +122,7 @@ impl NodeSample {
                     (nanoseconds > 0).then(|| total.saturating_sub(earlier) as f64 * 1000.0 / nanoseconds as f64)
                 });
                 let memory = container.memory.and_then(|memory| memory.working_set).unwrap_or(0);
-                let found = Usage { cpu_milli, memory_bytes: memory as f64 };
+                let found = Usage { cpu_milli: cpu_milli.or(reported), memory_bytes: memory as f64 };
                 usage.entry(pod.pod.uid.clone()).or_default().insert(container.name.clone(), found);
                 if let Some(total) = total {
                     totals.entry(pod.pod.uid.clone()).or_default().insert(container.name, total);
@@ -146,6 +149,16 @@ mod tests {
             }],
         }]}))
         .unwrap()
+    }
+
+    #[test]
+    fn the_first_reading_has_the_kubelets_rate() {
+        let mut first = summary("2027-01-01T00:00:00Z", 0);
+        first.pods[0].containers[0].cpu.as_mut().unwrap().nanocores = Some(40_000_000);
+
+        let mut reading = NodeSample::default();
+        reading.take(first);
+        assert_eq!(reading.usage["u"]["c"].cpu_milli, Some(40.0));
     }
 
     #[test]

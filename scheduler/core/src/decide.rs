@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::affinity::Required;
+use crate::devices::PodClaims;
 use crate::filter::{NOT_NAMED, Reason, named_nodes, refusals};
 use crate::pod::PodInfo;
 use crate::preempt::{NO_VICTIMS, NOT_HELPFUL};
@@ -57,6 +58,11 @@ impl Unfit {
         self.refused.values().next()?.first().filter(|reason| reason.is_of_pod())
     }
 
+    /// The error that ended the attempt, such as a device selector that fails.
+    pub fn error(&self) -> Option<&Reason> {
+        self.refused.values().flatten().find(|reason| reason.is_error())
+    }
+
     /// The plugins that rejected nodes.
     pub fn plugins(&self) -> BTreeSet<&'static str> {
         self.refused.values().flatten().map(Reason::plugin).collect()
@@ -68,6 +74,10 @@ impl fmt::Display for Unfit {
         if self.nodes == 0 {
             return f.write_str("no nodes available to schedule pods");
         }
+        if let Some(error) = self.error() {
+            return error.fmt(f);
+        }
+
         match self.reason_of_pod() {
             Some(reason) => write!(f, "0/{} nodes are available: {reason}.", self.nodes),
             None => f.write_str(&summary(self.nodes, self.refused.values().flatten().map(ToString::to_string))),
@@ -113,7 +123,11 @@ impl Profile {
             let node = nodes[((start + step * NODE_STRIDE) % nodes.len() as u64) as usize];
             let refusals = filters.refusals(node);
             if !refusals.is_empty() {
+                let is_error = refusals.iter().any(Reason::is_error);
                 unfit.refused.insert(node.name.to_string(), refusals);
+                if is_error {
+                    return Decision::Unfit(unfit);
+                }
                 continue;
             }
             fitting.push(node);
@@ -142,6 +156,7 @@ impl Profile {
 pub(crate) struct Filters<'a> {
     snapshot: &'a Snapshot,
     plain: Pass<'a>,
+    claims: Option<Result<PodClaims<'a>, Reason>>,
     named_nodes: Option<BTreeSet<&'a str>>,
     /// By node, the nominated pods that this one yields to.
     nominees: BTreeMap<&'a str, Vec<&'a Arc<PodInfo>>>,
@@ -149,8 +164,14 @@ pub(crate) struct Filters<'a> {
 
 impl<'a> Filters<'a> {
     pub(crate) fn new(profile: &'a Profile, snapshot: &'a Snapshot, pod: &'a PodInfo) -> Self {
+        let claims = profile.allocates_devices().then(|| PodClaims::new(snapshot, pod));
+        Self { claims, ..Self::without_claims(profile, snapshot, pod) }
+    }
+
+    pub(crate) fn without_claims(profile: &'a Profile, snapshot: &'a Snapshot, pod: &'a PodInfo) -> Self {
         Self {
             snapshot,
+            claims: None,
             plain: Pass::new(profile, snapshot, pod),
             named_nodes: if profile.filters.contains(NODE_AFFINITY) { named_nodes(&pod.spec) } else { None },
             nominees: snapshot.nominees_ahead_of(pod),
@@ -166,13 +187,21 @@ impl<'a> Filters<'a> {
         if let Some(problem) = &self.plain.volumes.problem {
             return vec![problem.clone()];
         }
+        if let Some(Err(problem)) = &self.claims {
+            return vec![problem.clone()];
+        }
         if self.named_nodes.as_ref().is_some_and(|names| !names.contains(&*node.name)) {
             return vec![Reason::Claim(NOT_NAMED.to_owned())];
         }
 
         // A node has to pass twice: a nominated pod takes room, but cannot be relied on to satisfy an affinity.
         let reasons = self.refusals_with_nominees(&node.name);
-        if reasons.is_empty() { self.plain.refusals(node) } else { reasons }
+        let reasons = if reasons.is_empty() { self.plain.refusals(node) } else { reasons };
+        if reasons.is_empty() { self.device_refusal(node).into_iter().collect() } else { reasons }
+    }
+
+    pub(crate) fn device_refusal(&self, node: &NodeInfo) -> Option<Reason> {
+        self.claims.as_ref()?.as_ref().ok()?.refusal(node)
     }
 
     fn refusals_with_nominees(&self, name: &str) -> Vec<Reason> {

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use xebec_api::typed::{selector, taint::is_tolerated};
 
+use crate::devices::{is_device_error, is_device_reason};
 use crate::pod::PodInfo;
 use crate::profile::{
-    NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
+    DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
     TOPOLOGY_SPREAD,
 };
 use crate::snapshot::NodeInfo;
@@ -16,8 +17,6 @@ use crate::snapshot::NodeInfo;
 const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
 /// The reason for the other nodes, if a pod's affinity lists its nodes by name.
 pub(crate) const NOT_NAMED: &str = "node(s) didn't satisfy plugin(s) [NodeAffinity]";
-const RESOURCE_CLAIMS: &str =
-    "cannot allocate the pod's spec.resourceClaims: dynamic resource allocation is not supported";
 
 /// Why a node is no place for a pod; its `Display` is upstream's text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,11 +69,16 @@ impl Reason {
             Self::PortTaken => NODE_PORTS,
             Self::Resource(_) => RESOURCES_FIT,
             Self::Claim(what) if what == NOT_NAMED => NODE_AFFINITY,
-            Self::Claim(what) if what == RESOURCE_CLAIMS => "DynamicResources",
+            Self::Claim(what) if is_device_reason(what) => DYNAMIC_RESOURCES,
             Self::Claim(_) | Self::ClaimUnbound | Self::VolumeElsewhere | Self::NoVolume => "VolumeBinding",
             Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
             Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => POD_AFFINITY,
         }
+    }
+
+    /// Whether it ends the attempt, although other nodes may fit.
+    pub(crate) fn is_error(&self) -> bool {
+        matches!(self, Self::Claim(what) if is_device_error(what))
     }
 
     /// Whether it rejects the pod before any node is looked at (upstream's PreFilter).
@@ -132,9 +136,6 @@ impl fmt::Display for Reason {
 
 /// The reasons of the first filter that rejects the node, in upstream's order; empty if none does.
 pub(crate) fn refusals(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> Vec<Reason> {
-    if pod.spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
-        return vec![Reason::Claim(RESOURCE_CLAIMS.to_owned())];
-    }
     let runs = |plugin: &str| profile.filters.contains(plugin);
     let tolerations = pod.spec.tolerations.as_deref().unwrap_or_default();
     if node.unschedulable && !tolerates_unschedulable(tolerations) && runs(NODE_UNSCHEDULABLE) {

@@ -11,6 +11,7 @@ mod affinity;
 mod budget;
 mod config;
 mod decide;
+mod devices;
 mod filter;
 mod nomination;
 mod pod;
@@ -26,6 +27,7 @@ mod volumes;
 
 pub use config::{Config, ConfigError};
 pub use decide::{Decision, Unfit, schedule};
+pub use devices::{ClaimProblem, ClaimStep, DeviceInventory};
 pub use filter::Reason;
 pub use pod::{PodInfo, is_waiting_at_gate, occupied, scheduler_name};
 pub use preempt::{PostFilter, Preemption, preempt};

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodAffinityTerm, PodSpec, PodStatus};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::resources::{Resources, held_requests, pod_requests, scored_requests};
@@ -107,6 +107,8 @@ pub struct PodInfo {
     pub(crate) anti_affinity: Vec<Arc<Term>>,
     /// Preferred terms; weights of anti-affinity are negative.
     pub(crate) preferred: Vec<Arc<Term>>,
+    /// By entry of `spec.resourceClaims`, the claim that was created from its template.
+    pub(crate) generated_claims: BTreeMap<String, Option<String>>,
     pub(crate) spec: Arc<PodSpec>,
 }
 
@@ -119,6 +121,7 @@ impl PodInfo {
         let (affinity, anti_affinity, preferred) = terms(&spec, &namespace);
         let no_status = PodStatus::default();
         let status = pod.status.as_ref().unwrap_or(&no_status);
+        let claims = status.resource_claim_statuses.iter().flatten();
 
         Self {
             uid: pod.metadata.uid.clone().unwrap_or_default(),
@@ -132,6 +135,7 @@ impl PodInfo {
             is_preempted: is_preempted(status),
             is_replica: is_replica(pod),
             ports: ports(&spec),
+            generated_claims: claims.map(|claim| (claim.name.clone(), claim.resource_claim_name.clone())).collect(),
             namespace,
             labels,
             affinity,

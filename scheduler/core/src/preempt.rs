@@ -56,7 +56,7 @@ impl Profile {
 
     /// Decides about preemption and nomination for a pod that [`Self::schedule`] has rejected.
     pub fn post_filter(&self, snapshot: &Snapshot, pod: &Pod, unfit: &Unfit) -> PostFilter {
-        if unfit.nodes == 0 || !self.preempts {
+        if unfit.nodes == 0 || !self.preempts || unfit.error().is_some() {
             return PostFilter { message: unfit.to_string(), ..PostFilter::default() };
         }
 
@@ -96,6 +96,7 @@ impl Profile {
 
     /// The least harmful preemption, or every node's reasons against one.
     fn best_candidate(&self, snapshot: &Snapshot, pod: &PodInfo, unfit: &Unfit) -> Result<Preemption, Vec<String>> {
+        let filters = Filters::new(self, snapshot, pod);
         let mut candidates = Vec::new();
         let mut obstacles = Vec::new();
         for (name, reasons) in &unfit.refused {
@@ -103,6 +104,12 @@ impl Profile {
                 obstacles.push(NOT_HELPFUL.to_owned());
                 continue;
             };
+            // An eviction does not count as freeing a device, so devices are checked once for a node.
+            if let Some(reason) = filters.device_refusal(node) {
+                obstacles.push(reason.to_string());
+                continue;
+            }
+
             match candidate(self, snapshot, pod, node) {
                 Ok(preemption) => candidates.push(preemption),
                 Err(reasons) => obstacles.extend(reasons),
@@ -143,16 +150,16 @@ fn candidate(
     pod: &PodInfo,
     node: &NodeInfo,
 ) -> Result<Preemption, Vec<String>> {
-    let mut lesser: Vec<_> = node.pods().filter(|other| other.priority < pod.priority).cloned().collect();
-    if lesser.is_empty() {
+    let mut lower_priority_pods: Vec<_> = node.pods().filter(|other| other.priority < pod.priority).cloned().collect();
+    if lower_priority_pods.is_empty() {
         return Err(vec![NO_VICTIMS.to_owned()]);
     }
-    lesser.sort_by_key(|other| (Reverse(other.priority), other.started));
-    let breaking = snapshot.breaking(&lesser);
-    lesser.sort_by_key(|other| !breaking.contains(&other.uid));
+    lower_priority_pods.sort_by_key(|other| (Reverse(other.priority), other.started));
+    let breaking = snapshot.breaking(&lower_priority_pods);
+    lower_priority_pods.sort_by_key(|other| !breaking.contains(&other.uid));
 
     let mut trial = snapshot.clone();
-    for other in &lesser {
+    for other in &lower_priority_pods {
         trial.remove_pod(&other.uid);
     }
     let remaining = refusals(profile, &trial, pod, &node.name);
@@ -161,7 +168,7 @@ fn candidate(
     }
 
     let mut victims = Vec::new();
-    for other in lesser {
+    for other in lower_priority_pods {
         let before = trial.clone();
         trial.place(other.clone(), &node.name);
         if !refusals(profile, &trial, pod, &node.name).is_empty() {
@@ -180,5 +187,5 @@ fn candidate(
 
 fn refusals(profile: &Profile, trial: &Snapshot, pod: &PodInfo, node: &str) -> Vec<Reason> {
     let node = trial.node(node).expect("a trial removes no node");
-    Filters::new(profile, trial, pod).refusals(node)
+    Filters::without_claims(profile, trial, pod).refusals(node)
 }

@@ -15,10 +15,11 @@ pub(crate) const TOPOLOGY_SPREAD: &str = "PodTopologySpread";
 pub(crate) const POD_AFFINITY: &str = "InterPodAffinity";
 pub(crate) const BALANCED_ALLOCATION: &str = "NodeResourcesBalancedAllocation";
 pub(crate) const IMAGE_LOCALITY: &str = "ImageLocality";
+pub(crate) const DYNAMIC_RESOURCES: &str = "DynamicResources";
 pub(crate) const PREEMPTION: &str = "DefaultPreemption";
 
 /// The filter plugins that a profile may disable.
-pub(crate) const FILTERS: [&str; 8] = [
+pub(crate) const FILTERS: [&str; 9] = [
     NODE_UNSCHEDULABLE,
     NODE_NAME,
     TAINT_TOLERATION,
@@ -27,13 +28,15 @@ pub(crate) const FILTERS: [&str; 8] = [
     RESOURCES_FIT,
     TOPOLOGY_SPREAD,
     POD_AFFINITY,
+    DYNAMIC_RESOURCES,
 ];
 /// The score plugins, with upstream's default weights.
-pub(crate) const SCORES: [(&str, i64); 7] = [
+pub(crate) const SCORES: [(&str, i64); 8] = [
     (TAINT_TOLERATION, 3),
     (NODE_AFFINITY, 2),
     (TOPOLOGY_SPREAD, 2),
     (POD_AFFINITY, 2),
+    (DYNAMIC_RESOURCES, 2),
     (RESOURCES_FIT, 1),
     (BALANCED_ALLOCATION, 1),
     (IMAGE_LOCALITY, 1),
@@ -94,6 +97,11 @@ impl Profile {
     /// The `spec.schedulerName` of its pods.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Whether the `DynamicResources` plugin runs. Without it, pods are bound whatever their claims.
+    pub fn allocates_devices(&self) -> bool {
+        self.filters.contains(DYNAMIC_RESOURCES)
     }
 
     /// After how many feasible nodes the search stops, in a cluster of `nodes` (upstream `numFeasibleNodesToFind`).

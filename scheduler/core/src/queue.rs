@@ -178,6 +178,10 @@ impl SchedulingQueue {
     /// unless one came during the attempt.
     pub fn failed(&mut self, key: &str, transient: bool, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
+        // The pod itself has changed during the attempt, and was added again.
+        if self.active.contains(&entry.turn(key)) {
+            return;
+        }
         if transient {
             return self.retry(key, now);
         }
@@ -258,6 +262,16 @@ mod tests {
 
     const fn s(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_pod_that_changes_during_its_attempt_is_tried_again() {
+        let mut queue = SchedulingQueue::new();
+        queue.add("p", 0, 0);
+        queue.pop(Duration::ZERO);
+        queue.add("p", 0, 0);
+        queue.failed("p", false, Duration::ZERO);
+        assert_eq!(queue.pop(Duration::ZERO).as_deref(), Some("p"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::budget::Budgets;
+use crate::devices::DeviceInventory;
 use crate::pod::{HostPort, PodInfo, Term};
 use crate::resources::Resources;
 use crate::selector::Labels;
@@ -114,6 +115,7 @@ pub struct Snapshot {
     services: OrdMap<(String, String), Arc<Labels>>,
     pub(crate) budgets: Budgets,
     pub(crate) storage: Storage,
+    pub(crate) devices: DeviceInventory,
     /// Pending pods, by uid, and the nodes on which room is reserved for them.
     pub(crate) nominated: OrdMap<String, (Arc<PodInfo>, Arc<str>)>,
     /// On how many nodes each image is present.
@@ -316,7 +318,7 @@ impl Snapshot {
     }
 }
 
-fn tally<K: Ord + Clone>(counts: &mut OrdMap<K, u32>, key: &K, add: bool) {
+pub(crate) fn tally<K: Ord + Clone>(counts: &mut OrdMap<K, u32>, key: &K, add: bool) {
     let count = counts.get(key).copied().unwrap_or(0);
     let count = if add { count + 1 } else { count.saturating_sub(1) };
     if count == 0 {

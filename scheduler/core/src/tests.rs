@@ -238,12 +238,6 @@ fn preemption_prefers_fewer_victims_at_negative_priorities_too() {
 }
 
 #[test]
-fn a_pod_with_resource_claims_is_unschedulable_with_the_fields_name() {
-    let claims = json!({"spec": {"resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]}});
-    assert!(put(&mut three(), pod("p", claims)).contains("3 cannot allocate the pod's spec.resourceClaims"));
-}
-
-#[test]
 fn an_image_counts_by_how_many_nodes_have_it() {
     let image = json!({"status": {"images": [{"names": ["big:latest"], "sizeBytes": 1_048_576_000}]}});
     let score = |others: Value| {

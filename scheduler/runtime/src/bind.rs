@@ -17,6 +17,22 @@ const PROVISIONING_MAX: Duration = Duration::from_secs(600);
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(2);
 
+/// Why a pod was not bound to the node that was chosen for it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BindError {
+    #[error(transparent)]
+    Binding(kube::Error),
+    /// A request for a volume, a volume claim or a resource claim failed.
+    #[error(transparent)]
+    Claim(kube::Error),
+    #[error("provisioning failed for PVC {0:?}")]
+    ProvisioningFailed(String),
+    #[error("the volume of PVC {0:?} was not provisioned within {PROVISIONING_MAX:?}")]
+    ProvisioningTimeout(String),
+    #[error("the pod or its node was deleted while its volumes were provisioned")]
+    Deleted,
+}
+
 /// Binds a pod to a node through `pods/binding`, on condition that it is still the same pod.
 pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &Pod, node: &str) -> Result<(), kube::Error> {
     let binding = json!({
@@ -76,25 +92,28 @@ fn has_failed(step: &VolumeStep, claim: &PersistentVolumeClaim, node: &str) -> b
 }
 
 /// Waits until the claims are bound as [`volumes`] has asked. After an error the pod is scheduled again.
-pub(crate) async fn provisioned(client: &Client, steps: &[VolumeStep], node: &str) -> Result<(), String> {
+pub(crate) async fn provisioned(client: &Client, steps: &[VolumeStep], node: &str, can_bind: impl Fn() -> bool) -> Result<(), BindError> {
     let deadline = Instant::now() + PROVISIONING_MAX;
     for step in steps {
         let (VolumeStep::Reserve { claim, .. } | VolumeStep::Order { claim }) = step;
-        let (key, mut pause) = (ObjectKey::of(claim.as_ref()), POLL_MIN);
+        let key = ObjectKey::of(claim.as_ref());
+        let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace);
+
+        let mut pause = POLL_MIN;
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_MAX);
-            let now = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &key.namespace).get(&key.name).await;
-            let now = now.map_err(|error| error.to_string())?;
-            if has_failed(step, &now, node) || now.metadata.deletion_timestamp.is_some() {
-                return Err(format!("provisioning failed for PVC {:?}", key.name));
-            } else if volume::held_by(&now).is_some() {
+            if !can_bind() {
+                return Err(BindError::Deleted);
+            }
+
+            let current = claims.get(&key.name).await.map_err(BindError::Claim)?;
+            if has_failed(step, &current, node) || current.metadata.deletion_timestamp.is_some() {
+                return Err(BindError::ProvisioningFailed(key.name));
+            } else if volume::held_by(&current).is_some() {
                 break;
             } else if Instant::now() >= deadline {
-                return Err(format!(
-                    "the volume of PVC {:?} was not provisioned within {PROVISIONING_MAX:?}",
-                    key.name
-                ));
+                return Err(BindError::ProvisioningTimeout(key.name));
             }
         }
     }

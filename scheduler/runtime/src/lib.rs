@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod bind;
+mod devices;
 mod flags;
 mod metrics;
 mod run;

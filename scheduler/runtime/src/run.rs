@@ -12,6 +12,7 @@ use xebec_client::health::{Health, HealthError, SecureServingError};
 use xebec_client::{Campaign, Fence, RateLimit, Recorder, run_while_leading};
 use xebec_scheduler_core::Config;
 
+use crate::devices::Devices;
 use crate::flags::Flags;
 use crate::metrics::Metrics;
 use crate::state::{Informers, State};
@@ -160,7 +161,10 @@ impl Scheduler {
 
             let Status { metrics, state, .. } = &*self.status;
             metrics.leading.set(1);
-            Term { state: state.clone(), pods: self.pods.clone(), client, profiles, metrics: metrics.clone() }
+            let term = term.child_token();
+            let _ends_watches = term.clone().drop_guard();
+            let devices = Devices { state: state.clone(), client: client.clone(), term: term.clone() };
+            Term { state: state.clone(), pods: self.pods.clone(), devices, client, profiles, metrics: metrics.clone() }
                 .run(term)
                 .await;
             metrics.leading.set(0);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::ObjectKey;
 use xebec_client::cache::{Cache, Cached, Change};
-use xebec_scheduler_core::{PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name};
+use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name};
 
 /// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
@@ -191,6 +191,21 @@ impl State {
         });
     }
 
+    /// Changes the inventory of devices, and retries the pods that may wait for that.
+    pub(crate) fn update_devices(&self, change: impl FnOnce(&mut DeviceInventory)) {
+        let mut inner = self.inner.lock();
+        change(inner.snapshot.devices_mut());
+        inner.queue.changed(self.now());
+        drop(inner);
+        self.wake.notify_one();
+    }
+
+    /// Whether a pod that waits for its volumes, and its node, both still exist.
+    pub(crate) fn can_bind(&self, pod: &Pod, node: &str) -> bool {
+        let inner = self.inner.lock();
+        inner.snapshot.node(node).is_some() && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
+    }
+
     fn now(&self) -> Duration {
         self.start.elapsed()
     }
@@ -304,6 +319,8 @@ impl State {
         assumed.iter().for_each(|uid| inner.snapshot.remove_pod(uid));
         inner.queue = SchedulingQueue::with_backoff(self.backoff.0, self.backoff.1);
         inner.awaiting_pods.clear();
+        *inner.snapshot.devices_mut() = DeviceInventory::default();
+
         for pod in all {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
@@ -432,10 +449,11 @@ impl Inner {
     }
 }
 
-/// Whether a change of the pod may change the decision; its status does not.
+/// Whether a change of the pod may change the decision. Most of its status does not.
 fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
+    let claims = |pod: &Pod| pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone());
     old.is_none_or(|old| {
-        old.spec != new.spec || old.metadata.labels != new.metadata.labels || occupied(old) != occupied(new)
+        old.spec != new.spec || old.metadata.labels != new.metadata.labels || occupied(old) != occupied(new) || claims(old) != claims(new)
     })
 }
 

@@ -1,6 +1,6 @@
 //! One term of leadership: pods are tried one after the other, bound side by side.
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use xebec_client::cache::Cache;
 use xebec_client::panics::{self, Panic};
 use xebec_client::{EventType, ObjectKey, Recorder, failure};
 use xebec_scheduler_core::{
-    Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name,
+    ClaimProblem, Decision, PodInfo, PostFilter, Preemption, Profile, Snapshot, Unfit, VolumeStep, scheduler_name,
 };
 
-use crate::bind;
+use crate::bind::{self, BindError};
+use crate::devices::Devices;
 use crate::metrics::Metrics;
 use crate::state::State;
 
@@ -30,6 +31,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Term {
     pub(crate) state: Arc<State>,
     pub(crate) pods: Cache<Pod>,
+    pub(crate) devices: Devices,
     /// A client under this term's fence.
     pub(crate) client: kube::Client,
     /// Each profile, with the recorder of events in its name.
@@ -52,7 +54,10 @@ impl Term {
     pub(crate) async fn run(self, cancel: CancellationToken) {
         self.state.restart(&self.pods);
         // A pod that waits for its volumes must not hold up others. Their number is bounded by the room on the nodes.
-        let (mut writes, mut waits) = (JoinSet::new(), JoinSet::new());
+        let mut waits = JoinSet::new();
+        let mut writes = JoinSet::new();
+        waits.spawn(self.devices.clone().watch());
+
         loop {
             while writes.try_join_next().or_else(|| waits.try_join_next()).is_some() {}
             if writes.len() >= WRITES_MAX {
@@ -117,17 +122,40 @@ impl Attempt {
     fn decide(self, name: &str, snapshot: &Snapshot) -> Option<(BoxFuture<'static, ()>, bool)> {
         xebec_failpoints::crash::at_object(&self.key.name, || true);
 
+        let allocates = self.profile.0.allocates_devices();
+        if allocates && let Some(problem) = snapshot.claim_problem(&self.pod) {
+            if problem != ClaimProblem::NotReady {
+                self.event(&self.pod, EventType::Warning, "FailedScheduling", problem.to_string());
+            }
+            self.term.state.failed(name, false, false);
+            return None;
+        }
+
         let decision = self.profile.0.schedule(snapshot, &self.pod);
         self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
 
         match decision {
             Decision::Bind { node } => {
                 let volumes = snapshot.volume_steps(&self.pod, &node);
+                let claims = if allocates { snapshot.claim_steps(&self.pod, &node) } else { Some(Vec::new()) };
+                let claims = claims.expect("the filter has found devices on this node in the same snapshot");
+                let is_slow = !volumes.is_empty() || !claims.is_empty();
+
                 let history = self.term.state.assume(&self.key, &self.pod, &node)?;
-                let is_slow = !volumes.is_empty();
-                Some((self.bind(node, volumes, history).boxed(), is_slow))
+                let reserved = self.term.devices.reserve(self.pod.clone(), claims);
+                Some((self.bind(node, reserved, volumes, history).boxed(), is_slow))
             }
-            Decision::Unfit(unfit) => Some((self.unschedulable(name, snapshot, &unfit), false)),
+            Decision::Unfit(unfit) => {
+                let Some(claim) = snapshot.claim_to_deallocate(&self.pod, &unfit) else {
+                    return Some((self.unschedulable(name, snapshot, &unfit), false));
+                };
+
+                self.term.state.failed(name, false, false);
+                self.finish("unschedulable");
+                let deallocated = self.term.devices.deallocate(self.key, claim);
+                let logged = deallocated.unwrap_or_else(|error| tracing::warn!(%error, "failed to deallocate a ResourceClaim"));
+                Some((logged.boxed(), true))
+            }
         }
     }
 
@@ -148,14 +176,15 @@ impl Attempt {
         self.profile.1.event(pod, kind, reason, message);
     }
 
-    async fn bind(self, node: String, volumes: Vec<VolumeStep>, (attempts, first_tried): (u32, Instant)) {
+    async fn bind(self, node: String, reserved: impl Future<Output = Result<(), BindError>>, volumes: Vec<VolumeStep>, (attempts, first_tried): (u32, Instant)) {
         let Self { term, key, pod, .. } = &self;
-        let failed = |error: kube::Error| (failure::is_not_found(&error), error.to_string());
         let bound = async {
-            bind::volumes(&term.client, &volumes, &node).await.map_err(|error| (false, error.to_string()))?;
-            bind::provisioned(&term.client, &volumes, &node).await.map_err(|reason| (false, reason))?;
-            bind::bind(&term.client, key, pod, &node).await.map_err(failed)
+            reserved.await?;
+            bind::volumes(&term.client, &volumes, &node).await.map_err(BindError::Claim)?;
+            bind::provisioned(&term.client, &volumes, &node, || term.state.can_bind(pod, &node)).await?;
+            bind::bind(&term.client, key, pod, &node).await.map_err(BindError::Binding)
         };
+
         match bound.await {
             Ok(()) => {
                 self.finish("scheduled");
@@ -163,7 +192,8 @@ impl Attempt {
                 self.event(pod, EventType::Normal, "Scheduled", format!("Successfully assigned {key} to {node}"));
                 tracing::info!(node, "bound pod to node");
             }
-            Err((gone, error)) => {
+            Err(error) => {
+                let gone = matches!(&error, BindError::Binding(error) if failure::is_not_found(error));
                 self.finish("error");
                 term.state.forget(key, pod, !gone);
                 if !gone {
@@ -184,12 +214,13 @@ impl Attempt {
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
         term.state.failed(name, false, plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"));
-        self.finish("unschedulable");
+        let (result, reason) = if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
+        self.finish(result);
 
         async move {
             self.event(&self.pod, EventType::Warning, "FailedScheduling", message.clone());
             if let Err(error) =
-                bind::report(&self.term.client, &self.pod, "Unschedulable", &message, nominated.as_deref()).await
+                bind::report(&self.term.client, &self.pod, reason, &message, nominated.as_deref()).await
                 && !failure::is_not_found(&error)
             {
                 tracing::warn!(%error, "failed to update the PodScheduled condition");

@@ -1,15 +1,30 @@
 //! Dynamic resource allocation.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use futures::FutureExt;
+use k8s_openapi::api::{core::v1::Pod, resource::v1::ResourceClaim};
+use kube::{
+    Api,
+    api::{Patch, PatchParams},
+};
 use xebec_client::ObjectKey;
-use xebec_controllers_core::{meta, resource_claim};
+use xebec_controllers_core::{
+    Action, meta,
+    resource_claim::{self, reservations},
+};
 
 use super::synced;
 use crate::{
+    context::Context,
     engine::{Controller, Decide},
+    execute::Executor,
+    indexes::RESOURCE_CLAIM_USER,
     informers::owner_key,
 };
+
+/// When to look again at a pod that the cache lacks. After a relist, its deletion would cause no event.
+const UNCACHED_POD_RECHECK: Duration = Duration::from_secs(10);
 
 /// The ResourceClaims that pods ask for by template.
 pub(crate) static RESOURCE_CLAIM: Controller = Controller {
@@ -37,3 +52,54 @@ pub(crate) static RESOURCE_CLAIM: Controller = Controller {
     }),
     concurrent: true,
 };
+
+/// Which pods a ResourceClaim is reserved for, and its deallocation.
+pub(crate) static RESERVATIONS: Controller = Controller {
+    name: "resourceclaim-release-controller",
+    synced: synced!(pods, resource_claims),
+    wake: |context, queue| {
+        context.informers.resource_claims.feed(queue);
+        context.informers.pods.feed_with(queue, |pod| {
+            reservations::claims_of(pod).into_iter().map(|name| ObjectKey::new(meta::namespace(pod), name)).collect()
+        });
+    },
+    keys: |context| context.informers.resource_claims.keys(),
+    decide: Decide::Live(|context, executor, key| update_reservations(context, executor, key).boxed()),
+    concurrent: true,
+};
+
+async fn update_reservations(context: &Context, executor: &Executor, key: &ObjectKey) -> kube::Result<Vec<Action>> {
+    let informers = &context.informers;
+    let Some(claim) = informers.resource_claims.get(key) else { return Ok(Vec::new()) };
+
+    let mut done = BTreeSet::new();
+    let mut is_cache_behind = false;
+    for consumer in reservations::reserving_pods(&claim) {
+        let is_consumer = |pod: &Arc<Pod>| meta::uid(&**pod) == consumer.uid;
+        let mut pod = informers.pods.get(&ObjectKey::new(&key.namespace, &consumer.name)).filter(is_consumer);
+        // The scheduler may have seen a pod that this cache has not, and a running pod must keep its devices.
+        if pod.is_none() {
+            let pods = Api::<Pod>::namespaced(executor.client.clone(), &key.namespace);
+            pod = pods.get_opt(&consumer.name).await?.map(Arc::new).filter(is_consumer);
+            is_cache_behind |= pod.is_some();
+        }
+        if pod.is_none_or(|pod| reservations::is_done(&pod)) {
+            done.insert(consumer.uid.as_str());
+        }
+    }
+
+    // Written here, since the finalizer may be removed only at the version that this write returns.
+    if let Some(patch) = reservations::release(&claim, &done) {
+        let claims = Api::<ResourceClaim>::namespaced(executor.client.clone(), &key.namespace);
+        let released = claims.patch_status(&key.name, &PatchParams::default(), &Patch::Merge(patch)).await?;
+        return Ok(reservations::unprotect(&released).into_iter().collect());
+    }
+
+    let write = if meta::is_deleting(&*claim) {
+        reservations::unprotect(&claim)
+    } else {
+        let users = informers.pods.indexed(RESOURCE_CLAIM_USER, &key.to_string());
+        users.iter().find_map(|pod| reservations::reserve(pod, &claim))
+    };
+    Ok(write.into_iter().chain(is_cache_behind.then_some(Action::Wake { after: UNCACHED_POD_RECHECK })).collect())
+}

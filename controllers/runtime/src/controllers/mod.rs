@@ -74,6 +74,7 @@ pub(crate) const ALL_CONTROLLERS: &[&Controller] = &[
     &policies::NETWORK_POLICY,
     &policies::DNS_SERVICE,
     &devices::RESOURCE_CLAIM,
+    &devices::RESERVATIONS,
     &cloud::NODES,
     &cloud::SERVICES,
     &cloud::NODE_LOAD_BALANCER,

@@ -4,14 +4,14 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 use super::{ConfigError, invalid, require};
-use crate::profile::{FILTERS, PREEMPTION, Profile, SCORES};
+use crate::profile::{DYNAMIC_RESOURCES, FILTERS, PREEMPTION, Profile, SCORES};
 
 /// Filter plugins that always run.
 const FIXED_FILTERS: [&str; 3] = ["VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding"];
 /// Plugins of other extension points that always run.
 const FIXED_OTHERS: [&str; 3] = ["SchedulingGates", "PrioritySort", "DefaultBinder"];
-/// Default plugins of upstream that do not exist here. Disabling one changes nothing.
-const ABSENT: [&str; 2] = ["VolumeZone", "DynamicResources"];
+/// Default plugins of upstream that may be disabled at any extension point, also where they do not run here.
+const ALWAYS_KNOWN: [&str; 2] = ["VolumeZone", DYNAMIC_RESOURCES];
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
@@ -57,7 +57,7 @@ impl PluginSet {
         let mut enabled = inherited.clone();
         enabled.retain(|name, _| known.contains_key(name));
         for Plugin { name, .. } in &self.disabled {
-            if name != "*" && !known.contains_key(name.as_str()) && !ABSENT.contains(&name.as_str()) {
+            if name != "*" && !known.contains_key(name.as_str()) && !ALWAYS_KNOWN.contains(&name.as_str()) {
                 return Err(unknown(name));
             }
             enabled.retain(|other, _| name != "*" && name != other);
@@ -77,13 +77,17 @@ impl Plugins {
         let mut all = unweighted(filters.keys().copied().chain(FIXED_OTHERS).chain([PREEMPTION]));
         all.extend(scores.clone());
         let everywhere = self.multi_point.resolve(&all, &all, &at("multiPoint"))?;
-        let filter = self.filter.resolve(&filters, &everywhere, &at("filter"))?;
-        let score = self.score.resolve(&scores, &everywhere, &at("score"))?;
+        let mut filter = self.filter.resolve(&filters, &everywhere, &at("filter"))?;
+        let mut score = self.score.resolve(&scores, &everywhere, &at("score"))?;
         // A plugin's two stages are one piece of code here, so the first cannot be disabled alone.
         for (set, known, second, point) in
-            [(&self.pre_filter, &filters, &filter, "preFilter"), (&self.pre_score, &scores, &score, "preScore")]
+            [(&self.pre_filter, &filters, &mut filter, "preFilter"), (&self.pre_score, &scores, &mut score, "preScore")]
         {
             let first = set.resolve(known, second, &at(point))?;
+            // Files that were written before this plugin existed here must stay valid.
+            if !first.contains_key(DYNAMIC_RESOURCES) {
+                second.remove(DYNAMIC_RESOURCES);
+            }
             if let Some(name) = second.keys().find(|name| !first.contains_key(*name)) {
                 return Err(invalid(
                     &at(point),
