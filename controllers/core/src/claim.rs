@@ -106,7 +106,8 @@ mod tests {
     fn a_terminating_pod_that_no_longer_matches_is_released() {
         let owner: Arc<DaemonSet> = parse(json!({"metadata": {"name": "web", "uid": "web"}}));
         let owners = [meta::controller_reference(&*owner)];
-        let pod: Arc<Pod> = parse(json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z", "ownerReferences": owners}}));
+        let pod: Arc<Pod> =
+            parse(json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z", "ownerReferences": owners}}));
 
         let claimed = claim(&*owner, &parse::<LabelSelector>(json!({"matchLabels": {"app": "web"}})), [pod]);
         assert_eq!(written(&claimed.actions)["metadata"]["ownerReferences"], json!([]));

@@ -10,7 +10,8 @@ use k8s_openapi::api::{
 use xebec_controllers_core::{
     endpoint::SERVICE_NAME,
     meta::{self, Object},
-    pods, protection, resource_claim::reservations,
+    pods, protection,
+    resource_claim::reservations,
 };
 
 /// Objects by the UID of their controller; those without one by [`orphans_of`] their namespace.

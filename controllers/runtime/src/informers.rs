@@ -186,7 +186,8 @@ impl Informers {
                     .index(CONTROLLER, indexes::by_controller)
                     .index(NODE, xebec_client::cache::by_node)
                     .index(LABEL, indexes::by_label)
-                    .index(CLAIM, indexes::by_claim).index(indexes::RESOURCE_CLAIM_USER, indexes::by_resource_claim)
+                    .index(CLAIM, indexes::by_claim)
+                    .index(indexes::RESOURCE_CLAIM_USER, indexes::by_resource_claim)
                     .index(TERMINATED, indexes::if_terminated)
             }),
             nodes: open.all(),

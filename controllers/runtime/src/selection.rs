@@ -31,7 +31,9 @@ fn current_name(name: &str) -> &str {
     let is_meant = |current: &&str| {
         current.strip_suffix("-controller").is_some_and(|stem| stem == name || stem.replace('-', "") == name)
     };
-    look_up(&ALIASES, name).or_else(|| ALL_CONTROLLERS.iter().map(|controller| controller.name).find(is_meant)).unwrap_or(name)
+    look_up(&ALIASES, name)
+        .or_else(|| ALL_CONTROLLERS.iter().map(|controller| controller.name).find(is_meant))
+        .unwrap_or(name)
 }
 
 fn look_up(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {

@@ -3,7 +3,11 @@
 use serde_json::Value;
 use xebec_api::meta;
 
-use crate::{api::Write, snapshot::differences};
+use crate::{
+    api::Write,
+    driver::{Objects, is_deleting},
+    snapshot::differences,
+};
 
 /// Upstream's controllers of these kinds miss some changes until the next one, or wait out a longer back-off.
 pub const RESYNCED_KINDS: [&str; 6] =
@@ -25,9 +29,22 @@ pub fn remove(object: &mut Value) {
         }
     }
 
+    // The stock release sets it, and v1.35 does not.
+    if meta::kind(object) == "ResourceClaim"
+        && let Some(owner) = object.pointer_mut("/metadata/ownerReferences/0")
+    {
+        meta::remove(owner, &["blockOwnerDeletion"]);
+    }
+
     if meta::annotations(object).is_some_and(serde_json::Map::is_empty) {
         meta::remove(object, &["metadata", "annotations"]);
     }
+}
+
+/// Upstream creates the revision of a terminating StatefulSet again each time that it is collected.
+pub fn is_left_out(objects: &Objects, object: &Value) -> bool {
+    let owner = meta::controller_of(object).and_then(|owner| objects.owner(&owner));
+    meta::kind(object) == "ControllerRevision" && owner.is_some_and(|owner| is_deleting(owner))
 }
 
 /// Whether a write changes nothing that is compared. A pending pod's message counts the nodes of all scenarios, and never rests.

@@ -14,8 +14,17 @@ use crate::{
 };
 
 /// Lists that are sets.
-const UNORDERED: [&str; 8] =
-    ["finalizers", "ownerReferences", "subsets", "addresses", "notReadyAddresses", "ports", "endpoints", "taints"];
+const UNORDERED: [&str; 9] = [
+    "finalizers",
+    "ownerReferences",
+    "subsets",
+    "addresses",
+    "notReadyAddresses",
+    "ports",
+    "endpoints",
+    "taints",
+    "reservedFor",
+];
 /// Characters of a value in a printed difference.
 const SHOWN_CHARS_MAX: usize = 400;
 
@@ -51,6 +60,9 @@ impl Names {
             return "POD_IP".to_owned();
         }
 
+        // Which of several pods an autoscaler's error names is a tie.
+        let text =
+            [" of Pod ", " in Pod "].iter().find_map(|mark| text.split_once(mark)).map_or(text, |(error, _)| error);
         let mut text = text.replace(&self.namespace, "NS");
         for (number, hash) in self.hashes.iter().enumerate() {
             text = text.replace(hash, &format!("HASH{number}"));
@@ -118,7 +130,7 @@ impl Snapshot {
     /// `writes` are those of the step, and `rejection` is the API server's reason if it rejected the step.
     pub fn new(names: &Names, objects: &Objects, writes: &[Write], rejection: Option<&str>) -> Self {
         let mut entries = Map::new();
-        for object in objects.all() {
+        for object in objects.all().filter(|object| !known_differences::is_left_out(objects, object)) {
             let mut object = names.canonical_value("", object);
             drop_generation(&mut object);
             if meta::kind(&object) == "EndpointSlice" {
@@ -137,7 +149,7 @@ impl Snapshot {
         // An object that was deleted and created again looks as it did.
         for write in writes.iter().filter(|write| write.writer != DRIVER && write.old.is_none()) {
             let kind = meta::kind(write.object());
-            if !kind.starts_with("Endpoint") {
+            if !kind.starts_with("Endpoint") && kind != "ControllerRevision" {
                 entries.insert(format!("created {kind} {}", names.canonical(meta::name(write.object()))), json!(true));
             }
         }

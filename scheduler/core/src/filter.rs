@@ -8,8 +8,8 @@ use xebec_api::typed::{selector, taint::is_tolerated};
 use crate::devices::{is_device_error, is_device_reason};
 use crate::pod::PodInfo;
 use crate::profile::{
-    DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT, TAINT_TOLERATION,
-    TOPOLOGY_SPREAD,
+    DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY, Profile, RESOURCES_FIT,
+    TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
 use crate::snapshot::NodeInfo;
 

@@ -7,8 +7,8 @@ use crate::affinity::preferences;
 use crate::devices::PodClaims;
 use crate::pod::PodInfo;
 use crate::profile::{
-    BALANCED_ALLOCATION, DYNAMIC_RESOURCES, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy,
-    TAINT_TOLERATION, TOPOLOGY_SPREAD,
+    BALANCED_ALLOCATION, DYNAMIC_RESOURCES, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT,
+    Strategy, TAINT_TOLERATION, TOPOLOGY_SPREAD,
 };
 use crate::selector::term_accepts;
 use crate::snapshot::{NodeInfo, Snapshot};
@@ -38,7 +38,9 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(pod, node))));
     add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
     add(TOPOLOGY_SPREAD, &|| soft_costs(profile, snapshot, pod, nodes).map(cheapest).unwrap_or_default());
-    add(DYNAMIC_RESOURCES, &|| PodClaims::new(snapshot, pod).map(|claims| proportional(claims.preferences(nodes))).unwrap_or_default());
+    add(DYNAMIC_RESOURCES, &|| {
+        PodClaims::new(snapshot, pod).map(|claims| proportional(claims.preferences(nodes))).unwrap_or_default()
+    });
     total
 }
 

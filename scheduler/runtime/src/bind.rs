@@ -92,7 +92,12 @@ fn has_failed(step: &VolumeStep, claim: &PersistentVolumeClaim, node: &str) -> b
 }
 
 /// Waits until the claims are bound as [`volumes`] has asked. After an error the pod is scheduled again.
-pub(crate) async fn provisioned(client: &Client, steps: &[VolumeStep], node: &str, can_bind: impl Fn() -> bool) -> Result<(), BindError> {
+pub(crate) async fn provisioned(
+    client: &Client,
+    steps: &[VolumeStep],
+    node: &str,
+    can_bind: impl Fn() -> bool,
+) -> Result<(), BindError> {
     let deadline = Instant::now() + PROVISIONING_MAX;
     for step in steps {
         let (VolumeStep::Reserve { claim, .. } | VolumeStep::Order { claim }) = step;

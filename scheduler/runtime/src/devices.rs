@@ -49,8 +49,10 @@ impl Devices {
 
     /// Each term lists the claims again: a standby's cache may lack the last allocations of the previous leader.
     pub(crate) async fn watch(self) {
-        let classes = self.follow::<DeviceClass>(|inventory, change| inventory.set_class(&change.key.name, change.new.clone()));
-        let slices = self.follow::<ResourceSlice>(|inventory, change| inventory.set_slice(&change.key.name, change.new.clone()));
+        let classes =
+            self.follow::<DeviceClass>(|inventory, change| inventory.set_class(&change.key.name, change.new.clone()));
+        let slices =
+            self.follow::<ResourceSlice>(|inventory, change| inventory.set_slice(&change.key.name, change.new.clone()));
         let claims = self.follow::<ResourceClaim>(|inventory, change| {
             inventory.set_claim(&change.key.namespace, &change.key.name, change.new.clone());
         });
@@ -68,7 +70,11 @@ impl Devices {
     }
 
     /// Takes the devices at once, before the next pod is tried. The future writes the claims.
-    pub(crate) fn reserve(&self, pod: Arc<Pod>, steps: Vec<ClaimStep>) -> impl Future<Output = Result<(), BindError>> + use<> {
+    pub(crate) fn reserve(
+        &self,
+        pod: Arc<Pod>,
+        steps: Vec<ClaimStep>,
+    ) -> impl Future<Output = Result<(), BindError>> + use<> {
         for step in steps.iter().filter(|step| step.allocation.is_some()) {
             self.update(|inventory| inventory.assume(&step.claim, step.allocation.clone()));
         }
@@ -89,9 +95,15 @@ impl Devices {
         }
     }
 
-    async fn allocate(&self, claim: &ResourceClaim, allocation: &AllocationResult, consumers: &Value) -> kube::Result<()> {
+    async fn allocate(
+        &self,
+        claim: &ResourceClaim,
+        allocation: &AllocationResult,
+        consumers: &Value,
+    ) -> kube::Result<()> {
         let (claims, name) = self.api(claim);
-        let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": [FINALIZER]}});
+        let patch =
+            json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": [FINALIZER]}});
         let protected = claims.patch(&name, &PatchParams::default(), &Patch::Strategic(patch)).await;
         let protected = protected.inspect_err(|_| self.update(|inventory| inventory.forget(claim)))?;
 
@@ -119,7 +131,11 @@ impl Devices {
     }
 
     /// Frees the devices of a pending pod's claim, so that it can get others.
-    pub(crate) fn deallocate(&self, pod: ObjectKey, claim: Arc<ResourceClaim>) -> impl Future<Output = kube::Result<()>> + use<> {
+    pub(crate) fn deallocate(
+        &self,
+        pod: ObjectKey,
+        claim: Arc<ResourceClaim>,
+    ) -> impl Future<Output = kube::Result<()>> + use<> {
         self.update(|inventory| inventory.assume(&claim, None));
 
         let devices = self.clone();

@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use xebec_client::ObjectKey;
 use xebec_client::cache::{Cache, Cached, Change};
-use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name};
+use xebec_scheduler_core::{
+    DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting, is_waiting_at_gate, occupied, scheduler_name,
+};
 
 /// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
@@ -203,7 +205,8 @@ impl State {
     /// Whether a pod that waits for its volumes, and its node, both still exist.
     pub(crate) fn can_bind(&self, pod: &Pod, node: &str) -> bool {
         let inner = self.inner.lock();
-        inner.snapshot.node(node).is_some() && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
+        inner.snapshot.node(node).is_some()
+            && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
     }
 
     fn now(&self) -> Duration {
@@ -453,7 +456,10 @@ impl Inner {
 fn affects_scheduling(old: Option<&Pod>, new: &Pod) -> bool {
     let claims = |pod: &Pod| pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone());
     old.is_none_or(|old| {
-        old.spec != new.spec || old.metadata.labels != new.metadata.labels || occupied(old) != occupied(new) || claims(old) != claims(new)
+        old.spec != new.spec
+            || old.metadata.labels != new.metadata.labels
+            || occupied(old) != occupied(new)
+            || claims(old) != claims(new)
     })
 }
 

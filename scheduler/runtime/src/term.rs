@@ -153,7 +153,8 @@ impl Attempt {
                 self.term.state.failed(name, false, false);
                 self.finish("unschedulable");
                 let deallocated = self.term.devices.deallocate(self.key, claim);
-                let logged = deallocated.unwrap_or_else(|error| tracing::warn!(%error, "failed to deallocate a ResourceClaim"));
+                let logged =
+                    deallocated.unwrap_or_else(|error| tracing::warn!(%error, "failed to deallocate a ResourceClaim"));
                 Some((logged.boxed(), true))
             }
         }
@@ -176,7 +177,13 @@ impl Attempt {
         self.profile.1.event(pod, kind, reason, message);
     }
 
-    async fn bind(self, node: String, reserved: impl Future<Output = Result<(), BindError>>, volumes: Vec<VolumeStep>, (attempts, first_tried): (u32, Instant)) {
+    async fn bind(
+        self,
+        node: String,
+        reserved: impl Future<Output = Result<(), BindError>>,
+        volumes: Vec<VolumeStep>,
+        (attempts, first_tried): (u32, Instant),
+    ) {
         let Self { term, key, pod, .. } = &self;
         let bound = async {
             reserved.await?;
@@ -214,13 +221,13 @@ impl Attempt {
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
         term.state.failed(name, false, plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread"));
-        let (result, reason) = if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
+        let (result, reason) =
+            if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
         self.finish(result);
 
         async move {
             self.event(&self.pod, EventType::Warning, "FailedScheduling", message.clone());
-            if let Err(error) =
-                bind::report(&self.term.client, &self.pod, reason, &message, nominated.as_deref()).await
+            if let Err(error) = bind::report(&self.term.client, &self.pod, reason, &message, nominated.as_deref()).await
                 && !failure::is_not_found(&error)
             {
                 tracing::warn!(%error, "failed to update the PodScheduled condition");

@@ -35,7 +35,9 @@ fn consumers(claim: &ResourceClaim) -> &[ResourceClaimConsumerReference] {
 
 /// The consumers that are pods.
 pub fn reserving_pods(claim: &ResourceClaim) -> impl Iterator<Item = &ResourceClaimConsumerReference> {
-    consumers(claim).iter().filter(|consumer| consumer.resource == "pods" && consumer.api_group.as_deref().is_none_or(str::is_empty))
+    consumers(claim)
+        .iter()
+        .filter(|consumer| consumer.resource == "pods" && consumer.api_group.as_deref().is_none_or(str::is_empty))
 }
 
 fn is_allocated(claim: &ResourceClaim) -> bool {
@@ -83,7 +85,10 @@ pub fn unprotect(claim: &ResourceClaim) -> Option<Action> {
     }
 
     let others: Vec<_> = claim.metadata.finalizers.iter().flatten().filter(|name| *name != FINALIZER).collect();
-    Some(Action::patch(claim, json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": others}})))
+    Some(Action::patch(
+        claim,
+        json!({"metadata": {"resourceVersion": claim.metadata.resource_version, "finalizers": others}}),
+    ))
 }
 
 #[cfg(test)]
@@ -98,7 +103,9 @@ mod tests {
     }
 
     fn claim(metadata: &Value, pods: &[&str]) -> Arc<ResourceClaim> {
-        parse(json!({"metadata": metadata, "spec": {}, "status": {"allocation": {}, "reservedFor": reserved_for(pods)}}))
+        parse(
+            json!({"metadata": metadata, "spec": {}, "status": {"allocation": {}, "reservedFor": reserved_for(pods)}}),
+        )
     }
 
     #[test]
@@ -115,14 +122,19 @@ mod tests {
             (&json!({}), &["done"], json!({"reservedFor": []})),
         ] {
             let claim = claim(metadata, pods);
-            assert_eq!(release(&claim, &["done"].into()).unwrap_or_default()["status"], expected, "{metadata} {pods:?}");
+            assert_eq!(
+                release(&claim, &["done"].into()).unwrap_or_default()["status"],
+                expected,
+                "{metadata} {pods:?}"
+            );
             assert!(unprotect(&claim).is_none());
         }
     }
 
     #[test]
     fn a_pod_with_a_node_name_is_reserved_for_once_and_only_in_its_own_claims() {
-        let spec = json!({"nodeName": "n", "containers": [], "resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]});
+        let spec =
+            json!({"nodeName": "n", "containers": [], "resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]});
         let pod: Arc<Pod> = parse(json!({"metadata": {"name": "p", "uid": "p"}, "spec": spec}));
 
         let action = reserve(&pod, &claim(&json!({"name": "c"}), &["a"])).unwrap();

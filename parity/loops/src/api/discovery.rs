@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, kind, metrics};
 
-const KINDS: [&str; 20] = [
+const KINDS: [&str; 22] = [
     "ConfigMap",
     "ControllerRevision",
     "CronJob",
@@ -23,6 +23,8 @@ const KINDS: [&str; 20] = [
     "PodDisruptionBudget",
     "ReplicaSet",
     "ReplicationController",
+    "ResourceClaim",
+    "ResourceClaimTemplate",
     "ResourceQuota",
     "Service",
     "ServiceAccount",

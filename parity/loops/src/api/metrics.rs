@@ -82,8 +82,7 @@ pub fn summary(store: &mut Store, node: &Value) -> Result<Value, Status> {
     *nanoseconds += u64::try_from(now.duration_since(*read_at).as_micros()).unwrap_or(0) * value;
     *read_at = now;
 
-    let usage =
-        json!({"cpu": {"time": now, "usageCoreNanoSeconds": nanoseconds}, "memory": {"workingSetBytes": value << 20}});
+    let usage = json!({"cpu": {"time": now, "usageCoreNanoSeconds": nanoseconds, "usageNanoCores": value * 1_000_000}, "memory": {"workingSetBytes": value << 20}});
     let pods = pods.iter().filter(|pod| pod["spec"]["nodeName"] == meta::name(node));
     let pods: Vec<_> =
         pods.map(|pod| json!({"podRef": {"uid": meta::uid(pod)}, "containers": containers(pod, &usage)})).collect();

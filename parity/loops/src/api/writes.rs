@@ -158,6 +158,10 @@ impl Writer<'_> {
             PatchType::Json => patch::json_patch(old, patch),
             PatchType::Merge => patch::merge_patch(old, patch),
             PatchType::Strategic => patch::strategic_merge_patch(&kind(meta::kind(old)).gvk(), old, patch),
+            // The stock claim controller applies `resourceClaimStatuses`, which no other client writes.
+            PatchType::Apply if subresource == "status" => {
+                return self.patch(old, subresource, PatchType::Strategic, patch);
+            }
             PatchType::Apply => return Err(Status::unsupported_media_type(&PatchType::ACCEPTED[..3])),
         };
         self.update(old, subresource, patched.map_err(|error| error.to_status())?)

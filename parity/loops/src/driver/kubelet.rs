@@ -14,6 +14,8 @@ use crate::{
 
 /// The exit code of a container that SIGKILL ended.
 const KILLED: i32 = 137;
+/// Longer than an autoscaler's initial readiness delay, which the two sides' clocks would otherwise judge differently.
+const START_DURATION: jiff::SignedDuration = jiff::SignedDuration::from_secs(60);
 
 enum State {
     Running { ready: bool, restarted: bool },
@@ -104,7 +106,7 @@ fn report(writer: &mut Writer<'_>, pod: &Arc<Value>, state: &State) -> Result<Ar
     if is_first {
         let number: u32 = meta::resource_version(pod).parse().unwrap_or(0);
         let address = Ipv4Addr::from(Ipv4Addr::new(10, 128, 0, 0).to_bits() + number);
-        status["startTime"] = json!(now);
+        status["startTime"] = json!(time::format_time(writer.store.now() - START_DURATION));
         status["podIP"] = json!(address);
         status["podIPs"] = json!([{"ip": address}]);
     }

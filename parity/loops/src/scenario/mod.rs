@@ -4,6 +4,7 @@
 
 mod autoscalers;
 mod builder;
+mod devices;
 mod garbage;
 mod jobs;
 pub mod objects;
@@ -34,6 +35,7 @@ pub enum Family {
     Services,
     Garbage,
     Scheduling,
+    Devices,
 }
 
 impl Family {
@@ -73,6 +75,7 @@ impl Scenario {
             Family::Services => services::generate,
             Family::Garbage => garbage::generate,
             Family::Scheduling => scheduling::generate,
+            Family::Devices => devices::generate,
         };
         generate(&mut builder);
 

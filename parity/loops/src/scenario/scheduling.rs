@@ -63,10 +63,20 @@ pub fn generate(builder: &mut Builder) {
 
     builder.operations(|builder| {
         let any = builder.any("Pod");
-        match builder.rng.below(20) {
+        let operation = builder.rng.below(20);
+
+        // The stock release preempts pods that already terminate, and v1.35 does not. So only a pod that never preempts meets any.
+        let never_preempts = operation > 6 && priorities.last().is_some_and(|priority| priority % 5 == 0);
+        if !builder.has_ties && !never_preempts {
+            builder.push(Step::Agents);
+            builder.push(Step::Agents);
+        }
+
+        match operation {
             0 => builder.delete_any("Pod"),
             1 => builder.pod_event(PodEvent::Exits(0)),
-            2 => builder.disturb_pod(),
+            2 if builder.has_ties => builder.disturb_pod(),
+            2 => builder.push(Step::Evict(any)),
             3 => builder.disturb_node(),
             4 => builder.relabel_pod(),
             5 => builder.patch(&any, json!({"spec": {"schedulingGates": null}})),

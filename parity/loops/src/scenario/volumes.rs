@@ -64,6 +64,8 @@ pub fn generate(builder: &mut Builder) {
         builder.create(objects::storage_class(&class(builder, number), provisioner, mode));
     }
 
+    // A known difference: upstream removes a terminating volume that loses its `claimRef`.
+    let mut has_deleted_a_volume = false;
     builder.operations(|builder| {
         let number = builder.rng.within(0, CLAIMS);
         let volume = builder.rng.pick(&volumes).clone();
@@ -74,10 +76,15 @@ pub fn generate(builder: &mut Builder) {
             4..=8 => Step::Create(claim(builder, number)),
             9..=12 => Step::Create(pod(builder, number)),
             13 => Step::Replace(volume),
-            14 => Step::Patch(any_volume, "", json!({"spec": {"claimRef": null}})),
+            14 if builder.has_ties || !has_deleted_a_volume => {
+                Step::Patch(any_volume, "", json!({"spec": {"claimRef": null}}))
+            }
             15 => Step::Patch(any_claim, "", json!({"spec": {"resources": {"requests": {"storage": "20Gi"}}}})),
             16 | 17 => Step::Delete(any_claim, Propagation::Background),
-            18 => Step::Delete(any_volume, Propagation::Background),
+            18 => {
+                has_deleted_a_volume = true;
+                Step::Delete(any_volume, Propagation::Background)
+            }
             19 => Step::Pod(0, PodEvent::Exits(0)),
             _ => Step::Delete(builder.any("Pod"), Propagation::Background),
         };

@@ -147,7 +147,7 @@ pub fn stateful_set(builder: &mut Builder) {
 
 /// Which node a rollout takes first is a tie. Without ties, it takes all three at once.
 fn daemon_strategies(has_ties: bool) -> Value {
-    let nodes = if has_ties { json!(1) } else { json!("70%") };
+    let nodes = if has_ties { 1 } else { 3 };
     json!([{"type": "OnDelete", "rollingUpdate": null}, rolling(json!([0, 3])), rolling(json!([0, nodes])), rolling(json!([nodes, 0]))])
 }
 

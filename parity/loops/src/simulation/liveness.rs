@@ -88,6 +88,13 @@ fn check(objects: &Objects, object: &Value) -> Result<()> {
             let is_idle = is_finished || spec["suspend"] == true || spec["parallelism"] == 0;
             ensure!(is_idle == pods.is_empty(), "it has {} active pods", pods.len());
         }
+        "ResourceClaim" => {
+            let consumers = meta::list_at(object, &["status", "reservedFor"]);
+            let lives =
+                |consumer: &Value| objects.of("Pod").any(|pod| consumer["uid"] == meta::uid(pod) && !has_ended(pod));
+            ensure!(consumers.iter().all(lives), "it is reserved for a pod that has ended");
+            ensure!(consumers.is_empty() == object["status"]["allocation"].is_null(), "its devices are not freed");
+        }
         "Pod" if has_ended(object) => {
             ensure!(
                 !meta::finalizers(object).contains(&super::safety::JOB_TRACKING) || waits_for_index(objects, object),
@@ -112,6 +119,7 @@ fn check_deletion(objects: &Objects, object: &Value) -> Result<()> {
     let is_in_use = match meta::kind(object) {
         "PersistentVolume" => object["status"]["phase"] == "Bound",
         "PersistentVolumeClaim" => objects.of("Pod").any(|pod| !pod["spec"]["nodeName"].is_null()),
+        "ResourceClaim" => !meta::list_at(object, &["status", "reservedFor"]).is_empty(),
         "Pod" => waits_for_index(objects, object),
         _ => false,
     };

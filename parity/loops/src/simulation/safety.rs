@@ -9,7 +9,7 @@ use xebec_api::meta;
 use super::rollouts::Rollouts;
 use crate::{
     api::Write,
-    driver::{DRIVER, Objects, has_condition, is_deleting},
+    driver::{DRIVER, Objects, has_condition, has_ended, is_deleting},
 };
 
 pub const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -25,6 +25,8 @@ pub fn check(history: &[Write]) -> Result<()> {
             rollouts.check(&objects, write),
             completions.check(&objects, write),
             volume_keeps_its_claim(&objects, write),
+            device_has_one_claim(&objects, write),
+            running_pod_keeps_its_devices(&objects, write),
             collected_object_has_no_owner(&objects, write),
         ];
 
@@ -64,6 +66,41 @@ fn volume_keeps_its_claim(objects: &Objects, write: &Write) -> Result<()> {
     if new["status"]["phase"] == "Released" && old["status"]["phase"] != "Released" {
         let claim = objects.of("PersistentVolumeClaim").find(|claim| meta::uid(claim) == claim_uid(new));
         ensure!(claim.is_none_or(|claim| claim["spec"]["volumeName"] != meta::name(new)), "released under its claim");
+    }
+    Ok(())
+}
+
+fn device_has_one_claim(objects: &Objects, write: &Write) -> Result<()> {
+    if meta::kind(write.object()) != "ResourceClaim" {
+        return Ok(());
+    }
+
+    let mut taken = BTreeSet::new();
+    let results = objects
+        .of("ResourceClaim")
+        .flat_map(|claim| meta::list_at(claim, &["status", "allocation", "devices", "results"]));
+    for result in results.filter(|result| result["adminAccess"] != true) {
+        let device = ["driver", "pool", "device"].map(|field| meta::str_at(result, &[field]));
+        ensure!(taken.insert(device), "{} is allocated twice", device.join("/"));
+    }
+    Ok(())
+}
+
+fn running_pod_keeps_its_devices(objects: &Objects, write: &Write) -> Result<()> {
+    if !matches!(meta::kind(write.object()), "ResourceClaim" | "Pod") {
+        return Ok(());
+    }
+
+    for pod in objects.of("Pod").filter(|pod| !pod["spec"]["nodeName"].is_null() && !has_ended(pod)) {
+        let entries = meta::list_at(pod, &["spec", "resourceClaims"])
+            .iter()
+            .chain(meta::list_at(pod, &["status", "resourceClaimStatuses"]));
+        for name in entries.filter_map(|entry| entry["resourceClaimName"].as_str()) {
+            let consumers =
+                objects.get("ResourceClaim", name).map(|claim| meta::list_at(claim, &["status", "reservedFor"]));
+            let is_reserved = consumers.into_iter().flatten().any(|consumer| consumer["uid"] == meta::uid(pod));
+            ensure!(is_reserved, "{} runs, and {name} is not reserved for it", meta::name(pod));
+        }
     }
     Ok(())
 }

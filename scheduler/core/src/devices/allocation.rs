@@ -20,7 +20,8 @@ pub(super) fn allocation(claim: &ResourceClaim, picks: &[Pick<'_>]) -> Allocatio
         DeviceRequestAllocationResult { request, driver, pool, device, admin_access, ..Default::default() }
     });
 
-    let devices = DeviceAllocationResult { results: Some(results.collect()), config: Some(configuration(claim, &picks)) };
+    let devices =
+        DeviceAllocationResult { results: Some(results.collect()), config: Some(configuration(claim, &picks)) };
     AllocationResult { devices: Some(devices), node_selector: node_selector(&picks), ..AllocationResult::default() }
 }
 
@@ -45,7 +46,9 @@ fn configuration(claim: &ResourceClaim, picks: &[Pick<'_>]) -> Vec<DeviceAllocat
     }
 
     for config in claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten()) {
-        if picks.is_empty() || picks.iter().any(|pick| pick.request.is_listed(pick.alternative(), config.requests.as_ref())) {
+        if picks.is_empty()
+            || picks.iter().any(|pick| pick.request.is_listed(pick.alternative(), config.requests.as_ref()))
+        {
             entries.push(DeviceAllocationConfiguration {
                 source: "FromClaim".to_owned(),
                 requests: config.requests.clone(),
@@ -60,11 +63,17 @@ fn configuration(claim: &ResourceClaim, picks: &[Pick<'_>]) -> Vec<DeviceAllocat
 fn node_selector(picks: &[Pick<'_>]) -> Option<NodeSelector> {
     let mut term = NodeSelectorTerm::default();
     if let Some(node) = picks.iter().find_map(|pick| pick.device.slice.node_name.clone()) {
-        let by_name = NodeSelectorRequirement { key: "metadata.name".to_owned(), operator: "In".to_owned(), values: Some(vec![node]) };
+        let by_name = NodeSelectorRequirement {
+            key: "metadata.name".to_owned(),
+            operator: "In".to_owned(),
+            values: Some(vec![node]),
+        };
         term.match_fields = Some(vec![by_name]);
     } else {
         // Validation allows a slice one term, so the intersection is one term too.
-        for other in picks.iter().filter_map(|pick| pick.device.slice.node_selector.as_ref()?.node_selector_terms.first()) {
+        for other in
+            picks.iter().filter_map(|pick| pick.device.slice.node_selector.as_ref()?.node_selector_terms.first())
+        {
             add_missing(&mut term.match_fields, other.match_fields.as_ref());
             add_missing(&mut term.match_expressions, other.match_expressions.as_ref());
         }

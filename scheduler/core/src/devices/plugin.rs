@@ -69,7 +69,11 @@ fn claims_of<'a>(inventory: &'a DeviceInventory, pod: &PodInfo) -> Result<Vec<&'
     let mut names = BTreeSet::new();
     for entry in pod.spec.resource_claims.iter().flatten() {
         let is_generated = entry.resource_claim_name.is_none();
-        let name = if is_generated { pod.generated_claims.get(&entry.name).ok_or(ClaimProblem::NotReady)? } else { &entry.resource_claim_name };
+        let name = if is_generated {
+            pod.generated_claims.get(&entry.name).ok_or(ClaimProblem::NotReady)?
+        } else {
+            &entry.resource_claim_name
+        };
         // A status without a name says that no claim is needed.
         let Some(name) = name else { continue };
 
@@ -93,13 +97,18 @@ fn claims_of<'a>(inventory: &'a DeviceInventory, pod: &PodInfo) -> Result<Vec<&'
     Ok(claims)
 }
 
-fn other_consumers<'a>(claim: &'a ResourceClaim, pod: &PodInfo) -> impl Iterator<Item = &'a ResourceClaimConsumerReference> {
+fn other_consumers<'a>(
+    claim: &'a ResourceClaim,
+    pod: &PodInfo,
+) -> impl Iterator<Item = &'a ResourceClaimConsumerReference> {
     let consumers = claim.status.iter().flat_map(|status| status.reserved_for.iter().flatten());
     consumers.filter(|consumer| consumer.uid != pod.uid)
 }
 
 fn is_available(claim: &ResourceClaim, node: &NodeInfo) -> bool {
-    allocation_of(claim).and_then(|allocation| allocation.node_selector.as_ref()).is_none_or(|nodes| selects(nodes, node))
+    allocation_of(claim)
+        .and_then(|allocation| allocation.node_selector.as_ref())
+        .is_none_or(|nodes| selects(nodes, node))
 }
 
 /// One pod's claims, for one pass over the nodes.
@@ -188,7 +197,10 @@ impl Snapshot {
         let refused = unfit.refused.iter().filter(|(_, reasons)| **reasons == only_reason);
         let nodes: Vec<_> = refused.filter_map(|(name, _)| self.node(name)).collect();
 
-        let mut unshared = claims_of(&self.devices, &pod).ok()?.into_iter().filter(|claim| other_consumers(claim, &pod).next().is_none());
+        let mut unshared = claims_of(&self.devices, &pod)
+            .ok()?
+            .into_iter()
+            .filter(|claim| other_consumers(claim, &pod).next().is_none());
         unshared.find(|claim| nodes.iter().any(|node| !is_available(claim, node))).cloned()
     }
 }

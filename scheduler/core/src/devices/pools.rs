@@ -89,9 +89,12 @@ impl Slices {
             let generation = slices.iter().map(|slice| slice.pool.generation).max();
             slices.retain(|slice| Some(slice.pool.generation) == generation);
 
-            let is_complete = slices.iter().all(|slice| usize::try_from(slice.pool.resource_slice_count) == Ok(slices.len()));
+            let is_complete =
+                slices.iter().all(|slice| usize::try_from(slice.pool.resource_slice_count) == Ok(slices.len()));
             slices.retain(|slice| reaches(node, slice));
-            let devices = slices.iter().flat_map(|&slice| slice.devices.iter().flatten().map(move |device| PoolDevice { slice, device }));
+            let devices = slices
+                .iter()
+                .flat_map(|&slice| slice.devices.iter().flatten().map(move |device| PoolDevice { slice, device }));
             let mut names = BTreeSet::new();
             if is_complete && devices.clone().all(|each| names.insert(&each.device.name)) {
                 reachable.devices.extend(devices.filter(|each| is_allocatable(each.device)));

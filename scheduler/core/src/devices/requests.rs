@@ -58,7 +58,9 @@ impl Request<'_> {
 
     /// Whether a constraint or a configuration with this list of `requests` applies to an alternative.
     pub(super) fn is_listed(&self, alternative: &Alternative<'_>, listed: Option<&Vec<String>>) -> bool {
-        listed.is_none_or(|names| names.is_empty() || names.iter().any(|name| name == self.name || *name == alternative.name))
+        listed.is_none_or(|names| {
+            names.is_empty() || names.iter().any(|name| name == self.name || *name == alternative.name)
+        })
     }
 
     pub(super) fn invalid(&self, problem: &str) -> AllocationError {
@@ -68,7 +70,12 @@ impl Request<'_> {
     }
 
     /// Whether a selector matches a device, and the CEL cost of finding out. `json` is the device's.
-    pub(super) fn evaluate(&self, selector: &Selector<'_>, device: PoolDevice<'_>, json: &Value) -> (Result<bool, AllocationError>, u64) {
+    pub(super) fn evaluate(
+        &self,
+        selector: &Selector<'_>,
+        device: PoolDevice<'_>,
+        json: &Value,
+    ) -> (Result<bool, AllocationError>, u64) {
         let compile_cost = if selector.compiled.get().is_none() { selector.expression.len() as u64 } else { 0 };
         match selector.compiled.get_or_init(|| xebec_cel::DeviceSelector::compile(selector.expression)) {
             Ok(compiled) => {
@@ -100,7 +107,9 @@ pub(super) fn resolve<'a>(
             of_claim = of_claim.saturating_add(request.devices_min());
             of_pod = of_pod.saturating_add(request.devices_min());
             if of_claim > DEVICES_PER_CLAIM_MAX || of_pod > DEVICES_PER_POD_MAX {
-                let limits = format!("the limit is {DEVICES_PER_CLAIM_MAX} devices for a claim and {DEVICES_PER_POD_MAX} for a pod");
+                let limits = format!(
+                    "the limit is {DEVICES_PER_CLAIM_MAX} devices for a claim and {DEVICES_PER_POD_MAX} for a pod"
+                );
                 return Err(request.invalid(&limits));
             }
             requests.push(request);
@@ -119,7 +128,8 @@ impl<'a> Resolver<'a> {
     fn alternatives(&mut self, entry: &'a DeviceRequest) -> Result<Vec<Alternative<'a>>, AllocationError> {
         if let Some(exact) = &entry.exactly {
             let count = count(exact.allocation_mode.as_deref(), exact.count)?;
-            let mut only = self.alternative(entry.name.clone(), &exact.device_class_name, exact.selectors.as_ref(), count)?;
+            let mut only =
+                self.alternative(entry.name.clone(), &exact.device_class_name, exact.selectors.as_ref(), count)?;
             only.admin_access = exact.admin_access == Some(true);
             return Ok(vec![only]);
         }
@@ -148,7 +158,10 @@ impl<'a> Resolver<'a> {
         for selector in class.spec.selectors.iter().chain(own_selectors).flatten() {
             // A selector of a type that is unknown here fails to compile, and so selects nothing.
             let expression = selector.cel.as_ref().map_or("", |cel| &cel.expression);
-            let shared = self.selectors.entry(expression).or_insert_with(|| Rc::new(Selector { expression, compiled: OnceCell::new() }));
+            let shared = self
+                .selectors
+                .entry(expression)
+                .or_insert_with(|| Rc::new(Selector { expression, compiled: OnceCell::new() }));
             selectors.push(Rc::clone(shared));
         }
         Ok(Alternative { name, class, count, admin_access: false, selectors })

@@ -129,7 +129,9 @@ impl<'r> Search<'r> {
         let alternative = &request.alternatives[choice];
         let wants_all = alternative.count.is_none();
         if wants_all && let Some(pool) = &self.reachable.unusable_pool {
-            return Err(request.invalid(&format!("asks for all devices, but resource pool {pool} is incomplete or invalid")));
+            return Err(
+                request.invalid(&format!("asks for all devices, but resource pool {pool} is incomplete or invalid"))
+            );
         }
 
         let mut candidates = Vec::new();
@@ -155,7 +157,8 @@ impl<'r> Search<'r> {
     fn is_selected(&self, pick: Pick<'r>) -> Result<bool, AllocationError> {
         let json = OnceCell::<Value>::new();
         for selector in &pick.alternative().selectors {
-            let (matches, cost) = pick.request.evaluate(selector, pick.device, json.get_or_init(|| json!(pick.device.device)));
+            let (matches, cost) =
+                pick.request.evaluate(selector, pick.device, json.get_or_init(|| json!(pick.device.device)));
             self.spend(cost)?;
             if !matches? {
                 return Ok(false);
@@ -174,7 +177,8 @@ impl<'r> Search<'r> {
         let claim = pick.request.claim;
         for constraint in claim.spec.devices.iter().flat_map(|devices| devices.constraints.iter().flatten()) {
             self.spend(1)?;
-            let name = constraint.match_attribute.as_ref().ok_or_else(|| pick.request.invalid("unsupported constraint"))?;
+            let name =
+                constraint.match_attribute.as_ref().ok_or_else(|| pick.request.invalid("unsupported constraint"))?;
             let applies = |pick: &Pick<'r>| pick.request.is_listed(pick.alternative(), constraint.requests.as_ref());
             if !applies(&pick) {
                 continue;
@@ -182,7 +186,8 @@ impl<'r> Search<'r> {
 
             // The earlier picks agree with each other, so one of them stands for all.
             let value = pick.device.attribute(name);
-            let earlier = self.picks.iter().rev().take_while(|other| other.request.is_of(claim)).find(|other| applies(other));
+            let earlier =
+                self.picks.iter().rev().take_while(|other| other.request.is_of(claim)).find(|other| applies(other));
             if value.is_some() && earlier.is_none_or(|other| other.device.attribute(name) == value) {
                 continue;
             }

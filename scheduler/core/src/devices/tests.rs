@@ -16,12 +16,22 @@ fn parse<K: DeserializeOwned>(value: Value) -> Option<Arc<K>> {
 }
 
 /// Device `dN` has the index N, and is on NUMA node N modulo 2.
-fn publish(snapshot: &mut Snapshot, name: &str, node: &str, indexes: std::ops::Range<u32>, generation: u32, slices: u32) {
+fn publish(
+    snapshot: &mut Snapshot,
+    name: &str,
+    node: &str,
+    indexes: std::ops::Range<u32>,
+    generation: u32,
+    slices: u32,
+) {
     let devices: Vec<_> = indexes
         .map(|index| json!({"name": format!("d{index}"), "attributes": {"index": {"int": index}, "numa": {"int": index % 2}}}))
         .collect();
     let pool = json!({"name": node, "generation": generation, "resourceSliceCount": slices});
-    snapshot.devices.set_slice(name, parse(json!({"spec": {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}})));
+    snapshot.devices.set_slice(
+        name,
+        parse(json!({"spec": {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}})),
+    );
 }
 
 fn cluster(devices: u32) -> Snapshot {
@@ -112,7 +122,10 @@ fn a_claim_that_cannot_work_says_why() {
         (json!([{"name": "a", "exactly": {"deviceClassName": "tpu"}}]), "device class tpu does not exist"),
         (json!([exactly("a", 1, "absent == 1")]), "claim default/c, request a: CEL runtime error"),
         (json!([exactly("a", i64::MAX as u64, "index >= 0")]), "the limit is 32 devices"),
-        (json!([exactly("a", 16, "index >= 0"), exactly("b", 1, "index < 0")]), "1 timed out trying to allocate devices"),
+        (
+            json!([exactly("a", 16, "index >= 0"), exactly("b", 1, "index < 0")]),
+            "1 timed out trying to allocate devices",
+        ),
     ] {
         let message = outcome(&mut cluster(64), json!({"requests": requests}));
         assert!(message.contains(expected), "{message}");
@@ -156,16 +169,21 @@ fn only_the_complete_newest_generation_of_a_pool_counts() {
 fn the_node_with_the_earlier_alternative_wins_and_only_its_configuration_is_kept() {
     let snapshot = &mut cluster(1);
     publish(snapshot, "t", "n2", 1..2, 1, 1);
-    let config = |request: &str| json!({"requests": [request], "opaque": {"driver": DRIVER, "parameters": {"of": request}}});
+    let config =
+        |request: &str| json!({"requests": [request], "opaque": {"driver": DRIVER, "parameters": {"of": request}}});
 
     for (first, second, node) in [("index == 0", "index == 1", "n1"), ("index == 1", "index == 0", "n2")] {
         let requests = json!([{"name": "a", "firstAvailable": [ask("x", 1, first), ask("y", 1, second)]}]);
-        let step = claim(snapshot, "c", json!({"requests": requests, "config": [config("a/y"), config("a/x")]})).unwrap();
+        let step =
+            claim(snapshot, "c", json!({"requests": requests, "config": [config("a/y"), config("a/x")]})).unwrap();
 
         let allocation = json!(step.allocation);
         assert_eq!(allocation["nodeSelector"]["nodeSelectorTerms"][0]["matchFields"][0]["values"], json!([node]));
         let config = allocation["devices"]["config"].as_array().unwrap();
-        assert_eq!(config.iter().map(|entry| &entry["opaque"]["parameters"]["of"]).collect::<Vec<_>>(), ["class", "a/x"]);
+        assert_eq!(
+            config.iter().map(|entry| &entry["opaque"]["parameters"]["of"]).collect::<Vec<_>>(),
+            ["class", "a/x"]
+        );
     }
 }
 

@@ -1,0 +1,39 @@
+//! The simulation of the control loops, as CI runs it.
+
+use std::process::Command;
+
+/// Whether the run passed, and what it printed.
+fn simulate(arguments: &[&str]) -> (bool, String) {
+    let program = env!("CARGO_BIN_EXE_xebec-parity-loops");
+    let output = Command::new(program).arg("simulate").args(arguments).output().expect("the program was built");
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn a_minute_of_seeds_passes() {
+    let (passed, output) = simulate(&["--seed=0", "--seeds=400", "--seconds=60"]);
+    assert!(passed, "{output}");
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in ["--seed=2", "--seed=12"] {
+        let first = simulate(&[seed]);
+        assert!(first.1.contains("digest"), "{}", first.1);
+        assert_eq!(simulate(&[seed]), first);
+    }
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn each_injected_bug_is_detected() {
+    for (bug, family, violation) in [
+        ("rollout-deletes-unready-pods", "stateful-set", "the rollout takes a second member"),
+        ("volume-forgets-its-claim", "volumes", "passes to another claim"),
+        ("owner-is-not-looked-up", "deployment", "collected although its owner"),
+        ("pod-is-counted-before-release", "job", "is counted twice"),
+    ] {
+        let (passed, output) = simulate(&["--seed=0", "--seeds=200", "--failpoint", bug, "--families", family]);
+        assert!(!passed && output.contains(violation), "{bug}: {output}");
+    }
+}
