@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
 
-use crate::{Failure, action::Action, meta, pods, resource::Resource};
+use crate::{Failure, action::Action, job::INDEX_FAILURES, meta, pods, resource::Resource};
 
 /// This controller's finalizer in `spec.finalizers`.
 const FINALIZER: &str = "kubernetes";
@@ -99,6 +100,19 @@ pub fn overdue_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Failure>
     let name = meta::name(&*observed.namespace);
     let message = format!("unexpected items still remain in namespace: {name} for gvr: /v1, Resource=pods");
     (left.finalizers.is_empty() && due <= observed.now).then_some(Failure { reason: "FailedDelete", message })
+}
+
+/// Deletes the Jobs ahead of their turn if only they keep the last pods. With `backoffLimitPerIndex`, a failed pod keeps its
+/// finalizer until it is replaced, and a terminating namespace admits no replacement.
+#[must_use]
+pub fn release_job_pods(observed: &Observed, cached: &[Arc<Pod>]) -> Option<Action> {
+    let jobs = observed.remaining.iter().find(|left| left.resource == Resource::of::<Job>())?;
+    let awaits_replacement = |pod: &Pod| meta::is_deleting(pod) && meta::annotation(pod, INDEX_FAILURES).is_some();
+    let is_stuck =
+        cached.iter().all(|pod| pods::is_terminated(pod)) && cached.iter().any(|pod| awaits_replacement(pod));
+
+    let namespace = meta::name(&*observed.namespace).to_owned();
+    (is_stuck && jobs.deleting < jobs.count).then(|| Action::DeleteAll { resource: jobs.resource.clone(), namespace })
 }
 
 /// Upstream's conditions (`pkg/controller/namespace/deletion/status_condition_utils.go`): the type, the reason when it
@@ -218,6 +232,26 @@ mod tests {
         copy.status = Some(status(&seen, None));
         seen.namespace = Arc::new(copy);
         reconcile(&seen).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn jobs_are_deleted_early_when_their_failed_pods_wait_for_a_replacement() {
+        let jobs = Remaining { resource: Resource::of::<Job>(), count: 1, deleting: 0, finalizers: BTreeMap::new() };
+        let observed = Observed {
+            namespace: Arc::default(),
+            remaining: vec![jobs],
+            failures: Vec::new(),
+            now: Timestamp::UNIX_EPOCH,
+        };
+
+        for (phase, annotation, deletes) in
+            [("Failed", INDEX_FAILURES, true), ("Running", INDEX_FAILURES, false), ("Failed", "other", false)]
+        {
+            let metadata =
+                serde_json::json!({"deletionTimestamp": "2027-01-01T00:00:00Z", "annotations": {annotation: "0"}});
+            let pod = crate::testing::parse(serde_json::json!({"metadata": metadata, "status": {"phase": phase}}));
+            assert_eq!(release_job_pods(&observed, &[pod]).is_some(), deletes, "{phase} {annotation}");
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::{
 use crate::{meta, pods};
 
 /// How often pods of an index have failed before this one.
-pub(super) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
+pub(crate) const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 /// The same for failures that the `podFailurePolicy` ignores.
 pub(super) const INDEX_IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 /// UIDs in `status.uncountedTerminatedPods` (upstream's `MaxUncountedPods`).

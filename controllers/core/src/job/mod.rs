@@ -22,6 +22,7 @@ use k8s_openapi::api::{
 };
 use serde_json::json;
 
+pub(crate) use self::counts::INDEX_FAILURES;
 use crate::{
     Failure,
     action::{Action, DeleteOptions, Propagation, Target},

@@ -73,9 +73,10 @@ fn empty_namespace<'a>(
         let listed = context.discovery.catalog(&executor.client).await?;
         let (remaining, failures) = context.discovery.contents(&executor.client, &key.name).await?;
         let observed = namespace::Observed { namespace, remaining, failures, now: Timestamp::now() };
-        let failure =
-            failure.or_else(|| namespace::overdue_pods(&observed, &context.informers.pods.namespace(&key.name)));
-        let actions = namespace::reconcile_after(&observed, failure.as_ref());
+        let pods = context.informers.pods.namespace(&key.name);
+        let failure = failure.or_else(|| namespace::overdue_pods(&observed, &pods));
+        let mut actions = namespace::reconcile_after(&observed, failure.as_ref());
+        actions.extend(namespace::release_job_pods(&observed, &pods));
 
         // Objects of a kind that is newer than the cached discovery would outlive their namespace.
         if matches!(actions.last(), Some(Action::Update { subresource: Some("finalize"), .. })) {

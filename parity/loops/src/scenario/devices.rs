@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{
-    Builder, PodEvent, Step, Target,
+    Builder, PodEvent, Target,
     objects::{NODES, PRIORITY_MAX, merged, object},
 };
 
