@@ -150,7 +150,11 @@ where
     if selector::is_empty(&wanted) {
         return Vec::new();
     }
-    let alive = observed.pods.iter().filter(|pod| !pods::is_terminated(pod)).cloned();
+
+    // As upstream, only active pods are released.
+    let matches = |pod: &Pod| selector::matches(&wanted, pod.metadata.labels.as_ref());
+    let alive =
+        observed.pods.iter().filter(|pod| pods::is_active(pod) || !pods::is_terminated(pod) && matches(pod)).cloned();
     let claimed = claim(owner, &wanted, alive);
     let mut actions = claimed.actions;
     let (terminating, active): (Vec<_>, Vec<_>) = claimed.owned.into_iter().partition(|pod| meta::is_deleting(&**pod));

@@ -84,3 +84,15 @@ fn restarts_count_only_between_pods_that_became_ready_in_the_same_second() {
         assert_eq!(deleted(&step(set(json!({ "replicas": 1 })), &pods, None)), [victim], "{ready_seconds} {restarts}");
     }
 }
+
+#[test]
+fn a_relabelled_pod_is_released_unless_it_terminates() {
+    for (deletion, is_released) in [(None, true), (Some(NOW), false)] {
+        let mut pod = old_pod("a", "n1");
+        pod["metadata"]["labels"] = json!({});
+        pod["metadata"]["deletionTimestamp"] = json!(deletion);
+
+        let actions = step(set(json!({ "replicas": 0 })), &[pod], None);
+        assert_eq!(actions.iter().any(|action| matches!(action, Action::Patch { .. })), is_released);
+    }
+}
