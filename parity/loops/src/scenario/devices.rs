@@ -104,10 +104,10 @@ fn create_claim(builder: &mut Builder, number: usize) {
     builder.create(object("ResourceClaim", &format!("claim{number}"), json!({"spec": spec})));
 }
 
-fn create_pod(builder: &mut Builder, priority: u64) {
+fn create_pod(builder: &mut Builder, priority: u64, shares: bool) {
     let own = json!({"name": "own", "resourceClaimTemplateName": format!("template{}", builder.rng.below(3))});
     let shared = json!({"name": "shared", "resourceClaimName": format!("claim{}", builder.rng.below(2))});
-    let claims = builder.one_of(json!([[own], [own], [shared], [own, shared]]));
+    let claims = if shares { builder.one_of(json!([[own], [shared], [own, shared]])) } else { json!([own]) };
 
     let fields = json!({"resourceClaims": claims, "priorityClassName": format!("p{priority}")});
     let pod = builder.pod(&format!("pod{priority}"), "web", &fields);
@@ -130,11 +130,18 @@ pub fn generate(builder: &mut Builder) {
     // Pods of one priority that wait for the same device would be a tie.
     let mut priorities: Vec<u64> = (1..=PRIORITY_MAX).collect();
     builder.rng.shuffle(&mut priorities);
+
+    // Known differences: upstream reserves a shared claim for a finished pod again and again, and does not replace a generated
+    // claim that was deleted.
+    let shares = builder.rng.percent(60);
+    let pods_finish = builder.has_ties || !shares;
     builder.operations(|builder| match builder.rng.below(20) {
         0..=3 => builder.delete_any("Pod"),
-        4 | 5 => builder.pod_event(PodEvent::Exits(0)),
-        6 => builder.disturb_pod(),
-        7 => builder.delete_any("ResourceClaim"),
+        4 | 5 if pods_finish => builder.pod_event(PodEvent::Exits(0)),
+        6 if pods_finish => builder.disturb_pod(),
+        4..=6 => builder.delete_any("Pod"),
+        7 if builder.has_ties => builder.delete_any("ResourceClaim"),
+        7 => builder.delete(&Target::named("ResourceClaim", "claim0")),
         number @ (8 | 9) => create_claim(builder, number % 2),
         10 => {
             let slice = builder.any("ResourceSlice");
@@ -142,6 +149,6 @@ pub fn generate(builder: &mut Builder) {
             builder.patch(&slice, json!({"spec": {"devices": devices}}));
         }
         11 if builder.has_ties => builder.disturb_node(),
-        _ => create_pod(builder, priorities.pop().expect("there are more priorities than operations")),
+        _ => create_pod(builder, priorities.pop().expect("there are more priorities than operations"), shares),
     });
 }
