@@ -64,10 +64,6 @@ pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<Containe
         stdin: spec.stdin.unwrap_or(false),
         stdin_once: spec.stdin_once.unwrap_or(false),
         tty: spec.tty.unwrap_or(false),
-        linux: Some(cri::LinuxContainerConfig {
-            resources: Some(limits(kubelet, pod, spec)),
-            security_context: Some(security::of_container(inputs)?),
-        }),
         ..Default::default()
     };
 
@@ -75,6 +71,12 @@ pub(in crate::kubelet) fn container(inputs: &ContainerInputs) -> Result<Containe
     if kubelet.parts.runtime.is_real() {
         mounts::add_all(&mut container, inputs, &known)?;
     }
+
+    // After the mounts, as upstream: a container that fails `runAsNonRoot` still has its `subPath` directories made.
+    container.config.linux = Some(cri::LinuxContainerConfig {
+        resources: Some(limits(kubelet, pod, spec)),
+        security_context: Some(security::of_container(inputs)?),
+    });
     Ok(container)
 }
 
