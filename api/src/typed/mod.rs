@@ -2,6 +2,7 @@
 //! `k8s.io/component-helpers`).
 
 pub mod csi;
+pub mod enums;
 pub mod network_policy;
 pub mod pod_cidr;
 pub mod selector;
