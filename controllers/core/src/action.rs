@@ -259,7 +259,25 @@ impl Action {
         }
     }
 
-    /// An event about `object`.
+    /// An event of type `Normal` about `object`.
+    #[must_use]
+    pub fn normal<K: Object>(object: &K, reason: &'static str, message: String) -> Self
+    where
+        K::Scope: 'static,
+    {
+        Self::event(object, false, reason, message)
+    }
+
+    /// An event of type `Warning` about `object`.
+    #[must_use]
+    pub fn warning<K: Object>(object: &K, reason: &'static str, message: String) -> Self
+    where
+        K::Scope: 'static,
+    {
+        Self::event(object, true, reason, message)
+    }
+
+    /// An event about `object`. [`Self::normal`] and [`Self::warning`] name the type.
     #[must_use]
     pub fn event<K: Object>(object: &K, warning: bool, reason: &'static str, message: String) -> Self
     where

@@ -114,7 +114,7 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
                 format!("AttachVolume.Attach failed for volume {:?} : {message}", meta::name(&*needed.volume))
             };
             actions.extend(
-                users.iter().map(|needed| Action::event(&*needed.pod, true, "FailedAttachVolume", message(needed))),
+                users.iter().map(|needed| Action::warning(&*needed.pod, "FailedAttachVolume", message(needed))),
             );
         }
         let name = attached.volume.as_deref().and_then(unique_name).filter(|_| status.attached);
@@ -123,7 +123,7 @@ pub fn reconcile_with(observed: &Observed, last_seen: Option<&Node>) -> Vec<Acti
         {
             for needed in &users {
                 let message = format!("AttachVolume.Attach succeeded for volume {:?} ", meta::name(&*needed.volume));
-                actions.push(Action::event(&*needed.pod, false, "SuccessfulAttachVolume", message));
+                actions.push(Action::normal(&*needed.pod, "SuccessfulAttachVolume", message));
             }
         }
         reported.extend(name.map(|name| AttachedVolume { name, device_path: String::new() }));
@@ -175,7 +175,7 @@ fn attach(node: &str, Needed { pod, volume, is_attached_elsewhere }: &Needed, na
             "Multi-Attach error for volume {:?} Volume is already exclusively attached to one node and can't be attached to another",
             meta::name(&**volume)
         );
-        return Some(Action::event(&**pod, true, "FailedAttachVolume", message));
+        return Some(Action::warning(&**pod, "FailedAttachVolume", message));
     }
     let source =
         VolumeAttachmentSource { persistent_volume_name: volume.metadata.name.clone(), inline_volume_spec: None };

@@ -109,7 +109,7 @@ pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) ->
         };
         let Some(free) = free else {
             let message = "Error syncing load balancer: no address of the pool is free".to_owned();
-            actions.push(Action::event(&**service, true, "SyncLoadBalancerFailed", message));
+            actions.push(Action::warning(&**service, "SyncLoadBalancerFailed", message));
             continue;
         };
         taken.insert(free);
@@ -121,7 +121,7 @@ pub fn reconcile_services(services: &[Arc<Service>], provider: &dyn Provider) ->
         let status = json!({ "loadBalancer": { "ingress": [ingress] } });
         actions.push(Action::patch_status(&**service, status));
         let message = "Ensured load balancer".to_owned();
-        actions.push(Action::event(&**service, false, "EnsuredLoadBalancer", message));
+        actions.push(Action::normal(&**service, "EnsuredLoadBalancer", message));
     }
     actions
 }

@@ -68,7 +68,7 @@ pub fn reconcile_after(observed: &Observed, failure: Option<&Failure>) -> Vec<Ac
                 let next = schedule.next(observed.now, &zone).and_then(|next| meta::until(observed.now, next));
                 actions.extend(next.map(|after| Action::Wake { after }));
             }
-            Err((reason, message)) => actions.push(Action::event(cron_job, true, reason, message)),
+            Err((reason, message)) => actions.push(Action::warning(cron_job, reason, message)),
         }
     }
     if cron_job.status.clone().unwrap_or_default() != status {
@@ -138,11 +138,11 @@ fn status(observed: &Observed, actions: &mut Vec<Action>) -> CronJobStatus {
         match observed.jobs.iter().find(|job| known.uid.as_deref() == Some(meta::uid(&***job))) {
             None => {
                 let message = format!("Active job went missing: {}", known.name.as_deref().unwrap_or_default());
-                actions.push(Action::event(&*observed.cron_job, false, "MissingJob", message));
+                actions.push(Action::normal(&*observed.cron_job, "MissingJob", message));
             }
             Some(job) => actions.extend(job::ended(job).map(|end| {
                 let message = format!("Saw completed job: {}, condition: {}", meta::name(&**job), end.type_);
-                Action::event(&*observed.cron_job, false, "SawCompletedJob", message)
+                Action::normal(&*observed.cron_job, "SawCompletedJob", message)
             })),
         }
     }
@@ -192,7 +192,7 @@ fn surplus(observed: &Observed, spec: &CronJobSpec) -> Vec<Action> {
 
 fn delete(observed: &Observed, job: &Job) -> [Action; 2] {
     let message = format!("Deleted job {}", meta::name(job));
-    [Action::delete(job), Action::event(&*observed.cron_job, false, "SuccessfulDelete", message)]
+    [Action::delete(job), Action::normal(&*observed.cron_job, "SuccessfulDelete", message)]
 }
 
 /// Starts the last Job that is due. Earlier ones that were missed are not made up for.
@@ -210,20 +210,20 @@ fn start(
     let deadline = spec.starting_deadline_seconds.map(|seconds| meta::after_seconds(due, seconds));
     if deadline.is_some_and(|deadline| deadline < now) {
         let message = format!("Missed scheduled time to start a job: {}", due.strftime("%a, %d %b %Y %H:%M:%S +0000"));
-        actions.push(Action::event(cron_job, true, "MissSchedule", message));
+        actions.push(Action::warning(cron_job, "MissSchedule", message));
         return;
     }
     let passed = std::iter::successors(schedule.next(since, zone), |time| schedule.next(*time, zone));
     if deadline.is_none() && passed.take_while(|time| *time <= now).take(MISSED_MAX + 1).count() > MISSED_MAX {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
-        actions.push(Action::event(cron_job, true, "TooManyMissedTimes", message.to_owned()));
+        actions.push(Action::warning(cron_job, "TooManyMissedTimes", message.to_owned()));
     }
     let running = || active_jobs(observed).filter(|job| !meta::is_deleting(&***job));
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if active_jobs(observed).next().is_some() => {
             let message =
                 "Not starting job because prior execution is running and concurrency policy is Forbid".to_owned();
-            actions.push(Action::event(cron_job, false, "JobAlreadyActive", message));
+            actions.push(Action::normal(cron_job, "JobAlreadyActive", message));
             return;
         }
         Some("Replace") => {

@@ -191,7 +191,7 @@ fn approve(observed: &Observed, approval: &Approval) -> Option<Action> {
             if let Some(objection) = approval.reserved.objection(node, parsed) {
                 let name = meta::name(request);
                 let message = format!("{objection}; if it is the node's, run: kubectl certificate approve {name}");
-                return Some(Action::event(request, true, "NotAutoApproved", message));
+                return Some(Action::warning(request, "NotAutoApproved", message));
             }
             "Auto approving kubelet serving certificate of the node's own addresses."
         }

@@ -146,7 +146,7 @@ fn decide(observed: &Observed, backoff: &Backoff) -> Vec<Action> {
     actions.extend(changes.notes);
     for pod in changes.deletes {
         actions.push(Action::delete(pod));
-        actions.push(Action::event(set, false, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod))));
+        actions.push(Action::normal(set, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod))));
     }
     actions.extend(Batch::first_of(changes.creates.into_iter().map(|node| make(observed, spec, node, plan.hash))));
     actions.extend(wake.and_then(|at| Some(Action::Wake { after: meta::until(observed.now, at)? })));
@@ -339,9 +339,9 @@ impl<'a> Plan<'a> {
         let set = &*self.observed.set;
         let which = format!("daemon pod {}/{} on node {node}", meta::namespace(pod), meta::name(pod));
         changes.notes.push(if has_failed {
-            Action::event(set, true, "FailedDaemonPod", format!("Found failed {which}, will try to kill it"))
+            Action::warning(set, "FailedDaemonPod", format!("Found failed {which}, will try to kill it"))
         } else {
-            Action::event(set, false, "SucceededDaemonPod", format!("Found succeeded {which}, will try to delete it"))
+            Action::normal(set, "SucceededDaemonPod", format!("Found succeeded {which}, will try to delete it"))
         });
         changes.deletes.push(pod);
     }

@@ -97,17 +97,17 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     };
     if budget.status.as_ref() != Some(&status) {
         if observed.pods.is_empty() {
-            actions.push(Action::event(budget, false, "NoPods", "No matching pods found".to_owned()));
+            actions.push(Action::normal(budget, "NoPods", "No matching pods found".to_owned()));
         }
         let failed = status.conditions.iter().flatten().find(|condition| condition.reason == "SyncFailed");
         if let Some(condition) = failed {
             let why = format!("Failed to calculate the number of expected pods: {}", condition.message);
-            actions.push(Action::event(budget, true, "CalculateExpectedPodCountFailed", why));
+            actions.push(Action::warning(budget, "CalculateExpectedPodCountFailed", why));
         }
         if needs_owners(budget) && observed.pods.iter().any(|(_, owner)| *owner == Owner::None) {
             let why = "Some selected pods have no controller and are not counted in expectedPods. \
                 To count them, set .spec.minAvailable to an integer.";
-            actions.push(Action::event(budget, true, "UnmanagedPods", why.to_owned()));
+            actions.push(Action::warning(budget, "UnmanagedPods", why.to_owned()));
         }
         let mut copy = budget.clone();
         copy.status = Some(status);
@@ -164,7 +164,7 @@ fn disrupted(
         if end <= observed.now {
             let (namespace, name) = (meta::namespace(&*observed.budget), meta::name(&*observed.budget));
             let message = format!("Pod was expected by PDB {namespace}/{name} to be deleted but it wasn't");
-            actions.push(Action::event(&**pod, true, "NotDeleted", message));
+            actions.push(Action::warning(&**pod, "NotDeleted", message));
             continue;
         }
         wake = Some(wake.map_or(end, |earlier: Timestamp| earlier.min(end)));

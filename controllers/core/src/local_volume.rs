@@ -96,7 +96,7 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
         return Vec::new();
     }
     if let Some(reason) = unsupported(claim, class) {
-        return vec![Action::event(claim, true, "ProvisioningFailed", reason.to_owned())];
+        return vec![Action::warning(claim, "ProvisioningFailed", reason.to_owned())];
     }
     let (Some(spec), Some(node)) = (&claim.spec, node) else {
         // The scheduler then selects another.
@@ -118,7 +118,7 @@ pub fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, node: Opti
         },
     });
     let message = format!("Successfully provisioned volume {name}");
-    vec![create::<PersistentVolume>(volume), Action::event(claim, false, "ProvisioningSucceeded", message)]
+    vec![create::<PersistentVolume>(volume), Action::normal(claim, "ProvisioningSucceeded", message)]
 }
 
 /// The node that has a volume of this provisioner.
@@ -141,7 +141,7 @@ pub fn reclaim(volume: &PersistentVolume, node: Option<&Node>) -> Vec<Action> {
     let deletes_data = phase == Some("Released") && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete");
     if deletes_data && node.is_none() && !meta::is_deleting(volume) {
         let message = "The volume's node does not exist. Its data is deleted when the node returns; if it never will, delete the volume.";
-        return vec![Action::event(volume, true, "VolumeFailedDelete", message.to_owned())];
+        return vec![Action::warning(volume, "VolumeFailedDelete", message.to_owned())];
     }
 
     if !meta::is_deleting(volume) {

@@ -42,7 +42,7 @@ pub fn reconcile(policy: Option<&NetworkPolicy>, existing: &[Arc<ConfigMap>], cl
         let (resolved, is_complete) = resolve(policy, cluster);
         if !is_complete {
             let message = "it has too many rules, peers or ports; some of its rules allow nothing".to_owned();
-            actions.push(Action::event(policy, true, "NetworkPolicyTooLarge", message));
+            actions.push(Action::warning(policy, "NetworkPolicyTooLarge", message));
         }
         let old = existing.iter().find(|map| meta::name(&***map) == meta::uid(policy));
         let mut new = old.map(|old| (**old).clone()).unwrap_or_default();

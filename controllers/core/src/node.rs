@@ -126,7 +126,7 @@ pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
         actions.push(action);
         if readiness(node) == "True" {
             let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
-            actions.push(Action::event(node, false, "NodeNotReady", message));
+            actions.push(Action::normal(node, "NodeNotReady", message));
         }
     }
     actions.extend(taint(observed, eviction));
@@ -134,7 +134,7 @@ pub fn reconcile_with(observed: &Observed, eviction: Eviction) -> Vec<Action> {
     if observed.next_readiness() == Some("Unknown") {
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod)) {
             actions.push(mark_not_ready(pod, observed.now));
-            actions.push(Action::event(&**pod, true, "NodeNotReady", "Node is not ready".to_owned()));
+            actions.push(Action::warning(&**pod, "NodeNotReady", "Node is not ready".to_owned()));
         }
     }
     actions.extend(copy_labels(node));
@@ -276,7 +276,7 @@ pub fn evict_with(observed: &EvictionObserved, timer: Option<Duration>) -> Vec<A
     let pod = &*observed.pod;
     let event = |what: &str| {
         let message = format!("{what} Pod {}/{}", meta::namespace(pod), meta::name(pod));
-        Action::event(pod, false, "TaintManagerEviction", message)
+        Action::normal(pod, "TaintManagerEviction", message)
     };
     match time_to_eviction(observed, timer) {
         None if timer.is_some_and(|left| !left.is_zero()) => return vec![event("Cancelling deletion of")],

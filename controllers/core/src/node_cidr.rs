@@ -93,7 +93,7 @@ pub fn reconcile_with(observed: &Observed, secondary: Option<(IpNet, u8)>, relea
         let free: Option<Vec<IpNet>> = free.collect();
         let Some(free) = free else {
             let message = format!("Node {} status is now: CIDRNotAvailable", meta::name(&**node));
-            actions.push(Action::event(&**node, false, "CIDRNotAvailable", message));
+            actions.push(Action::normal(&**node, "CIDRNotAvailable", message));
             continue;
         };
         let body = json!({

@@ -204,7 +204,7 @@ fn publish(service: &Service, found: Result<Vec<IpAddr>, Pending>, now: Timestam
 
     let mut actions = vec![Action::update_status(&updated)];
     if let Err(pending) = found {
-        actions.push(Action::event(service, true, "SyncLoadBalancerFailed", pending.message));
+        actions.push(Action::warning(service, "SyncLoadBalancerFailed", pending.message));
     }
     actions
 }

@@ -198,7 +198,7 @@ where
     pods::rank_for_deletion(&mut active, observed.now, |pod| crowd.get(pods::node_name(pod)).copied().unwrap_or(0));
     for pod in &active[..surplus] {
         actions.push(Action::delete(&**pod));
-        actions.push(Action::event(owner, false, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(&**pod))));
+        actions.push(Action::normal(owner, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(&**pod))));
     }
 }
 

@@ -55,7 +55,7 @@ pub fn reconcile(pod: &Pod, claims: &[Arc<ResourceClaim>], templates: &[Arc<Reso
             batch.fill(std::iter::once_with(|| Action::create(&from_template(pod, entry, template))));
         } else {
             let message = format!("PodResourceClaim {entry}: resource claim template {template_name:?} not found");
-            batch.fill([Action::event(pod, true, "FailedResourceClaimCreation", message)]);
+            batch.fill([Action::warning(pod, "FailedResourceClaimCreation", message)]);
         }
     }
     let mut actions = batch.finish();

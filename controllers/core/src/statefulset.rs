@@ -211,7 +211,7 @@ impl Plan<'_> {
         if let Some(claim) = claims.into_iter().find(|claim| meta::is_deleting(*claim)) {
             let cause = format!("pvc {} is being deleted", meta::name(claim));
             let message = format!("Create Pod {name} in StatefulSet {} failed error: {cause}", meta::name(set));
-            batch.fill([Action::event(set, true, "FailedCreate", message)]);
+            batch.fill([Action::warning(set, "FailedCreate", message)]);
             return;
         }
         batch.fill([Action::create(&self.make(ordinal))]);
@@ -250,7 +250,7 @@ impl Plan<'_> {
     fn success(&self, reason: &'static str, verb: &str, pod: &Pod) -> Action {
         let set = &*self.observed.set;
         let message = format!("{verb} Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(set));
-        Action::event(set, false, reason, message)
+        Action::normal(set, reason, message)
     }
 
     fn is_old(&self, ordinal: i64, pod: &Pod) -> bool {

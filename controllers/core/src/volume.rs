@@ -179,7 +179,7 @@ fn order(claim: &PersistentVolumeClaim, provisioner: &str) -> Vec<Action> {
     );
     let annotations = json!({ PROVISIONER: provisioner, PROVISIONER_BETA: provisioner });
     let event = (provisioner != xebec_api::typed::csi::LOCAL_DRIVER)
-        .then(|| Action::event(claim, false, "ExternalProvisioning", message));
+        .then(|| Action::normal(claim, "ExternalProvisioning", message));
     event.into_iter().chain([Action::patch(claim, json!({ "metadata": { "annotations": annotations } }))]).collect()
 }
 
@@ -227,7 +227,7 @@ fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action>
         actions.push(Action::patch_status(claim, body));
     } else if awaits_resizer(claim, volume) == Some(true) {
         let message = "waiting for an external controller to expand this PVC";
-        actions.push(Action::event(claim, false, "ExternalExpanding", message.to_owned()));
+        actions.push(Action::normal(claim, "ExternalExpanding", message.to_owned()));
     }
     actions
 }
@@ -243,17 +243,17 @@ fn awaits_resizer(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> O
 fn lose(claim: &PersistentVolumeClaim, reason: &'static str, message: &str) -> Vec<Action> {
     let mut actions = set_phase(claim, "Lost");
     if !actions.is_empty() {
-        actions.insert(0, Action::event(claim, true, reason, message.to_owned()));
+        actions.insert(0, Action::warning(claim, reason, message.to_owned()));
     }
     actions
 }
 
 fn wait(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    [Action::event(claim, false, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
+    [Action::normal(claim, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
 }
 
 fn warn(claim: &PersistentVolumeClaim, reason: &'static str, message: String) -> Vec<Action> {
-    [Action::event(claim, true, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
+    [Action::warning(claim, reason, message)].into_iter().chain(set_phase(claim, "Pending")).collect()
 }
 
 /// Sets the phase of a claim without a volume, and clears what its status says of one.
@@ -332,7 +332,7 @@ fn release(volume: &PersistentVolume, spec: &PersistentVolumeSpec) -> Vec<Action
         return set_volume_phase(volume, "Released", None);
     };
     let mut actions = set_volume_phase(volume, "Failed", Some(message.clone()));
-    actions.push(Action::event(volume, true, reason, message));
+    actions.push(Action::warning(volume, reason, message));
     actions
 }
 

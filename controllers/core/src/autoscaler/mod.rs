@@ -150,7 +150,7 @@ impl Plan<'_> {
         let mut body = scale.body.clone();
         body["spec"]["replicas"] = json!(desired);
         self.actions.push(Action::Update { target: scale.target.clone(), subresource: Some("scale"), body });
-        self.actions.push(Action::event(&*self.observed.autoscaler, false, "SuccessfulRescale", summary));
+        self.actions.push(Action::normal(&*self.observed.autoscaler, "SuccessfulRescale", summary));
         self.past.note_change(self.observed.now, current, desired);
 
         let message = format!("the HPA controller was able to update the target scale to {desired}");
@@ -272,7 +272,7 @@ impl Plan<'_> {
     }
 
     fn warn(&mut self, reason: &'static str, message: String) {
-        self.actions.push(Action::event(&*self.observed.autoscaler, true, reason, message));
+        self.actions.push(Action::warning(&*self.observed.autoscaler, reason, message));
     }
 
     /// Sets a condition in place. Its time changes only if its value differs from the stored one.

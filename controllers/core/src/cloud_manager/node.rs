@@ -64,13 +64,10 @@ pub fn reconcile(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
         // A node that still reports contradicts the cloud, and one without an ID may only be misnamed.
         if is_ready || provider_id(node).is_empty() {
             let message = "the cloud provider has no instance for this node".to_owned();
-            return vec![
-                Action::event(node, true, "InstanceNotFound", message),
-                Action::Wake { after: UNREADY_INTERVAL },
-            ];
+            return vec![Action::warning(node, "InstanceNotFound", message), Action::Wake { after: UNREADY_INTERVAL }];
         }
         let message = format!("Deleting node {} because it does not exist in the cloud provider", meta::name(node));
-        return vec![Action::event(node, false, "DeletingNode", message), Action::delete(node)];
+        return vec![Action::normal(node, "DeletingNode", message), Action::delete(node)];
     };
     let mut addresses = instance.addresses.clone();
     let provided = provided_ips(node);

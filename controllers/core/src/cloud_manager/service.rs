@@ -77,16 +77,13 @@ pub fn ensured(service: &Service, addresses: &[LoadBalancerIngress]) -> Vec<Acti
     }
     vec![
         Action::patch_status(service, json!({ "loadBalancer": { "ingress": addresses } })),
-        Action::event(service, false, "EnsuredLoadBalancer", "Ensured load balancer".into()),
+        Action::normal(service, "EnsuredLoadBalancer", "Ensured load balancer".into()),
     ]
 }
 
 /// Records that the load balancer is gone. The API server has cleared the status if the type changed.
 pub fn deleted(service: &Service) -> Vec<Action> {
-    vec![
-        mark(service, None, false),
-        Action::event(service, false, "DeletedLoadBalancer", "Deleted load balancer".into()),
-    ]
+    vec![mark(service, None, false), Action::normal(service, "DeletedLoadBalancer", "Deleted load balancer".into())]
 }
 
 /// Whether load balancers may send to the node. Their own health checks decide about readiness.

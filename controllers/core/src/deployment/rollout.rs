@@ -256,7 +256,7 @@ impl<'a> Rollout<'a> {
     fn announce(&mut self, set: &ReplicaSet, from: i32, to: i32) {
         let direction = if to > from { "up" } else { "down" };
         let message = format!("Scaled {direction} replica set {} from {from} to {to}", meta::name(set));
-        self.events.push(Action::event(self.deployment(), false, "ScalingReplicaSet", message));
+        self.events.push(Action::normal(self.deployment(), "ScalingReplicaSet", message));
     }
 
     pub(super) fn was_complete(&self) -> bool {

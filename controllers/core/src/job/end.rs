@@ -189,13 +189,13 @@ fn is_suspended(status: Option<&JobStatus>) -> bool {
 /// The Events for the change from the current status to the next.
 pub(super) fn events(job: &Job, next: &JobStatus) -> Option<Action> {
     match (is_suspended(job.status.as_ref()), is_suspended(Some(next))) {
-        (false, true) => return Some(Action::event(job, false, SUSPENDED, "Job suspended".to_owned())),
-        (true, false) => return Some(Action::event(job, false, "Resumed", "Job resumed".to_owned())),
+        (false, true) => return Some(Action::normal(job, SUSPENDED, "Job suspended".to_owned())),
+        (true, false) => return Some(Action::normal(job, "Resumed", "Job resumed".to_owned())),
         _ => {}
     }
     let last = next.conditions.iter().flatten().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed"))?;
     if last.type_ == "Complete" {
-        return Some(Action::event(job, false, "Completed", "Job completed".to_owned()));
+        return Some(Action::normal(job, "Completed", "Job completed".to_owned()));
     }
     let reason = match last.reason.as_deref() {
         Some("PodFailurePolicy") => "PodFailurePolicy",
@@ -204,5 +204,5 @@ pub(super) fn events(job: &Job, next: &JobStatus) -> Option<Action> {
         Some("FailedIndexes") => "FailedIndexes",
         _ => "BackoffLimitExceeded",
     };
-    Some(Action::event(job, true, reason, last.message.clone().unwrap_or_default()))
+    Some(Action::warning(job, reason, last.message.clone().unwrap_or_default()))
 }

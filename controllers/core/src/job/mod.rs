@@ -145,7 +145,7 @@ fn untrack(pod: &Pod) -> Option<Action> {
 }
 
 fn delete(job: &Job, pod: &Pod) -> [Action; 2] {
-    [Action::delete(pod), Action::event(job, false, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)))]
+    [Action::delete(pod), Action::normal(job, "SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)))]
 }
 
 fn time_to_live(observed: &Observed, spec: &JobSpec) -> Option<Action> {

@@ -141,7 +141,7 @@ impl Term<'_> {
     async fn sync_node(&self, key: ObjectKey) -> Option<Outcome> {
         let node = self.nodes.get(&key).filter(|node| node::is_managed(node, self.provider.name()))?;
         let actions = self.provider.instance(&node).await.map(|instance| node::reconcile(&node, instance.as_ref()));
-        Some(Outcome::of(actions, |error| Action::event(&*node, true, "InstanceLookupFailed", error)))
+        Some(Outcome::of(actions, |error| Action::warning(&*node, "InstanceLookupFailed", error)))
     }
 
     async fn sync_service(&self, key: ObjectKey) -> Option<Outcome> {
@@ -160,7 +160,7 @@ impl Term<'_> {
             }
         };
         let event = |error| {
-            Action::event(&*service, true, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {error}"))
+            Action::warning(&*service, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {error}"))
         };
         Some(Outcome::of(actions, event))
     }
@@ -180,7 +180,7 @@ impl Term<'_> {
     async fn compare_routes(&self, routes: &dyn Routes, events: &mut Vec<Action>) -> Result<()> {
         let (nodes, cluster) = (self.managed_nodes(), &self.flags.cluster_cidr);
         let failed =
-            |node: &Node, error: &anyhow::Error| Action::event(node, true, "FailedToCreateRoute", format!("{error:#}"));
+            |node: &Node, error: &anyhow::Error| Action::warning(node, "FailedToCreateRoute", format!("{error:#}"));
         let tables =
             routes.tables().await.inspect_err(|error| events.extend(nodes.iter().map(|node| failed(node, error))))?;
         let mut result = Ok(());

@@ -69,7 +69,7 @@ fn registration_events(context: &Context, key: &ObjectKey) -> Vec<Action> {
     let name = &key.name;
     let event = |uid: String, reason: &'static str, what: String| {
         let metadata = ObjectMeta { name: Some(name.clone()), uid: Some(uid), ..ObjectMeta::default() };
-        Action::event(&Node { metadata, ..Node::default() }, false, reason, format!("Node {name} event: {what}"))
+        Action::normal(&Node { metadata, ..Node::default() }, reason, format!("Node {name} event: {what}"))
     };
     let removed = previous.map(|uid| event(uid, "RemovingNode", format!("Removing Node {name} from Controller")));
     let added = current.map(|uid| event(uid, "RegisteredNode", format!("Registered Node {name} in Controller")));
