@@ -30,6 +30,7 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
     let info = RequestInfo::new(request.method().as_str(), &decoded(request.uri().path()), &query);
     let verb = verb_label(&request, &info);
     let exchange = Exchange { app, peer, info, query, audit_id: audit_id(&request), recorder: Arc::default() };
+
     let Exchange { app, peer, info, audit_id, recorder, .. } = &exchange;
     let span = tracing::debug_span!("request", method = %request.method(), info.path, audit_id, peer = %peer.address);
     // Boxed: the future holds every handler's state, too much for the stack of an unoptimised build.
@@ -42,6 +43,7 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
             status_reply_to(&status, &accept)
         }
     };
+
     if let Ok(value) = HeaderValue::from_str(audit_id) {
         reply.headers_mut().insert(AUDIT_ID, value);
     }
@@ -51,6 +53,7 @@ pub async fn handle(app: Arc<App>, peer: Arc<Peer>, request: Request<Incoming>) 
             reply.headers_mut().append(WARNING, value);
         }
     }
+
     let code = reply.status().as_u16();
     let duration = (!exchange.is_long_running()).then(|| started.elapsed());
     let outcome =
@@ -73,6 +76,7 @@ pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incomin
     let Exchange { app, info, peer, .. } = exchange;
     // For `X-Forwarded-For`, if the request is proxied.
     request.extensions_mut().insert(Arc::clone(peer));
+
     if let Some(backend) = app.aggregator.route(app, info).await? {
         return Box::pin(backend.proxy(exchange, &user, request)).await;
     }
@@ -82,13 +86,16 @@ pub async fn route(exchange: &Exchange, user: User, mut request: Request<Incomin
     if metrics_api::serves(app, info) {
         return Box::pin(metrics_api::serve(exchange, request.headers())).await;
     }
+
     let served = app.objects.find(&info.api_group, &info.api_version, &info.resource).await?;
     handlers::dispatch(ResourceRequest::new(exchange, user, served, &request)?, request).await
 }
 
-/// Without a resource unless it is served, so that made-up paths cannot add series.
+/// A request's metric labels. They name only served resources, so that made-up paths cannot add series.
 fn labels(app: &App, info: &RequestInfo, verb: &'static str) -> RequestLabels {
-    let (group, version, plural) = (&info.api_group, &info.api_version, &info.resource);
+    let group = &info.api_group;
+    let version = &info.api_version;
+    let plural = &info.resource;
     let built_in = app.objects.registry.find(group, version, plural).cloned();
     let served = built_in.or_else(|| app.objects.crd_registry().find(group, version, plural).cloned());
     if !served.is_some_and(|served| info.subresource.is_empty() || served.api.subresource(&info.subresource).is_some())
@@ -97,20 +104,20 @@ fn labels(app: &App, info: &RequestInfo, verb: &'static str) -> RequestLabels {
             ["/healthz", "/livez", "/readyz", "/metrics", "/version"].into_iter().find(|path| *path == info.path);
         return RequestLabels { verb, subresource: path.unwrap_or_default().into(), ..RequestLabels::default() };
     }
+
     let scope = match (!info.name.is_empty() || info.verb == Verb::Create, info.namespace.is_empty()) {
         (true, _) => "resource",
         (false, false) => "namespace",
         (false, true) => "cluster",
     };
-    let (group, version, resource) = (group.clone(), version.clone(), plural.clone());
     RequestLabels {
         component: "apiserver",
-        group,
-        resource,
+        group: group.clone(),
+        resource: plural.clone(),
         scope,
         subresource: info.subresource.clone().into(),
         verb,
-        version,
+        version: version.clone(),
     }
 }
 
@@ -141,6 +148,7 @@ fn decoded(path: &str) -> String {
     if !path.contains('%') {
         return path.to_owned();
     }
+    // The query parser does the decoding, so what is special only in a query is escaped first.
     let escaped_plus = path.replace('+', "%2B").replace('&', "%26");
     Query::parse(&format!("p={escaped_plus}")).get("p").unwrap_or(path).to_owned()
 }

@@ -13,16 +13,22 @@ pub async fn enforce(
     if exchange.is_long_running() {
         return handling.await;
     }
+
     let timeout = timeout(exchange.query.get("timeout"), exchange.app.settings.request_timeout)?;
     let timed_out = |_| Err(Status::timeout("request did not complete within the allotted timeout", 0));
     tokio::time::timeout(timeout, handling).await.unwrap_or_else(timed_out)
 }
 
-fn timeout(asked: Option<&str>, most: Duration) -> Result<Duration, Status> {
-    let Some(asked) = asked.filter(|asked| !asked.is_empty()) else { return Ok(most) };
-    let nanos = time::parse_duration(asked)
+/// The client's `?timeout=` if it is positive, capped at `max`.
+fn timeout(requested: Option<&str>, max: Duration) -> Result<Duration, Status> {
+    let Some(requested) = requested.filter(|requested| !requested.is_empty()) else { return Ok(max) };
+    let nanos = time::parse_duration(requested)
         .map_err(|error| Status::bad_request(format!("invalid timeout specified in the request URL - {error}")))?;
-    Ok(u64::try_from(nanos).ok().filter(|nanos| *nanos > 0).map_or(most, |nanos| Duration::from_nanos(nanos).min(most)))
+
+    match u64::try_from(nanos) {
+        Ok(0) | Err(_) => Ok(max),
+        Ok(nanos) => Ok(Duration::from_nanos(nanos).min(max)),
+    }
 }
 
 #[cfg(test)]

@@ -55,7 +55,9 @@ impl Fairness {
         let configuration = Configuration::new(Vec::new(), Vec::new());
         let mut dispatcher = Dispatcher::new(seats.max(1));
         dispatcher.configure(configuration.levels());
-        let (configuration, dispatcher) = (ArcSwap::from_pointee(configuration), Arc::new(Mutex::new(dispatcher)));
+
+        let configuration = ArcSwap::from_pointee(configuration);
+        let dispatcher = Arc::new(Mutex::new(dispatcher));
         Self { configuration, dispatcher, throttle: Throttle::default(), max_in_flight }
     }
 
@@ -65,6 +67,7 @@ impl Fairness {
         let seated = dispatcher.configure(configuration.levels());
         self.configuration.store(Arc::new(configuration));
         drop(dispatcher);
+
         hand_over(&self.dispatcher, seated);
     }
 
@@ -90,6 +93,7 @@ impl Fairness {
         if exchange.is_proxied() || exchange.app.aggregator.backend(&exchange.info.path).is_some() {
             return Ok(Permit::default());
         }
+
         let configuration = self.configuration.load_full();
         let class = configuration.classify(&Attributes::of_request(user, &exchange.info));
         let is_urgent = URGENT_LEVELS.contains(&meta::name(class.level));
@@ -112,6 +116,7 @@ impl Fairness {
         };
         let admitted =
             self.dispatcher.lock().arrive(meta::name(class.level), class.flow, waiter, |one| !one.is_closed());
+
         let seat = match (admitted, receiver) {
             (Admitted::Exempt, _) => None,
             (Admitted::Seated(seat), _) => Some(Occupied(Some(seat), Arc::clone(&self.dispatcher))),
@@ -121,6 +126,7 @@ impl Fairness {
             }
             _ => return Err(rejected()),
         };
+
         Ok(Permit { _slot: None, _seat: seat, is_urgent, uids: [uid(class.schema), uid(class.level)] })
     }
 
@@ -135,7 +141,9 @@ impl Permit {
     pub fn describe(self, headers: &mut HeaderMap) {
         let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
         for (name, uid) in names.into_iter().zip(self.uids) {
-            uid.map(|uid| headers.insert(name, uid));
+            if let Some(uid) = uid {
+                headers.insert(name, uid);
+            }
         }
     }
 }

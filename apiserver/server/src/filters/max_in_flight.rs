@@ -21,7 +21,7 @@ impl MaxInFlight {
     }
 }
 
-/// A limit of 0 is none.
+/// A limit of 0 means unlimited.
 fn slots(limit: usize) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(if limit == 0 { Semaphore::MAX_PERMITS } else { limit.min(Semaphore::MAX_PERMITS) }))
 }

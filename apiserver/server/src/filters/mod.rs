@@ -34,7 +34,7 @@ static POLICY_WAITERS: Semaphore = Semaphore::const_new(1024);
 /// One request and what is known about it before authentication. Its attributes are parsed once: what is authorized is
 /// what the handler does.
 pub struct Exchange {
-    /// The server.
+    /// State shared by all requests.
     pub app: Arc<App>,
     /// The client's end of the connection.
     pub peer: Arc<Peer>,
@@ -68,6 +68,7 @@ pub async fn run(exchange: &Exchange, request: Request<Incoming>) -> Result<Repl
     if HEALTH_PATHS.into_iter().any(is_below) {
         return Ok(Box::pin(nonresource::health(app, &info.path, query)).await);
     }
+
     let mut audit = RequestAudit::default();
     let result = deadline::enforce(exchange, std::pin::pin!(authenticated(exchange, &mut audit, request))).await;
     audit.finish(exchange.is_long_running(), result).await
@@ -79,24 +80,31 @@ async fn authenticated(
     mut request: Request<Incoming>,
 ) -> Result<Reply, Status> {
     let Exchange { app, peer, info, query, recorder, .. } = exchange;
+
+    // The audit event begins before a failed authentication is returned, so that failures are audited too.
     let received = jiff::Timestamp::now();
     let user = app.authenticator.authenticate(peer, &info.path, request.headers_mut()).await;
     audit.begin(exchange, received, user.as_ref(), &mut request).await?;
     let user = user?;
+
     let header_bytes =
         request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD_BYTES);
     let mut header_memory = app.bodies.reserve(&user.name);
     header_memory.grow_to(HEADER_COPIES * header_bytes.sum::<usize>())?;
+
     until_policy_is_read(app, &user).await?;
     let impersonated = authn::impersonate(&user, request.headers_mut(), &app.authorizer).await?;
     let user = impersonated.inspect(|target| audit.impersonates(target)).unwrap_or(user);
+
     if let Some(election) = nonresource::election_of(&info.path) {
         // An election is authorized as an update of the Lease that mirrors it.
         return Box::pin(nonresource::leadership(app, &user, request.method(), election, query)).await;
     }
+
     // A watch holds its seat until its stream begins.
     let seat = waiting(recorder, app.fairness.admit(exchange, &user)).await?;
     app.authorizer.check(&user, info, query, recorder).await?;
+
     let mut reply = app.fairness.execute(&seat, std::pin::pin!(router::route(exchange, user, request))).await?;
     seat.describe(reply.headers_mut());
     Ok(reply)

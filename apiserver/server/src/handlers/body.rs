@@ -21,7 +21,7 @@ const YAML_BYTES_PER_VALUE: usize = 4;
 
 /// A request's body.
 pub struct Payload {
-    /// The bytes.
+    /// The whole body, not yet decoded.
     pub bytes: Bytes,
     /// Content-Type as given.
     pub content_type: String,
@@ -73,7 +73,7 @@ impl Payload {
         }
     }
 
-    /// The object of the call's kind, with warnings about fields.
+    /// Decodes an object of the request's kind, with warnings about unknown and duplicate fields.
     pub fn object(
         &self,
         request: &ResourceRequest,
@@ -87,7 +87,7 @@ impl Payload {
         }
     }
 
-    /// An object of a defined kind.
+    /// Decodes a custom resource, which has no protobuf encoding.
     fn custom_object(
         &self,
         descriptor: &ResourceDescriptor,
@@ -98,6 +98,7 @@ impl Payload {
             let GroupVersionKind { version, kind, .. } = &descriptor.gvk;
             Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
         };
+
         let mut found = Vec::new();
         let value = match media {
             MediaType::Protobuf => {
@@ -116,13 +117,16 @@ impl Payload {
                 value
             }
         };
+
         let kind = meta::kind(&value);
         if kind.is_empty() {
             return Err(Status::bad_request(format!("Object 'Kind' is missing in '{value}'")));
         }
         expect_kind(&descriptor.gvk, meta::api_version(&value), kind)?;
+
         let Decoded { mut value, strict } = descriptor.decode_owned(value).map_err(|error| refused(&error))?;
         found.extend(strict.iter().map(ToString::to_string));
+
         meta::set_gvk(&mut value, &descriptor.gvk);
         self.audit(&value);
         Ok((value, check_strict(&descriptor.gvk, &found, validation)?))
@@ -136,6 +140,7 @@ impl Payload {
     ) -> Result<(Value, Vec<String>), Status> {
         let media = negotiate_input(&self.content_type).map_err(super::negotiation_status)?;
         let bad = |error: codec::Error| undecodable(gvk, &error);
+
         if media == MediaType::Protobuf {
             let unknown = codec::decode_envelope(&self.bytes).map_err(bad)?;
             expect_kind(gvk, unknown.api_version, unknown.kind)?;
@@ -145,6 +150,7 @@ impl Payload {
             self.audit(&object);
             return Ok((object, Vec::new()));
         }
+
         let mut found = Vec::new();
         let Decoded { mut value, strict } = match media {
             MediaType::Yaml => {
@@ -159,6 +165,7 @@ impl Payload {
                 self.decode(|budget| codec::decode_json_within(gvk, &self.bytes, budget))?.map_err(bad)?
             }
         };
+
         found.extend(strict.iter().map(ToString::to_string));
         meta::set_gvk(&mut value, gvk);
         self.audit(&value);
@@ -166,12 +173,12 @@ impl Payload {
     }
 }
 
-/// The Content-Type header, or nothing.
+/// The Content-Type header; empty if it is missing or not text.
 pub fn content_type(headers: &HeaderMap) -> &str {
     headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// What becomes of fields that the kind does not have, or that are there twice.
+/// Applies `fieldValidation` to unknown and duplicate fields: warnings, or a 400.
 fn check_strict(gvk: &GroupVersionKind, strict: &[String], validation: FieldValidation) -> Result<Vec<String>, Status> {
     strict_warnings(strict, validation).map_err(|refusal| {
         let GroupVersionKind { version, kind, .. } = gvk;
@@ -179,7 +186,7 @@ fn check_strict(gvk: &GroupVersionKind, strict: &[String], validation: FieldVali
     })
 }
 
-/// The warnings about such fields, or the words of their rejection.
+/// The warnings about unknown and duplicate fields, or an error under `fieldValidation=Strict`.
 pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
     match validation {
         _ if strict.is_empty() => Ok(Vec::new()),
@@ -189,17 +196,19 @@ pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result
     }
 }
 
-/// A body without type is taken for what the URL says; another type is rejected.
+/// Checks the body's `apiVersion` and `kind` against the URL's. Missing ones are accepted.
 fn expect_kind(gvk: &GroupVersionKind, api_version: &str, kind: &str) -> Result<(), Status> {
     let wanted = gvk.api_version();
     let generic = gvk.kind == "DeleteOptions" && kind == "DeleteOptions";
     // It has the same fields, and cluster-autoscaler and fabric8 still send it.
     let is_old_eviction = gvk.group == "policy" && gvk.kind == "Eviction" && api_version == "policy/v1beta1";
+
     if (kind.is_empty() || kind == gvk.kind) && (api_version.is_empty() || api_version == wanted || is_old_eviction)
         || generic
     {
         return Ok(());
     }
+
     let given = GroupVersionKind::from_api_version(api_version, kind).unwrap_or_default();
     if kind != gvk.kind {
         return Err(Status::bad_request(format!(

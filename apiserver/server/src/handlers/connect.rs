@@ -21,6 +21,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
     if request.info.is_connect() {
         admit(request).await?;
     }
+
     let subresource = request.info.subresource.as_str();
     if subresource == "proxy" {
         return proxy(request, http_request).await;
@@ -28,6 +29,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
     if subresource == "log" {
         check_log_options(&request.query, &request.info.name)?;
     }
+
     let pod = object(request, "pods", &request.info.name).await?;
     let path = stream_path(&pod, subresource, &request.query)?;
     let target = match meta::str_at(&pod, &["spec", "nodeName"]) {
@@ -36,6 +38,7 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
         "" => return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod)))),
         node => kubelet_target(request, node, path).await?,
     };
+
     if subresource == "log" && is_websocket(http_request.headers()) {
         return forward_log(http_request, target).await;
     }
@@ -43,10 +46,12 @@ pub async fn serve(request: &ResourceRequest, http_request: Request<Incoming>) -
 }
 
 async fn proxy(request: &ResourceRequest, mut http_request: Request<Incoming>) -> Result<Reply, Status> {
-    let (info, query) = (&request.info, http_request.uri().query().unwrap_or_default());
+    let info = &request.info;
+    let query = http_request.uri().query().unwrap_or_default();
     let root = proxy_root(info);
     let is_page =
         matches!(*http_request.method(), Method::GET | Method::HEAD) && !http_request.headers().contains_key(UPGRADE);
+
     // Without the slash, a page's relative links would leave the proxy.
     if is_page && info.parts.len() <= 3 && !info.path.ends_with('/') {
         let location = format!("{root}/{}{query}", if query.is_empty() { "" } else { "?" });
@@ -54,16 +59,14 @@ async fn proxy(request: &ResourceRequest, mut http_request: Request<Incoming>) -
         reply.headers_mut().insert(LOCATION, location.try_into().map_err(|_| Status::bad_request("invalid query"))?);
         return Ok(reply);
     }
+
     let target = proxy_target(request, query).await?;
     // Links can be rewritten only in a page that is not compressed.
-    if http_request
-        .headers()
-        .get(ACCEPT)
-        .and_then(|accept| accept.to_str().ok())
-        .is_some_and(|accept| accept.contains("html"))
-    {
+    let accept = http_request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    if accept.is_some_and(|accept| accept.contains("html")) {
         http_request.headers_mut().remove(ACCEPT_ENCODING);
     }
+
     let rewriter = LinkRewriter::new(&root, &target.authority);
     Ok(rewrite_links(forward(http_request, target).await?, rewriter))
 }
@@ -79,6 +82,7 @@ async fn admit(request: &ResourceRequest) -> Result<(), Status> {
     if request.info.subresource != "proxy" {
         request.authorize_create().await?;
     }
+
     let admission = Admission::new(request, Operation::Connect, Options::Connect, None);
     admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await
 }
@@ -88,12 +92,14 @@ async fn proxy_target(request: &ResourceRequest, query: &str) -> Result<Target, 
     if !matches!(scheme, "" | "http" | "https") {
         return Err(Status::bad_request(format!("invalid scheme {scheme:?}: use http or https")));
     }
+
     let path = backend_path(request, query);
     let endpoint = match request.info.resource.as_str() {
         "nodes" => return kubelet_target(request, name, path).await,
         "pods" => pod_endpoint(&object(request, "pods", name).await?, port)?,
         _ => service_endpoint(request, &object(request, "services", name).await?, port).await?,
     };
+
     let permit = request.app.node_streams.open(&request.ctx.user.name, endpoint.node.as_deref().unwrap_or_default())?;
     let tls = (scheme == "https").then(|| Tls::anonymous(&endpoint.host));
     let connection = request.app.egress.connect(&endpoint, tls.as_ref()).await?;
@@ -116,6 +122,7 @@ async fn service_endpoint(request: &ResourceRequest, service: &Value, port: &str
             return Ok(Endpoint { node, ..candidate.endpoint });
         }
     }
+
     Err(Status::service_unavailable(format!("no endpoints available for service {:?}", meta::name(service))))
 }
 

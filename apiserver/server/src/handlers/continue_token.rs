@@ -39,16 +39,17 @@ impl ContinueToken {
         &self.start
     }
 
-    /// As clients carry it.
+    /// The opaque form that clients see: JSON in URL-safe base64.
     pub fn encode(&self) -> String {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Reads it back.
+    /// Parses a client's token; a malformed one is a 400.
     pub fn decode(token: &str) -> Result<Self, Status> {
         let invalid = |why: &str| Status::bad_request(format!("continue key is not valid: {why}"));
         let bytes = URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|_| invalid("not base64"))?;
         let read: Self = serde_json::from_slice(&bytes).map_err(|_| invalid("not JSON"))?;
+
         if read.v != VERSION {
             return Err(invalid("incorrect encoding or version"));
         }
@@ -58,6 +59,7 @@ impl ContinueToken {
         if read.start.is_empty() || read.start.split('/').any(|part| part == "..") {
             return Err(invalid("encoded start key is missing or not clean"));
         }
+
         Ok(read)
     }
 }

@@ -17,6 +17,7 @@ pub async fn delete(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let descriptor = &request.served.descriptor;
     let deleted = delete_object(request, &request.info.name, &options).await?;
     request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
+
     match deleted {
         Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),
         Deleted::Gone(object) => {
@@ -38,6 +39,7 @@ fn options(request: &ResourceRequest, payload: &Payload) -> Result<DeleteOptions
     if payload.bytes.is_empty() {
         return DeleteOptions::from_query(&request.query).map_err(options_status);
     }
+
     let gvk = GroupVersionKind::new("", "v1", "DeleteOptions");
     let (body, _) = payload.object_of(&gvk, FieldValidation::Ignore)?;
     DeleteOptions::from_body(&body).map_err(options_status)
@@ -48,17 +50,19 @@ pub async fn delete_collection(request: &ResourceRequest, payload: &Payload) -> 
     let options = options(request, payload)?;
     let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
     let listed = collect(request, &list).await?;
+
     let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
     for entry in &listed.entries {
         let object = entry.value();
         let one = request.derived(&request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
         match delete_object(&one, meta::name(&object), &options).await {
             Ok(Deleted::Gone(object) | Deleted::Marked(object)) => items.push(list_body::item(&request.served, object)),
-            // A conflict with another writer.
+            // Another client deleted it since the list.
             Err(status) if status.code == 404 => {}
             Err(status) => return Err(status),
         }
     }
+
     let gvk = &request.served.descriptor.gvk;
     let list = json!({"apiVersion": gvk.api_version(), "kind": request.served.list_kind,
         "metadata": {"resourceVersion": listed.revision.to_string()}, "items": items});

@@ -40,13 +40,17 @@ pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> 
             metadata["remainingItemCount"] = Value::from(remaining);
         }
     }
-    let (form, entries, wanted) = (form(request, metadata), listed.entries, request.wanted);
+
+    let form = form(request, metadata);
+    let entries = listed.entries;
+    let wanted = request.wanted;
     let served = Arc::clone(&request.served);
     let media = match (wanted.media, wanted.transform) {
         (MediaType::Protobuf, Transform::Table { .. }) if request.accepts_json => MediaType::Json,
         (MediaType::Protobuf, Transform::Table { .. }) => return Err(not_acceptable()),
         (media, _) => media,
     };
+
     let pieces = match (media, wanted.transform) {
         (MediaType::Protobuf, Transform::None) => {
             protobuf_list(&form.head, entries, move |entry| protobuf(&served, entry))?
@@ -70,6 +74,7 @@ pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> 
             json_list(&head, items_key, entries, move |entry| [Bytes::new(), item(entry).to_string().into()])
         }
     };
+
     Ok(chunked_reply(&request.headers, media.as_str(), pieces))
 }
 
@@ -105,7 +110,8 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
 /// An object as an item of a list: only custom resources keep `apiVersion` and `kind`, as upstream's.
 pub fn item(served: &ServedResource, mut object: Value) -> Value {
     if served.descriptor.custom.is_none() {
-        ["apiVersion", "kind"].into_iter().for_each(|field| drop(meta::remove(&mut object, &[field])));
+        meta::remove(&mut object, &["apiVersion"]);
+        meta::remove(&mut object, &["kind"]);
     }
     object
 }
@@ -155,6 +161,7 @@ fn yaml_list(Form { head, items_key, item }: Form, entries: Vec<Arc<Entry>>) -> 
         head.as_object().into_iter().flatten().map(|(key, value)| format!("{key}: {value}\n")).collect()
     });
     let head = format!("{head}{items_key}:{}\n", if entries.is_empty() { " []" } else { "" });
+
     let items = entries.into_iter().map(move |entry| {
         let sequence = json!([item(&entry)]);
         Bytes::from(yaml(&sequence).unwrap_or_else(|| format!("- {}\n", sequence[0])))
@@ -173,7 +180,9 @@ fn protobuf_list(
     let gvk = meta::gvk(head).map_err(|error| failed(&error))?;
     let empty = codec::encode_list(&gvk, &head["metadata"], []).map_err(|error| failed(&error))?;
     let metadata = raw(empty.into()).ok_or_else(not_acceptable)?;
-    let (mut length, mut kept) = (metadata.len(), Vec::new());
+
+    let mut length = metadata.len();
+    let mut kept = Vec::new();
     for entry in &entries {
         let item = enveloped(entry).and_then(raw).ok_or_else(not_acceptable)?;
         length += content_header(item.len()).len() + item.len();
@@ -181,6 +190,7 @@ fn protobuf_list(
             kept.push(item);
         }
     }
+
     let others = entries.into_iter().skip(kept.len()).filter_map(move |entry| enveloped(&entry).and_then(raw));
     let items = kept.into_iter().chain(others).flat_map(|item| [content_header(item.len()), item]);
     Ok(Box::new([envelope_type(&gvk), content_header(length), metadata].into_iter().chain(items)))
@@ -191,6 +201,7 @@ fn envelope_type(gvk: &GroupVersionKind) -> Bytes {
     let mut type_meta = Vec::new();
     prost::encoding::string::encode(1, &gvk.api_version(), &mut type_meta);
     prost::encoding::string::encode(2, &gvk.kind, &mut type_meta);
+
     let mut out = codec::MAGIC.to_vec();
     prost::encoding::bytes::encode(1, &type_meta, &mut out);
     out.into()

@@ -47,7 +47,7 @@ use xebec_apiserver_core::request::{
 use xebec_apiserver_core::table::IncludeObject;
 use xebec_apiserver_core::{Recorder, RequestContext, User};
 
-/// Which objects of a collection are meant.
+/// A request's name and selectors, as a predicate on an object's key and cache entry.
 pub type Filter = Arc<dyn Fn(&str, &Entry) -> bool + Send + Sync>;
 
 /// Field manager of a client without a User-Agent.
@@ -56,53 +56,58 @@ const FENCE_HEADER: &str = "x-xebec-fence";
 
 /// One authorized request for a resource.
 pub struct ResourceRequest {
-    /// The server.
+    /// State shared by all requests.
     pub app: Arc<App>,
-    /// Where it is in the URL space.
+    /// Verb, resource, namespace and name, from the URL.
     pub info: RequestInfo,
-    /// Its parameters.
+    /// The URL's query parameters.
     pub query: Query,
     /// User, time and fresh randomness.
     pub ctx: RequestContext,
-    /// The resource.
+    /// The resource, in the requested version.
     pub served: Arc<ServedResource>,
-    /// The leadership it is made under.
+    /// The fencing token: writes fail once the client is no longer the leader.
     pub fence: Option<Fence>,
-    /// What the client wants back.
+    /// The negotiated encoding and form of the response.
     pub wanted: Wanted,
     /// Whether JSON is acceptable where there is no protobuf.
     pub accepts_json: bool,
-    /// Its headers.
+    /// The HTTP headers; empty for the server's own requests.
     pub headers: HeaderMap,
     /// Takes warnings and audit annotations.
     pub recorder: Arc<Recorder>,
     /// Which parts of the admission chain see it.
     pub admission: Scope,
-    /// How far the caches must be for its admission.
+    /// The revision that caches must reach before admission reads them.
     pub freshness: Arc<Freshness>,
     /// Its part of the memory for large requests.
     memory: RequestMemory,
 }
 
 impl ResourceRequest {
-    /// Reads a request; the body stays where it is.
+    /// Parses a request's headers and query. The body is not read.
     pub fn new(
         exchange: &Exchange,
         user: User,
         served: Arc<ServedResource>,
         http_request: &Request<Incoming>,
     ) -> Result<Self, Status> {
-        let (info, query) = (exchange.info.clone(), exchange.query.clone());
+        let info = exchange.info.clone();
+        let query = exchange.query.clone();
         info.check_route(served.descriptor.namespaced)?;
+
         let text =
             |name: &str| http_request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let (accept, agent) = (text("accept"), text("user-agent"));
+        let accept = text("accept");
+        let agent = text("user-agent");
+
         let accepts_json = accept.contains("application/json") || accept.contains("*/*");
         // The Accept header of a proxied request is for the backend.
         let accept = if info.is_connect() { "" } else { accept };
         let has_table = tables::has_table(&served, &info.subresource);
         let mut wanted = negotiate_output(accept, query.get("pretty"), agent, has_table).map_err(negotiation_status)?;
         check_transform(accept, wanted, &info, &query)?;
+
         let has_protobuf =
             served.descriptor.custom.is_none() || info.subresource == "scale" || wanted.transform != Transform::None;
         if wanted.media == MediaType::Protobuf && !has_protobuf {
@@ -111,10 +116,12 @@ impl ResourceRequest {
             }
             wanted.media = MediaType::Json;
         }
+
         let fence = match text(FENCE_HEADER) {
             "" => None,
             token => Some(Fence::parse(token).ok_or_else(commit::leadership_lost)?),
         };
+
         let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
         let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());
         let memory = RequestMemory::new(exchange.app.bodies.reserve(&user.name));
@@ -125,6 +132,7 @@ impl ResourceRequest {
             user,
             field_manager: manager.or(agent).unwrap_or(UNKNOWN_MANAGER).to_owned(),
         };
+
         Ok(Self {
             app: Arc::clone(&exchange.app),
             info,
@@ -158,6 +166,7 @@ impl ResourceRequest {
         };
         let mut info = RequestInfo::new("GET", &path, &Query::default());
         info.verb = verb;
+
         let ctx = RequestContext {
             now: jiff::Timestamp::now(),
             uid: uuid::Uuid::new_v4().to_string(),
@@ -166,6 +175,7 @@ impl ResourceRequest {
             field_manager: "kube-apiserver".into(),
         };
         let memory = RequestMemory::new(app.bodies.reserve(&ctx.user.name));
+
         Self {
             app: Arc::clone(app),
             info,
@@ -220,25 +230,35 @@ impl ResourceRequest {
         WriteOptions::parse(&self.query, kind).map_err(options_status)
     }
 
-    /// Whether the client selects.
+    /// Whether the request has a label or field selector.
     pub fn has_selector(&self) -> bool {
         ["labelSelector", "fieldSelector"].iter().any(|key| self.query.get(key).is_some_and(|value| !value.is_empty()))
     }
 
-    /// What every object that the options select has in the watch cache's index.
+    /// The keys of the watch cache's index that every selected object has.
     pub fn index_keys(&self, options: &ListOptions) -> Vec<IndexKey> {
+        let mut keys = Vec::new();
+        if self.served.descriptor.custom.is_none()
+            && let Ok(fields) = FieldSelector::parse(&options.field_selector)
+            && let Some(node) = fields.exact(NODE_NAME)
+            && !node.is_empty()
+        {
+            keys.push(IndexKey::node(node));
+        }
+
         // A conversion webhook may change labels.
-        let labels =
-            LabelSelector::parse(&options.label_selector).ok().filter(|_| self.served.conversion_webhook().is_none());
-        let labels =
-            labels.iter().flat_map(LabelSelector::requirements).filter_map(|wanted| match &wanted.values[..] {
-                [value] if wanted.operator == Operator::In => Some(IndexKey::label(&wanted.key, value)),
-                _ => None,
-            });
-        let fields =
-            FieldSelector::parse(&options.field_selector).ok().filter(|_| self.served.descriptor.custom.is_none());
-        let node = fields.as_ref().and_then(|fields| fields.exact(NODE_NAME)).filter(|name| !name.is_empty());
-        node.map(IndexKey::node).into_iter().chain(labels).collect()
+        if self.served.conversion_webhook().is_none()
+            && let Ok(labels) = LabelSelector::parse(&options.label_selector)
+        {
+            for requirement in labels.requirements() {
+                if requirement.operator == Operator::In
+                    && let [value] = &requirement.values[..]
+                {
+                    keys.push(IndexKey::label(&requirement.key, value));
+                }
+            }
+        }
+        keys
     }
 
     /// Which objects the options select.
@@ -249,12 +269,14 @@ impl ResourceRequest {
         let gvk = &self.served.descriptor.gvk;
         let defined = self.served.descriptor.custom.as_ref().map(|kind| kind.selectable.as_slice());
         core_fields::check(&fields, &gvk.group, &gvk.version, &gvk.kind, defined).map_err(Status::bad_request)?;
+
         // The cache knows no schema: what a CRD makes selectable is read from the object.
         let selects_content =
             fields.requirements().iter().any(|r| defined.is_some_and(|defined| defined.contains(&r.field)));
         let served = selects_content.then(|| Arc::clone(&self.served));
         let name = self.info.name.clone();
         let namespaced = self.served.descriptor.namespaced;
+
         Ok(Arc::new(move |key: &str, entry: &Entry| {
             let own = if namespaced { key.split_once('/').map_or(key, |(_, name)| name) } else { key };
             (name.is_empty() || own == name)
@@ -269,14 +291,17 @@ impl ResourceRequest {
 
 /// Handles a request for a resource.
 pub async fn dispatch(request: ResourceRequest, http_request: Request<Incoming>) -> Result<Reply, Status> {
-    known_verb(&request)?;
+    check_verb(&request)?;
     if request.info.is_connect() || (request.info.api_group.is_empty() && request.info.subresource == "log") {
         return Box::pin(connect::serve(&request, http_request)).await;
     }
+
     let reads = matches!(request.info.verb, Verb::Get | Verb::List | Verb::Watch);
-    let (group, resource) = (&request.info.api_group, &request.info.resource);
+    let group = &request.info.api_group;
+    let resource = &request.info.resource;
     request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
     request.recorder.warn_all(request.served.descriptor.custom.as_ref().and_then(|kind| kind.warning.clone()));
+
     if request.info.verb == Verb::Watch && crate::http::websocket::is_websocket(&request.headers) {
         crate::watch::upgrade(http_request, Box::pin(read(&request)).await?)
     } else if reads {
@@ -326,16 +351,18 @@ async fn change(request: &ResourceRequest, payload: &body::Payload) -> Result<Re
 
 /// 404 for subresources that the resource does not have, 405 for what discovery does not promise: a collection of
 /// Namespaces, say, is not deleted.
-fn known_verb(request: &ResourceRequest) -> Result<(), Status> {
-    let (api, info) = (&request.served.api, &request.info);
+fn check_verb(request: &ResourceRequest) -> Result<(), Status> {
+    let api = &request.served.api;
+    let info = &request.info;
     let verbs = match info.subresource.as_str() {
         "" => &api.verbs,
         name => &api.subresource(name).ok_or_else(Status::path_not_found)?.verbs,
     };
-    let of_one = matches!(info.verb, Verb::Update | Verb::Patch | Verb::Delete);
+
+    let needs_name = matches!(info.verb, Verb::Update | Verb::Patch | Verb::Delete);
     // A proxy passes on every method, OPTIONS too.
     let known = verbs.contains(&info.verb.as_str()) || info.subresource == "proxy";
-    if known && !(of_one && info.name.is_empty()) { Ok(()) } else { Err(Status::method_not_allowed()) }
+    if known && !(needs_name && info.name.is_empty()) { Ok(()) } else { Err(Status::method_not_allowed()) }
 }
 
 /// Rejects a Table or a metadata-only response that cannot be given as it was asked for.
@@ -344,6 +371,7 @@ fn check_transform(accept: &str, wanted: Wanted, info: &RequestInfo, query: &Que
     let kinds = || accept.split([';', ',']).filter_map(|parameter| parameter.trim().strip_prefix("as="));
     let is_asked = |kind: &str| kinds().any(|asked| asked == kind);
     let include = query.get("includeObject").unwrap_or_default();
+
     match (wanted.transform, info.verb) {
         (Transform::Table { .. }, _) if wanted.media == MediaType::Protobuf && !accept.contains("json") => {
             Err(Status::not_acceptable(&["application/json", "application/yaml", MediaType::Protobuf.as_str()]))
@@ -361,22 +389,17 @@ fn check_transform(accept: &str, wanted: Wanted, info: &RequestInfo, query: &Que
     }
 }
 
-/// 406 and 415.
+/// The 406 or 415 for a failed content negotiation.
 pub fn negotiation_status(error: NegotiationError) -> Status {
-    let list = |text: &str| -> Vec<String> { text.split(", ").map(str::to_owned).collect() };
     match error {
-        NegotiationError::NotAcceptable(accepted) => {
-            let accepted = list(&accepted);
-            Status::not_acceptable(&accepted.iter().map(String::as_str).collect::<Vec<_>>())
-        }
+        NegotiationError::NotAcceptable(accepted) => Status::not_acceptable(&accepted.split(", ").collect::<Vec<_>>()),
         NegotiationError::UnsupportedMediaType(accepted) => {
-            let accepted = list(&accepted);
-            Status::unsupported_media_type(&accepted.iter().map(String::as_str).collect::<Vec<_>>())
+            Status::unsupported_media_type(&accepted.split(", ").collect::<Vec<_>>())
         }
     }
 }
 
-/// 400 and 422 of parameters.
+/// The 400 or 422 for invalid query parameters.
 pub fn options_status(error: OptionsError) -> Status {
     error.to_status()
 }

@@ -21,6 +21,7 @@ pub async fn patch(request: &ResourceRequest, payload: &Payload) -> Result<Reply
     prefetch(request).await?;
     let mut body = PatchBody::read(request, &request.served.descriptor.gvk, payload, &options)?;
     request.recorder.warn_all(std::mem::take(&mut body.warnings));
+
     let mut patch = Patch { request, body, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut patch).await?;
     respond::written(request, written)
@@ -45,12 +46,16 @@ impl Patch<'_> {
 
     /// The result of a server-side apply, decoded like a body.
     fn applied(&self, live: Option<&Value>, config: &Value) -> Result<Value, Status> {
-        let (request, descriptor) = (self.request, &self.request.served.descriptor);
+        let request = self.request;
+        let descriptor = &self.request.served.descriptor;
         let mut merged = apply(descriptor, live, config, writer(request), self.options.force, &request.ctx)?;
-        // They were just written, and need no decoding.
+
+        // The managed fields were just written, and need no decoding.
         let managed_fields = meta::remove(&mut merged, &["metadata", "managedFields"]);
         let mut new = self.decode(merged, |error| Status::bad_request(error))?.value;
-        managed_fields.into_iter().for_each(|entries| meta::set(&mut new, &["metadata", "managedFields"], entries));
+        if let Some(entries) = managed_fields {
+            meta::set(&mut new, &["metadata", "managedFields"], entries);
+        }
         meta::set_gvk(&mut new, &descriptor.gvk);
         Ok(new)
     }
@@ -65,20 +70,19 @@ impl Patch<'_> {
             Some(_) => stored.clone(),
             None => without_managed_fields(stored),
         };
+
         let patched = match self.body.kind {
             PatchType::Json => json_patch(stored, document),
             PatchType::Merge => merge_patch_owned(base(), document),
             PatchType::Strategic => strategic_merge_patch_owned(gvk, base(), document),
             PatchType::Apply => {
                 let stated = descriptor.confine_configuration(&self.request.info.subresource, document);
-                return of_subresource(
-                    self.request,
-                    stored,
-                    self.applied(Some(&descriptor.defaulted(stored)), &stated)?,
-                );
+                let applied = self.applied(Some(&descriptor.defaulted(stored)), &stated)?;
+                return of_subresource(self.request, stored, applied);
             }
         };
         let patched = patched.map_err(|error: PatchError| error.to_status())?;
+
         if !["", &gvk.kind].contains(&meta::kind(&patched)) && descriptor.custom.is_none() {
             return Err(invalid_patch(&format!(
                 "a patch cannot change the kind {} to {}",
@@ -86,25 +90,28 @@ impl Patch<'_> {
                 meta::kind(&patched)
             )));
         }
+
         let mut strict = self.body.strict.clone();
         let validation = self.options.field_validation;
         // Decoding drops an empty list, which here asks to clear the managed fields.
         let clears_managed_fields = patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty);
         let decoded = self.decode(patched, invalid_patch)?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
-        self.request
-            .recorder
-            .warn_all(strict_warnings(&strict, validation).map_err(|refusal| invalid_patch(&refusal))?);
+        let warnings = strict_warnings(&strict, validation).map_err(|error| invalid_patch(&error))?;
+        self.request.recorder.warn_all(warnings);
+
         let mut new = decoded.value;
         meta::set_gvk(&mut new, gvk);
         if clears_managed_fields {
             meta::set(&mut new, &["metadata", "managedFields"], Value::Array(Vec::new()));
         }
+
         // Only a PUT's UID is a precondition.
         if !["", meta::uid(stored)].contains(&meta::uid(&new)) {
             let error = field::Error::invalid(&field::Path::new("metadata.uid"), meta::uid(&new), "field is immutable");
             descriptor.invalid_unless_empty(stored, &[error])?;
         }
+
         let mut new = of_subresource(self.request, stored, new)?;
         track(self.request, &mut new, Some(stored));
         Ok(new)
@@ -120,12 +127,14 @@ impl ObjectUpdater for Patch<'_> {
         if self.body.kind != PatchType::Apply || !self.request.info.subresource.is_empty() {
             return Ok(None);
         }
+
         let uid = meta::uid(&self.body.value);
         if !uid.is_empty() {
             let why =
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
             return Err(Status::conflict(&self.request.served.descriptor.resource, &self.request.info.name, &why));
         }
+
         let descriptor = &self.request.served.descriptor;
         let stated = descriptor.confine_configuration("", &self.body.value);
         let new = self.applied(None, &stated)?;

@@ -16,9 +16,9 @@ const UNKNOWN_MEMBERS_MAX: usize = 100;
 
 /// A patch as sent.
 pub struct PatchBody {
-    /// Its type.
+    /// The patch format that Content-Type names.
     pub kind: PatchType,
-    /// The document.
+    /// The parsed patch, or the applied configuration.
     pub value: Value,
     /// What strict decoding rejects in a document that is not applied, in upstream's words.
     pub strict: Vec<String>,
@@ -43,6 +43,7 @@ impl PatchBody {
         if kind == PatchType::Strategic && !request.served.has_protobuf {
             return Err(unsupported());
         }
+
         if kind == PatchType::Apply {
             return applied(request, gvk, payload, options);
         }
@@ -50,10 +51,12 @@ impl PatchBody {
             let why = "may not be specified for non-apply patch";
             return Err(OptionsError::forbidden("PatchOptions", "force", why).to_status());
         }
+
         let Decoded { value, strict } = payload
             .decode(|budget| codec::decode_untyped_within(&payload.bytes, budget))?
             .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))?;
         payload.audit(&value);
+
         let strict = if kind == PatchType::Json {
             unknown_members(&value)
                 .take(UNKNOWN_MEMBERS_MAX)
@@ -86,8 +89,10 @@ fn applied(
         let why = "is required for apply patch";
         return Err(OptionsError::required("PatchOptions", "fieldManager", why).to_status());
     }
+
     let (value, duplicates) = payload.yaml("error decoding YAML")?;
     payload.audit(&value);
+
     let descriptor = &request.served.descriptor;
     let decoded = if *gvk == descriptor.gvk && descriptor.custom.is_some() {
         descriptor.decode(&value)
@@ -96,19 +101,21 @@ fn applied(
     };
     let decoded = decoded.map_err(Status::bad_request)?;
     check_applied(request, gvk, &value)?;
-    declared(gvk, &value, &decoded.strict)?;
-    let warnings = match duplicates.filter(|_| options.field_validation != FieldValidation::Ignore) {
-        Some(complaint) if options.field_validation == FieldValidation::Strict => {
-            let message = format!("error strict decoding YAML: error converting YAML to JSON: {complaint}");
+    check_fields_declared(gvk, &value, &decoded.strict)?;
+
+    let warnings = match (duplicates, options.field_validation) {
+        (None, _) | (_, FieldValidation::Ignore) => Vec::new(),
+        (Some(error), FieldValidation::Warn) => yaml::warnings(&error).collect(),
+        (Some(error), FieldValidation::Strict) => {
+            let message = format!("error strict decoding YAML: error converting YAML to JSON: {error}");
             return Err(Status::bad_request(message));
         }
-        complaint => complaint.iter().flat_map(|complaint| yaml::warnings(complaint)).collect(),
     };
     Ok(PatchBody { kind: PatchType::Apply, value, strict: Vec::new(), warnings })
 }
 
 /// An applier owns every field that it states, so an unknown one is rejected whatever `fieldValidation` says.
-fn declared(gvk: &GroupVersionKind, config: &Value, strict: &[StrictError]) -> Result<(), Status> {
+fn check_fields_declared(gvk: &GroupVersionKind, config: &Value, strict: &[StrictError]) -> Result<(), Status> {
     let unknown: Vec<String> = strict
         .iter()
         .map(|error| match error {
@@ -120,7 +127,8 @@ fn declared(gvk: &GroupVersionKind, config: &Value, strict: &[StrictError]) -> R
 }
 
 fn check_applied(request: &ResourceRequest, gvk: &GroupVersionKind, body: &Value) -> Result<(), Status> {
-    let (api_version, kind) = (meta::api_version(body), meta::kind(body));
+    let api_version = meta::api_version(body);
+    let kind = meta::kind(body);
     if kind.is_empty() || api_version.is_empty() {
         return Err(Status::bad_request("the applied object must have apiVersion and kind"));
     }
@@ -130,12 +138,14 @@ fn check_applied(request: &ResourceRequest, gvk: &GroupVersionKind, body: &Value
             gvk.api_version()
         )));
     }
+
     let name = meta::name(body);
     if !name.is_empty() && name != request.info.name {
         let message =
             format!("the name of the object ({name}) does not match the name on the URL ({})", request.info.name);
         return Err(Status::bad_request(message));
     }
+
     if meta::get(body, &["metadata", "managedFields"])
         .is_some_and(|fields| fields.as_array().is_some_and(|list| !list.is_empty()))
     {

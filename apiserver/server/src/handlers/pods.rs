@@ -25,6 +25,7 @@ pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply,
     let (mut binding, warnings) = payload.object_of(&gvk, options.field_validation)?;
     request.recorder.warn_all(warnings);
     Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut binding).await?;
+
     let name = if request.info.resource == "pods" { request.info.name.as_str() } else { meta::name(&binding) };
     if meta::name(&binding) != name {
         return Err(Status::bad_request(format!(
@@ -32,9 +33,11 @@ pub async fn bind(request: &ResourceRequest, payload: &Payload) -> Result<Reply,
             meta::name(&binding)
         )));
     }
+
     let mut pods = request.of_other("", "pods", Verb::Update, name)?;
     pods.info.subresource = "binding".into();
     update_object(&pods, name, &options, &mut Bind { request, binding: binding.clone() }).await?;
+
     let mut success = Status::success().to_value();
     success["code"] = json!(201);
     respond::value(request, StatusCode::CREATED, &success)
@@ -58,14 +61,17 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
     let mut create = request.write_options("CreateOptions")?;
     create.dry_run |= !meta::list_at(&eviction, &["deleteOptions", "dryRun"]).is_empty();
     Admission::new(request, Operation::Create, Options::Write(&create), None).admit(&mut eviction).await?;
+
     let name = request.info.name.as_str();
     if !meta::name(&eviction).is_empty() && meta::name(&eviction) != name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
+
     let null = Value::Null;
     let body = eviction.get("deleteOptions").unwrap_or(&null);
     let mut options = DeleteOptions::from_body(body).map_err(super::options_status)?;
     options.dry_run |= create.dry_run;
+
     for _ in 0..EVICTION_ATTEMPTS_MAX {
         if try_evict(request, &options).await? {
             let mut success = Status::success().to_value();
@@ -73,33 +79,38 @@ pub async fn evict(request: &ResourceRequest, payload: &Payload) -> Result<Reply
             return respond::value(request, StatusCode::CREATED, &success);
         }
     }
+
     Err(Status::modified(&request.served.descriptor.resource, name))
 }
 
 /// One attempt; `false`: the pod changed, and may be covered by a budget now.
 async fn try_evict(request: &ResourceRequest, options: &DeleteOptions) -> Result<bool, Status> {
-    let (name, descriptor) = (request.info.name.as_str(), &request.served.descriptor);
+    let name = request.info.name.as_str();
+    let descriptor = &request.served.descriptor;
     let found = request.app.objects.live("", "pods", &request.info.namespace, name).await?;
     let (pod, _) = found.ok_or_else(|| Status::not_found(&descriptor.resource, name))?;
     check_resource_version(descriptor, &pod, options.uid.as_deref(), options.resource_version.as_deref())?;
+
     let budgets = request.app.objects.all_cached("policy", "poddisruptionbudgets", &request.info.namespace).await?;
     let mut options = options.clone();
-    let mut again = false;
+    let mut retries_on_conflict = false;
     match eviction::permit(&pod, &budgets, &request.ctx)? {
         Permit::Free => {}
         Permit::WhileUnchanged => {
-            again = options.resource_version.is_none();
+            retries_on_conflict = options.resource_version.is_none();
             options.resource_version = Some(meta::resource_version(&pod).to_owned());
         }
         Permit::Spend(_) if is_enabled(Failpoint::ForgetDisruption) => {}
         Permit::Spend(budget) => spend(request, &pod, meta::name(&budget), options.dry_run).await?,
     }
+
     match remove(request, &pod, options).await {
-        Err(status) if again && status.code == 409 => Ok(false),
+        Err(status) if retries_on_conflict && status.code == 409 => Ok(false),
         removed => removed.map(|()| true),
     }
 }
 
+/// Marks the pod as a disruption target, then deletes it.
 async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptions) -> Result<(), Status> {
     let name = meta::name(pod);
     if !options.dry_run && meta::deletion_timestamp(pod).is_none() {
@@ -110,6 +121,7 @@ async fn remove(request: &ResourceRequest, pod: &Value, mut options: DeleteOptio
         let marked = marked.object.into_value()?;
         options.resource_version = mark.version.map(|_| meta::resource_version(&marked).to_owned());
     }
+
     options.uid = Some(meta::uid(pod).to_owned());
     let pods = request.of_other("", "pods", Verb::Delete, name)?;
     delete_object(&pods, name, &options).await.map(drop)

@@ -34,9 +34,9 @@ type Keyed = (Arc<str>, Arc<Entry>);
 pub struct Listed {
     /// Objects in key order.
     pub entries: Vec<Arc<Entry>>,
-    /// Revision at which they are true.
+    /// Revision at which they were read.
     pub revision: i64,
-    /// Token for the rest.
+    /// Continue token for the next page; empty on the last.
     pub rest: String,
     /// Objects in the rest, where that is known.
     pub remaining: Option<usize>,
@@ -44,8 +44,10 @@ pub struct Listed {
 
 /// GET of one object.
 pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
-    let (served, name) = (&request.served, request.info.name.as_str());
+    let served = &request.served;
+    let name = request.info.name.as_str();
     let not_found = || Status::not_found(&served.descriptor.resource, name);
+
     if request.query.get("resourceVersion") == Some("0") || is_enabled(Failpoint::StaleCacheRead) {
         let cache = request.app.objects.cache(served);
         if cache.wait(1, CACHE_WAIT).await {
@@ -54,8 +56,9 @@ pub async fn get(request: &ResourceRequest) -> Result<Reply, Status> {
             return respond_converted(request, entry).await;
         }
     }
+
     if let Some(wanted) = revision_of(request.query.get("resourceVersion").unwrap_or_default())? {
-        has_arrived(request, wanted).await?;
+        wait_for_revision(request, wanted).await?;
     }
     let stored = request.app.objects.get_entry(served, &request.info.namespace, name).await?.ok_or_else(not_found)?;
     respond_converted(request, stored).await
@@ -90,7 +93,8 @@ pub async fn collect(request: &ResourceRequest, options: &ListOptions) -> Result
 
 /// The keys that the request's namespace and name select.
 pub fn scope(request: &ResourceRequest) -> impl Fn(&str) -> bool + Send + Sync + use<> {
-    let (prefix, name) = (request.served.local_prefix(&request.info.namespace), request.info.name.clone());
+    let prefix = request.served.local_prefix(&request.info.namespace);
+    let name = request.info.name.clone();
     move |key| key.starts_with(&prefix) && (name.is_empty() || key.rsplit('/').next() == Some(&name))
 }
 
@@ -100,6 +104,7 @@ async fn convert_for_selectors(request: &ResourceRequest, candidates: &mut [Keye
     if !selects_converted(request) {
         return Ok(());
     }
+
     let in_scope = scope(request);
     let mut slots: Vec<&mut Arc<Entry>> = Vec::new();
     for (key, entry) in candidates {
@@ -107,9 +112,12 @@ async fn convert_for_selectors(request: &ResourceRequest, candidates: &mut [Keye
             slots.push(entry);
         }
     }
+
     let mut entries: Vec<Arc<Entry>> = slots.iter().map(|entry| Arc::clone(entry)).collect();
     request.app.objects.convert_entries(&request.served, &mut entries).await?;
-    slots.into_iter().zip(entries).for_each(|(slot, entry)| *slot = entry);
+    for (slot, entry) in slots.into_iter().zip(entries) {
+        *slot = entry;
+    }
     Ok(())
 }
 
@@ -122,6 +130,7 @@ pub async fn selectable(request: &ResourceRequest, snapshot: Snapshot) -> Result
     if !selects_converted(request) {
         return Ok(snapshot);
     }
+
     let in_scope = scope(request);
     let mut candidates: Vec<_> = snapshot
         .iter()
@@ -132,39 +141,38 @@ pub async fn selectable(request: &ResourceRequest, snapshot: Snapshot) -> Result
     Ok(candidates.into_iter().collect())
 }
 
+/// Reads one page: from the watch cache if it can serve the requested revision, otherwise from the store.
 async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<Listed, Status> {
     let filter = request.filter(options)?;
     let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
+
     if !options.continue_token.is_empty() {
         if !matches!(options.resource_version.as_str(), "" | "0") {
             return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
+
         let token = ContinueToken::decode(&options.continue_token)?;
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
         let cache = request.app.objects.cache(&request.served);
-        return match cache.snapshot_at(page.revision).filter(|_| !selects_converted(request)) {
-            Some(snapshot) => Ok(from_snapshot(request, &cache, (&snapshot, None), &page)),
-            None => from_store(request, page).await,
-        };
+        if let Some(snapshot) = cache.snapshot_at(page.revision)
+            && !selects_converted(request)
+        {
+            return Ok(from_snapshot(request, &cache, (&snapshot, None), &page));
+        }
+        return from_store(request, page).await;
     }
+
     let wanted = revision_of(&options.resource_version)?.or(is_enabled(Failpoint::StaleCacheRead).then_some(0));
     let exact = options.resource_version_match == Some(ResourceVersionMatch::Exact)
         || (options.resource_version_match.is_none() && limit > 0 && wanted.is_some_and(|revision| revision > 0));
-    if let (true, Some(revision)) = (exact, wanted) {
+    if exact && let Some(revision) = wanted {
         return from_store(request, Page { filter: &filter, limit, start: "", revision }).await;
     }
+
     let cache = request.app.objects.cache(&request.served);
-    match wanted {
-        Some(0) => {
-            if !cache.wait(1, FUTURE_WAIT).await {
-                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
-            }
-        }
-        Some(revision) => {
-            if !has_arrived(request, revision).await? {
-                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
-            }
-        }
+    let is_cache_fresh = match wanted {
+        Some(0) => cache.wait(1, FUTURE_WAIT).await,
+        Some(revision) => wait_for_revision(request, revision).await?,
         None => {
             let consistent = cache.is_exact() && {
                 let now = request.app.objects.store.current_revision().await?;
@@ -173,17 +181,22 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
             // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
             if !consistent && cache.is_exact() && request.has_selector() && cache.snapshot().0.len() > SCAN_KEYS_MAX {
                 return Err(Status::too_many_requests("the watch cache lags behind the store", 1));
-            } else if !consistent {
-                return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
             }
+            consistent
         }
+    };
+    if !is_cache_fresh {
+        return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
     }
+
     let (snapshot, revision, mut candidates) = cache.candidates(&request.index_keys(options));
     let spans_namespaces = request.served.descriptor.namespaced && request.info.namespace.is_empty();
     if !request.info.name.is_empty() && !spans_namespaces {
         candidates = Some(vec![request.served.local_key(&request.info.namespace, &request.info.name).into()]);
     }
-    let (snapshot, page) = (selectable(request, snapshot).await?, Page { filter: &filter, limit, start: "", revision });
+
+    let snapshot = selectable(request, snapshot).await?;
+    let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
 }
 
@@ -191,7 +204,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
 ///
 /// # Errors
 /// 504: there is no such revision yet (upstream's cacher, `waitUntilFreshAndBlock`).
-async fn has_arrived(request: &ResourceRequest, revision: i64) -> Result<bool, Status> {
+async fn wait_for_revision(request: &ResourceRequest, revision: i64) -> Result<bool, Status> {
     if request.app.objects.cache(&request.served).wait(revision, FUTURE_WAIT).await {
         return Ok(true);
     }
@@ -216,6 +229,7 @@ fn from_snapshot(
         None => Box::new(snapshot.range(first..)),
     };
     let mut matching = range.take_while(|(key, _)| key.starts_with(&prefix)).filter(|(key, entry)| filter(key, entry));
+
     let mut listed = Listed { entries: Vec::new(), revision, rest: String::new(), remaining: None };
     let mut last = None;
     for (key, entry) in matching.by_ref() {
@@ -225,6 +239,7 @@ fn from_snapshot(
             break;
         }
     }
+
     if let Some(last) = last {
         // With a selector upstream does not say how many remain.
         let remaining = if request.has_selector() { matching.take(1).count() } else { matching.count() };
@@ -253,14 +268,17 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     let prefix = format!("{}{local}", objects.prefix_of(&request.served));
     let end = prefix_end(prefix.as_bytes());
     let mut start = format!("{prefix}{}", page.start).into_bytes();
+
     let mut listed = Listed { entries: Vec::new(), revision: page.revision, rest: String::new(), remaining: None };
     let keys =
         if page.limit == 0 || request.has_selector() { STORE_PAGE_KEYS } else { page.limit.min(STORE_PAGE_KEYS) };
+
     loop {
         let read = objects.store.list(&start, &end, keys as i64, listed.revision).await?;
         if listed.revision == 0 {
             listed.revision = read.revision;
         }
+
         let mut left = usize::try_from(read.count).unwrap_or(0);
         let mut candidates = entries_of(request, &read.kvs)?;
         convert_for_selectors(request, &mut candidates).await?;
@@ -276,6 +294,7 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
                 return Ok(listed);
             }
         }
+
         match read.kvs.last() {
             Some(last) if read.more => {
                 start = last.key.to_vec();
@@ -288,8 +307,11 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
 
 /// Keys and entries of stored values.
 fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
-    let (objects, served) = (&request.app.objects, &request.served);
-    let (prefix, cache) = (objects.prefix_of(served), objects.cache(served));
+    let objects = &request.app.objects;
+    let served = &request.served;
+    let prefix = objects.prefix_of(served);
+    let cache = objects.cache(served);
+
     let mut entries = Vec::with_capacity(kvs.len());
     for kv in kvs {
         let key = String::from_utf8_lossy(&kv.key);
@@ -304,6 +326,7 @@ pub fn revision_of(version: &str) -> Result<Option<i64>, Status> {
     if version.is_empty() {
         return Ok(None);
     }
+
     let invalid = || {
         Status::bad_request(format!(
             "resourceVersion: Invalid value: {version:?}: strconv.ParseUint: parsing {version:?}: invalid syntax"
@@ -314,11 +337,10 @@ pub fn revision_of(version: &str) -> Result<Option<i64>, Status> {
 
 /// 504 of a revision that is not there yet, in upstream's words.
 pub fn too_large(wanted: i64, current: i64) -> Status {
-    let mut status = Status::timeout(&format!("Too large resource version: {wanted}, current: {current}"), 1);
-    status = status.with_cause(xebec_api::status::Cause {
+    let status = Status::timeout(&format!("Too large resource version: {wanted}, current: {current}"), 1);
+    status.with_cause(xebec_api::status::Cause {
         reason: "ResourceVersionTooLarge".into(),
         message: "Too large resource version".into(),
         field: String::new(),
-    });
-    status
+    })
 }

@@ -1,4 +1,4 @@
-//! Answers in the form the client accepts: JSON, YAML or protobuf; the object itself, a Table, or its metadata.
+//! Responses in the form the client accepts: JSON, YAML or protobuf; the object itself, a Table, or its metadata.
 
 use super::{ResourceRequest, tables};
 use crate::cache::Entry;
@@ -52,6 +52,7 @@ pub fn written(request: &ResourceRequest, written: Written) -> Result<Reply, Sta
             return Ok(bytes_reply(code, media.as_str(), body));
         }
     }
+
     object(request, code, &written.object.into_value()?)
 }
 
@@ -93,14 +94,16 @@ pub fn entry(request: &ResourceRequest, entry: &Entry) -> Result<Reply, Status> 
                 return Ok(chunked_reply(&request.headers, "application/json", pieces.into_iter()));
             }
             MediaType::Protobuf => {
-                let is_same = !request.served.converts();
-                if let Some(bytes) = is_same.then(|| protobuf(&request.served, entry)).flatten() {
+                if !request.served.converts()
+                    && let Some(bytes) = protobuf(&request.served, entry)
+                {
                     return Ok(chunked_reply(&request.headers, MediaType::Protobuf.as_str(), std::iter::once(bytes)));
                 }
             }
             MediaType::Yaml => {}
         }
     }
+
     object(request, StatusCode::OK, &request.served.typed(entry.value()))
 }
 
@@ -109,6 +112,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
     let served = Arc::clone(&request.served);
     let gvk = served.descriptor.gvk.clone();
     let json_status: crate::watch::RenderStatus = Arc::new(|status| Bytes::from(status.to_value().to_string()));
+
     let (content_type, framing, render): (_, _, crate::watch::Render) =
         match (request.wanted.transform, request.wanted.media) {
             (Transform::Table { version }, _) => {
@@ -125,6 +129,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                     } else {
                         std::slice::from_ref(&object)
                     };
+
                     let columns = first.swap(false, Ordering::Relaxed);
                     let mut table =
                         tables::table(served.descriptor.printer(), rows, metadata, version, &query, columns);
@@ -156,6 +161,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
                 ("application/json", Framing::JsonLines, Arc::new(render))
             }
         };
+
     let render_status = match framing {
         Framing::JsonLines => json_status,
         Framing::Protobuf => Arc::new(|status: &Status| enveloped(&status.to_value())),
@@ -172,7 +178,7 @@ fn enveloped(value: &Value) -> Bytes {
     encoded.map(Bytes::from).unwrap_or_default()
 }
 
-/// The reply to a watch from too far in the past: a stream that says so and ends.
+/// The response to a watch from a revision that is too old: a stream of one 410 error event.
 pub fn gone_watch(request: &ResourceRequest, since: i64, oldest: i64) -> Reply {
     let status = Status::expired(format!("too old resource version: {since} ({oldest})"));
     match watch_encoder(request) {

@@ -17,6 +17,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         request.served.descriptor.check_namespace(&mut review, &request.info.namespace)?;
     }
     request.served.descriptor.invalid_unless_empty(&Value::Null, &xebec_apiserver_core::validate::object(&review))?;
+
     match request.served.descriptor.gvk.kind.as_str() {
         "TokenReview" => token_review(request, &mut review).await?,
         "SelfSubjectReview" => {
@@ -38,6 +39,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         }
         _ => return Err(Status::method_not_supported(&request.served.descriptor.resource, "create")),
     }
+
     request.recorder.warn_all(warnings);
     respond::value(request, StatusCode::CREATED, &review)
 }
@@ -47,6 +49,7 @@ async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
     }
+
     let mut audiences: Vec<String> = meta::list_at(review, &["spec", "audiences"])
         .iter()
         .filter_map(|one| one.as_str().map(str::to_owned))
@@ -54,6 +57,7 @@ async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(
     if audiences.is_empty() {
         audiences.clone_from(&request.app.authenticator.audiences);
     }
+
     review["status"] = match request.app.authenticator.authenticate_token(&token, &audiences).await? {
         Some((user, audiences)) => json!({"authenticated": true, "user": user.to_user_info(), "audiences": audiences}),
         None => json!({"user": {}, "error": "invalid bearer token"}),
@@ -63,14 +67,17 @@ async fn token_review(request: &ResourceRequest, review: &mut Value) -> Result<(
 
 /// The three kinds of access review. `has_subject` is false if the review is about the caller.
 async fn access_review(request: &ResourceRequest, review: &mut Value, has_subject: bool) -> Result<(), Status> {
-    let (spec, gvk) = (&review["spec"], &request.served.descriptor.gvk);
+    let spec = &review["spec"];
+    let gvk = &request.served.descriptor.gvk;
     let errors = validate_review(spec, has_subject);
     if !errors.is_empty() {
         return Err(Status::invalid(&GroupKind::new(&*gvk.group, &*gvk.kind), "", &errors));
     }
+
     let user = if has_subject { User::from_user_info(spec, "user") } else { request.ctx.user.clone() };
     let (access, mut problems) = read_review(spec, &user);
     let verdict = request.app.authorizer.authorize(&access).await;
+
     problems.insert(0, verdict.error.clone());
     problems.retain(|problem| !problem.is_empty());
     review["status"] = Verdict { error: problems.join("; "), ..verdict }.to_review_status();
@@ -82,11 +89,14 @@ fn rules_review(request: &ResourceRequest, review: &mut Value) -> Result<(), Sta
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
     }
+
     let (rules, is_incomplete) = request.app.authorizer.rules_for(&request.ctx.user, &namespace);
     let (paths, resources): (Vec<_>, Vec<_>) = rules.iter().partition(|rule| !rule.non_resource_urls.is_empty());
     let values =
         |rules: Vec<&xebec_apiserver_core::rbac::Rule>| rules.iter().map(|rule| rule.to_value()).collect::<Vec<_>>();
-    (review["metadata"], review["spec"]) = (json!({}), json!({}));
+
+    review["metadata"] = json!({});
+    review["spec"] = json!({});
     review["status"] =
         json!({"resourceRules": values(resources), "nonResourceRules": values(paths), "incomplete": is_incomplete});
     if is_incomplete {

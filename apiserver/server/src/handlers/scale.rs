@@ -19,7 +19,7 @@ fn scale_gvk() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")
 }
 
-/// The scale of an object; one without replicas of a kind that scales is a mistake of the object.
+/// The Scale of an object. A custom resource that lacks its replicas field is a 500.
 fn scale_of(request: &ResourceRequest, object: &Value) -> Result<Value, Status> {
     let descriptor = &request.served.descriptor;
     descriptor.scale_of(object).ok_or_else(|| match descriptor.custom.as_ref().and_then(|kind| kind.scale.as_ref()) {
@@ -46,6 +46,7 @@ pub async fn change(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         check_name(&scale, &request.info.name)?;
         Sent::Whole((scale, warnings))
     };
+
     let mut change = Scale { request, sent, options: options.clone() };
     let written = update_object(request, &request.info.name, &options, &mut change).await?;
     reply(request, &written.object.into_value()?)
@@ -78,6 +79,7 @@ impl Scale<'_> {
             Sent::Whole(whole) => return Ok(whole.clone()),
             Sent::Patch(patch) => patch,
         };
+
         let wanted = match patch.kind {
             PatchType::Json => json_patch(current, &patch.value),
             PatchType::Strategic => strategic_merge_patch(&scale_gvk(), current, &patch.value),
@@ -85,6 +87,7 @@ impl Scale<'_> {
             PatchType::Apply => return Ok((patch.value.clone(), patch.warnings.clone())),
         };
         let wanted = wanted.map_err(|error| error.to_status())?;
+
         let decoded = codec::decode_value(&scale_gvk(), &wanted).map_err(|error| invalid_patch(&error.to_string()))?;
         let strict: Vec<String> =
             patch.strict.iter().cloned().chain(decoded.strict.iter().map(ToString::to_string)).collect();
@@ -99,7 +102,10 @@ impl ObjectUpdater for Scale<'_> {
         let current = scale_of(self.request, stored)?;
         let (wanted, warnings) = self.wanted(&current)?;
         self.request.recorder.warn_all(warnings);
-        let (descriptor, ctx, writer) = (&self.request.served.descriptor, &self.request.ctx, writer(self.request));
+
+        let descriptor = &self.request.served.descriptor;
+        let ctx = &self.request.ctx;
+        let writer = writer(self.request);
         let place = descriptor.replicas_path();
         let mut scaled = apply_scale(stored, &wanted, &descriptor.resource, &place)?;
         if matches!(&self.sent, Sent::Patch(patch) if patch.kind == PatchType::Apply) {
@@ -107,6 +113,7 @@ impl ObjectUpdater for Scale<'_> {
             let stated = scale_statement(&descriptor.gvk, &wanted, &place);
             return apply(descriptor, Some(stored), &stated, writer, self.options.force, ctx);
         }
+
         track_update(descriptor, &mut scaled, Some(stored), writer, ctx);
         Ok(scaled)
     }

@@ -25,12 +25,15 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let options = request.write_options("CreateOptions")?;
     let gvk = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
     let (mut token_request, warnings) = payload.object_of(&gvk, options.field_validation)?;
-    let (namespace, name) = (request.info.namespace.as_str(), request.info.name.as_str());
+    let namespace = request.info.namespace.as_str();
+    let name = request.info.name.as_str();
     meta::set_name(&mut token_request, name);
     Admission::new(request, Operation::Create, Options::Write(&options), None).admit(&mut token_request).await?;
+
     let objects = &request.app.objects;
     let account = objects.live("", "serviceaccounts", namespace, name).await?;
     let (account, _) = account.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
+
     let lifetime = lifetime(request, &token_request)?;
     let mut audiences: Vec<String> = meta::list_at(&token_request, &["spec", "audiences"])
         .iter()
@@ -39,6 +42,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     if audiences.is_empty() {
         audiences.clone_from(&request.app.authenticator.audiences);
     }
+
     let mut binding = Binding {
         namespace: namespace.to_owned(),
         node: None,
@@ -48,6 +52,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
         serviceaccount: ObjectName { name: name.to_owned(), uid: meta::uid(&account).to_owned() },
     };
     bind(request, &token_request, name, &mut binding).await?;
+
     let now = request.ctx.now.as_second();
 
     // The node is told the short lifetime, and renews the token by that.
@@ -70,12 +75,14 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     let token = sign(&request.app.signing_key, &claims).map_err(|error| Status::internal_error(&error.to_string()))?;
     let end =
         jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
+
     meta::set_namespace(&mut token_request, namespace);
     meta::set_uid(&mut token_request, meta::uid(&account));
     meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
     meta::set(&mut token_request, &["spec", "audiences"], json!(audiences));
     meta::set(&mut token_request, &["spec", "expirationSeconds"], json!(lifetime));
     token_request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
+
     request.recorder.warn_all(warnings);
     respond::value(request, StatusCode::CREATED, &token_request)
 }
@@ -86,6 +93,7 @@ fn lifetime(request: &ResourceRequest, token_request: &Value) -> Result<i64, Sta
         let error = field::Error::invalid(&field::Path::new("spec.expirationSeconds"), wanted, why);
         Err(Status::invalid(&GroupKind::new("authentication.k8s.io", "TokenRequest"), "", &[error]))
     };
+
     if wanted < LIFETIME_SECONDS_MIN {
         return invalid("may not specify a duration less than 10 minutes");
     }
@@ -100,7 +108,7 @@ fn bounded(request: &ResourceRequest, wanted: i64) -> i64 {
     if bound > 0 { wanted.min(bound) } else { wanted }
 }
 
-/// Binds the token to the object it is asked for, which has to be there and be the account's.
+/// Binds the token to `spec.boundObjectRef`. The object must exist, and a pod must run as the service account.
 async fn bind(
     request: &ResourceRequest,
     token_request: &Value,
@@ -110,7 +118,10 @@ async fn bind(
     let Some(wanted) = token_request.pointer("/spec/boundObjectRef").filter(|wanted| wanted.is_object()) else {
         return Ok(());
     };
-    let (kind, name, uid) = (meta::kind(wanted), meta::str_at(wanted, &["name"]), meta::str_at(wanted, &["uid"]));
+
+    let kind = meta::kind(wanted);
+    let name = meta::str_at(wanted, &["name"]);
+    let uid = meta::str_at(wanted, &["uid"]);
     let namespace = request.info.namespace.as_str();
     let (resource, namespace) = match kind {
         "Pod" => ("pods", namespace),
@@ -122,6 +133,7 @@ async fn bind(
             )));
         }
     };
+
     let group_resource = GroupResource::new("", resource);
     let found = request.app.objects.live("", resource, namespace, name).await?;
     let (found, _) = found.ok_or_else(|| Status::not_found(&group_resource, name))?;
@@ -131,6 +143,7 @@ async fn bind(
         );
         return Err(Status::conflict(&group_resource, name, &why));
     }
+
     let object = ObjectName { name: name.to_owned(), uid: meta::uid(&found).to_owned() };
     match kind {
         "Pod" => {
@@ -154,6 +167,7 @@ async fn node_of(request: &ResourceRequest, pod: &Value) -> Result<Option<Object
     if name.is_empty() {
         return Ok(None);
     }
+
     let node = request.app.objects.cached("", "nodes", "", name).await?;
     Ok(Some(ObjectName {
         name: name.to_owned(),

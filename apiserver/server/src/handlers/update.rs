@@ -16,16 +16,19 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     if !request.info.name.is_empty() {
         return Err(Status::method_not_allowed());
     }
+
     let options = request.write_options("CreateOptions")?;
     prefetch(request).await?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
+
     let has_labels = meta::labels(&object).is_some_and(|labels| !labels.is_empty());
     track(request, &mut object, None);
     // A Job's default labels include those that are generated later, so they are defaulted again on the way to the store.
     if !has_labels && request.served.descriptor.is("batch", "Job") {
         meta::remove(&mut object, &["metadata", "labels"]);
     }
+
     // An object with a resourceVersion is admitted and validated like any other, and only then rejected, as upstream's store does.
     let version = meta::resource_version(&object).to_owned();
     let is_versioned = version.parse::<u64>().is_ok_and(|revision| revision > 0);
@@ -34,6 +37,7 @@ pub async fn create(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     if is_versioned && !options.dry_run {
         return Err(Status::failure(500, "", "resourceVersion should not be set on objects to be created"));
     }
+
     if options.dry_run && !version.is_empty() {
         let mut object = written.object.into_value()?;
         meta::set(&mut object, &["metadata", "resourceVersion"], version.into());
@@ -48,12 +52,14 @@ pub async fn update(request: &ResourceRequest, payload: &Payload) -> Result<Repl
     prefetch(request).await?;
     let (mut object, warnings) = payload.object(request, options.field_validation)?;
     request.recorder.warn_all(warnings);
+
     // Upstream parses the version, and takes 0 for none.
     if meta::resource_version(&object) == "0" {
         meta::remove(&mut object, &["metadata", "resourceVersion"]);
     }
     let name = request.info.name.as_str();
     check_name(&object, name)?;
+
     let mut change = Replace { request, object };
     let written = update_object(request, name, &options, &mut change).await?;
     respond::written(request, written)
@@ -73,6 +79,7 @@ pub fn track(request: &ResourceRequest, new: &mut Value, stored: Option<&Value>)
     if !request.info.subresource.is_empty() {
         return track_update(descriptor, new, stored, writer(request), &request.ctx);
     }
+
     descriptor.default(new);
     let stored = stored.map(|stored| descriptor.defaulted(stored));
     track_update(descriptor, new, stored.as_ref(), writer(request), &request.ctx);
@@ -98,6 +105,7 @@ impl ObjectUpdater for Replace<'_> {
         if !creates || expected {
             return Ok(None);
         }
+
         let mut new = self.object.clone();
         track(self.request, &mut new, None);
         Ok(Some(new))
@@ -106,7 +114,8 @@ impl ObjectUpdater for Replace<'_> {
 
 /// The stored object with what the request's subresource takes over from `sent`.
 pub fn of_subresource(request: &ResourceRequest, stored: &Value, sent: Value) -> Result<Value, Status> {
-    let (descriptor, name) = (&request.served.descriptor, request.info.subresource.as_str());
+    let descriptor = &request.served.descriptor;
+    let name = request.info.subresource.as_str();
     let mut new = descriptor.confine(name, sent, stored);
     if descriptor.gvk.kind == "CertificateSigningRequest" && descriptor.custom.is_none() && !name.is_empty() {
         let status_of = if name == "approval" { subresource::approve_csr } else { subresource::update_csr_status };

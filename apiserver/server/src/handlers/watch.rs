@@ -17,9 +17,10 @@ use xebec_apiserver_core::request::ListOptions;
 /// Time a watcher waits for the cache, or for a revision that is not there yet.
 const CACHE_WAIT: Duration = Duration::from_secs(3);
 
-struct Counted(Gauge);
+/// Decrements the gauge of open watches when the watch closes.
+struct WatchGaugeGuard(Gauge);
 
-impl Drop for Counted {
+impl Drop for WatchGaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -30,12 +31,14 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
     let options = ListOptions::parse(&request.query, true).map_err(super::options_status)?;
     let filter = request.filter(&options)?;
     let since = revision_of(&options.resource_version)?;
+
     // A server that cannot reach the store has no events to send.
     let stop = request.app.store_health.watches().ok_or_else(unavailable)?;
     let cache = request.app.objects.cache(&request.served);
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
     wait_for(request, &cache, since, synthetic).await?;
+
     let (content_type, framing, encoder) = respond::watch_encoder(request)?;
     debug_assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
     let prefix = request.served.local_prefix(&request.info.namespace);
@@ -55,8 +58,9 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
             Err(lost) => return Ok(respond::gone_watch(request, since, lost.oldest)),
         }
     };
+
     request.app.metrics.watches.inc();
-    let guard = Counted(request.app.metrics.watches.clone());
+    let guard = WatchGaugeGuard(request.app.metrics.watches.clone());
     let plan = WatchPlan {
         cursor: restrict(request, &options, &cache, cursor),
         initial,
@@ -71,14 +75,16 @@ pub async fn watch(request: &ResourceRequest) -> Result<Reply, Status> {
         served: Arc::clone(&request.served),
         _guard: Box::new(guard),
     };
+
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
     *reply.body_mut() = body(plan);
     Ok(reply)
 }
 
-/// Spares the watch the events that cannot concern it.
+/// Restricts the cursor to one index key, so that the watch skips events that it cannot match.
 fn restrict(request: &ResourceRequest, options: &ListOptions, cache: &Cache, cursor: Cursor) -> Cursor {
-    let (name, namespace) = (request.info.name.as_str(), request.info.namespace.as_str());
+    let name = request.info.name.as_str();
+    let namespace = request.info.namespace.as_str();
     let by_name = (!name.is_empty()).then(|| IndexKey::name(name));
     let by_namespace =
         (request.served.descriptor.namespaced && !namespace.is_empty()).then(|| IndexKey::namespace(namespace));
@@ -88,7 +94,7 @@ fn restrict(request: &ResourceRequest, options: &ListOptions, cache: &Cache, cur
     }
 }
 
-/// Upstream's answer while its cache has no connection to the store.
+/// Upstream's response while its cache has no connection to the store.
 fn unavailable() -> Status {
     Status::too_many_requests("storage is (re)initializing", 1)
 }
@@ -98,16 +104,19 @@ async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, 
     if !cache.wait(1, CACHE_WAIT).await {
         return Err(unavailable());
     }
+
     let wanted = match since {
         // "Most recent" means consistent when the state comes along (KEP-3157).
         None if synthetic && cache.is_exact() => request.app.objects.store.current_revision().await?,
         Some(revision) if synthetic || cache.is_exact() => revision,
         _ => return Ok(()),
     };
+
     let (_, known) = cache.snapshot();
     if wanted <= known || cache.wait(wanted, CACHE_WAIT).await {
         return Ok(());
     }
+
     let now = request.app.objects.store.current_revision().await?;
     if wanted > now { Err(too_large(wanted, now)) } else { Err(unavailable()) }
 }

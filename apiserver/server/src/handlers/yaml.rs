@@ -22,9 +22,11 @@ pub fn plain_json(bytes: &[u8], budget: &Budget<'_>) -> Option<Value> {
             scalar => scalar.is_f64(),
         }
     }
+
     if !bytes.starts_with(b"{") || !bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\n')) {
         return None;
     }
+
     let decoded = codec::decode_untyped_within(bytes, budget).ok()?;
     (decoded.strict.is_empty() && !has_float(&decoded.value)).then_some(decoded.value)
 }
