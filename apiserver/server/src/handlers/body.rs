@@ -180,19 +180,24 @@ pub fn content_type(headers: &HeaderMap) -> &str {
 
 /// Applies `fieldValidation` to unknown and duplicate fields: warnings, or a 400.
 fn check_strict(gvk: &GroupVersionKind, strict: &[String], validation: FieldValidation) -> Result<Vec<String>, Status> {
-    strict_warnings(strict, validation).map_err(|refusal| {
+    strict_warnings(strict, validation).map_err(|error| {
         let GroupVersionKind { version, kind, .. } = gvk;
-        Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {refusal}"))
+        Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
     })
 }
 
+/// The unknown and duplicate fields that `fieldValidation=Strict` rejects.
+#[derive(Debug, thiserror::Error)]
+#[error("strict decoding error: {}", .0.join(", "))]
+pub struct StrictDecodingError(Vec<String>);
+
 /// The warnings about unknown and duplicate fields, or an error under `fieldValidation=Strict`.
-pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
+pub fn strict_warnings(strict: &[String], validation: FieldValidation) -> Result<Vec<String>, StrictDecodingError> {
     match validation {
         _ if strict.is_empty() => Ok(Vec::new()),
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(strict.iter().flat_map(|e| yaml::warnings(e)).take(WARNINGS_MAX).collect()),
-        FieldValidation::Strict => Err(format!("strict decoding error: {}", strict.join(", "))),
+        FieldValidation::Strict => Err(StrictDecodingError(strict.to_vec())),
     }
 }
 

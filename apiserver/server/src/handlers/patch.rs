@@ -97,7 +97,7 @@ impl Patch<'_> {
         let clears_managed_fields = patched["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty);
         let decoded = self.decode(patched, invalid_patch)?;
         strict.extend(decoded.strict.iter().map(ToString::to_string));
-        let warnings = strict_warnings(&strict, validation).map_err(|error| invalid_patch(&error))?;
+        let warnings = strict_warnings(&strict, validation).map_err(|error| invalid_patch(&error.to_string()))?;
         self.request.recorder.warn_all(warnings);
 
         let mut new = decoded.value;

@@ -91,8 +91,8 @@ impl Scale<'_> {
         let decoded = codec::decode_value(&scale_gvk(), &wanted).map_err(|error| invalid_patch(&error.to_string()))?;
         let strict: Vec<String> =
             patch.strict.iter().cloned().chain(decoded.strict.iter().map(ToString::to_string)).collect();
-        let warnings =
-            strict_warnings(&strict, self.options.field_validation).map_err(|refusal| invalid_patch(&refusal))?;
+        let warnings = strict_warnings(&strict, self.options.field_validation)
+            .map_err(|error| invalid_patch(&error.to_string()))?;
         Ok((decoded.value, warnings))
     }
 }
