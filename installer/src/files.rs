@@ -70,7 +70,11 @@ pub fn create_dir(dir: &Path, mode: u32) -> Result<()> {
         .mode(mode)
         .create(dir)
         .with_context(|| format!("failed to create {}", dir.display()))?;
-    missing.into_iter().try_for_each(sync_parent)
+
+    for created in missing {
+        sync_parent(created)?;
+    }
+    Ok(())
 }
 
 pub fn sync_parent(path: &Path) -> Result<()> {

@@ -136,6 +136,7 @@ impl Advice {
                 "{name} has a configuration error ({error}): fix it, and run `xebec config check` there."
             ));
         }
+
         if let Some(error) = &report.virtual_ip_error {
             self.warnings.push(format!("{name} cannot hold the virtual IP: {error}."));
         }
@@ -181,20 +182,17 @@ impl Advice {
         {
             self.warnings.push("There is no recent backup: run `xebec backup`.".into());
         }
-        if reports
-            .iter()
-            .map(|report| &report.version)
-            .filter(|version| !version.is_empty())
-            .collect::<BTreeSet<_>>()
-            .len()
-            > 1
-        {
+
+        let versions: BTreeSet<_> =
+            reports.iter().map(|report| &report.version).filter(|version| !version.is_empty()).collect();
+        if versions.len() > 1 {
             self.warnings.push("The masters run different versions: finish the upgrade with `xebec upgrade`.".into());
         }
         let settings: Vec<_> = reports.iter().filter_map(|report| report.settings.as_ref()).collect();
         if settings.windows(2).any(|pair| pair[0] != pair[1]) {
             self.warnings.push("The masters run with different `cluster` settings: make their config.yaml files agree, and restart them.".into());
         }
+
         if survey.members().len() < 3 {
             let add = "add masters, to three, with `xebec token create --role master`";
             self.warnings.push(format!("The cluster does not survive the loss of a master: {add}."));

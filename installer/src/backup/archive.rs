@@ -144,7 +144,10 @@ pub async fn unpack(archive: &Path, identity: Option<&Path>, dir: &Path) -> Resu
 }
 
 pub fn remove_unpacked(dir: &Path) -> Result<()> {
-    MEMBERS.iter().try_for_each(|name| files::remove_file(&dir.join(name)))
+    for name in MEMBERS {
+        files::remove_file(&dir.join(name))?;
+    }
+    Ok(())
 }
 
 /// Checks every page of the snapshot in `dir`.

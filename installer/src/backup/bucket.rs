@@ -80,6 +80,7 @@ impl Bucket {
             }
             downloaded => downloaded.with_context(|| format!("failed to read the archive back from {}", self.url))?,
         }
+
         if checksum(&copy)? != expected {
             self.delete(&copy).await?;
             bail!("the archive differs when it is read back from {}", self.url);
@@ -129,6 +130,8 @@ fn builder(settings: &S3, options: ClientOptions) -> Result<AmazonS3Builder> {
             builder = builder.with_config(key, value);
         }
     }
+
+    // Applied last, so that config.yaml overrides the environment.
     if let Some(endpoint) = &settings.endpoint {
         builder = builder.with_endpoint(endpoint).with_allow_http(endpoint.starts_with("http://"));
     }

@@ -273,17 +273,20 @@ async fn rewrite(client: &kube::Client, path: &str) -> Result<()> {
 async fn check_nodes(machine: &Machine) -> Result<()> {
     let ca = active_ca(machine)?;
     for node in Api::<Node>::all(machine.client().await?).list(&ListParams::default()).await? {
-        let (name, status) = (node.name_any(), node.status.unwrap_or_default());
+        let name = node.name_any();
+        let status = node.status.unwrap_or_default();
         let address = status.addresses.iter().flatten().find(|address| address.type_ == "InternalIP");
         let port =
             status.daemon_endpoints.and_then(|endpoints| endpoints.kubelet_endpoint).map(|endpoint| endpoint.port);
         let (address, port) = address.zip(port).with_context(|| format!("Node {name} has no address"))?;
+
         let served = xebec_pki::served_certificate(
             SocketAddr::new(address.address.parse()?, port.try_into()?),
             xebec_pki::unverified_client_config(),
         );
         let served = tokio::time::timeout(HANDSHAKE_TIMEOUT, served).await.ok().and_then(Result::ok);
         let served = served.with_context(|| format!("Node {name} does not respond"))?;
+
         ensure!(
             CertificateSummary::from_der(&served)?.issuer == ca.subject,
             "Node {name} has not renewed its certificates"

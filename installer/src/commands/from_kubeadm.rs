@@ -1,6 +1,10 @@
 //! `xebec init --from-kubeadm`. All input is first tried in a temporary directory, so bad input changes nothing.
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
@@ -210,7 +214,8 @@ fn warnings(source: &Source, snapshot: &Snapshot, machine: &Machine) -> Result<V
     let configured =
         snapshot.cluster_configuration()?["controlPlaneEndpoint"].as_str().and_then(|text| text.parse().ok());
     let endpoint = configured.unwrap_or(Endpoint { port: source.server.port(), ..source.server.ip().into() });
-    if ![machine.installation.address].into_iter().chain(machine.virtual_ip()).any(|own| endpoint == own.into()) {
+    let is_endpoint = |own: IpAddr| endpoint == Endpoint::from(own);
+    if !is_endpoint(machine.installation.address) && !machine.virtual_ip().is_some_and(is_endpoint) {
         warnings.push(format!("the kubelets and kube-proxy use {}, which must lead to this master", endpoint.url()));
     }
     Ok(warnings)

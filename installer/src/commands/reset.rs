@@ -200,14 +200,15 @@ async fn remove_pods(machine: &Machine) -> Result<()> {
 }
 
 fn remove_node_files(machine: &Machine) -> Result<()> {
-    let (config, name) = (&machine.config, &machine.installation.name);
+    let config = &machine.config;
+    let name = &machine.installation.name;
     let kubelet_dir = Path::new(config.node_arg("kubelet-dir").unwrap_or("/var/lib/kubelet"));
     for dir in [kubelet_dir.join("pods"), machine.node_dir(), Path::new("/run/xebec").join(name)] {
         unmount_and_remove(&dir)?;
     }
     // CSI's staging mounts. The drivers' own files stay.
     unmount_below(&kubelet_dir.join("plugins"))?;
-    // If it was a link.
+    // The node's directory may have been a symbolic link, which is still there.
     remove_dir(&machine.node_dir())?;
 
     // The runtime leaves the logs of the pods that it removed.
@@ -215,13 +216,21 @@ fn remove_node_files(machine: &Machine) -> Result<()> {
         let entries = fs::read_dir(config.node_arg(flag).unwrap_or(default)).into_iter().flatten().flatten();
         // Both are named from a pod's namespace and name, joined by underscores; other files are not ours.
         for entry in entries.filter(|entry| entry.file_name().to_string_lossy().matches('_').count() == 2) {
-            if entry.file_type()?.is_dir() { remove_dir(&entry.path()) } else { remove_file(&entry.path()) }?;
+            if entry.file_type()?.is_dir() {
+                remove_dir(&entry.path())?;
+            } else {
+                remove_file(&entry.path())?;
+            }
         }
     }
+
     let cgroup_root = config.node_arg("cgroup-root").map_or_else(|| format!("/xebec/{name}"), str::to_owned);
     if cgroup_root != "/" {
-        cgroups::find(&cgroup_root).iter().for_each(|cgroup| cgroups::remove(cgroup));
+        for cgroup in cgroups::find(&cgroup_root) {
+            cgroups::remove(&cgroup);
+        }
     }
+
     remove_file(&Path::new(config.node_arg("cni-conf-dir").unwrap_or("/etc/cni/net.d")).join("10-xebec.conflist"))
 }
 
@@ -230,16 +239,17 @@ fn remove_network() -> Result<()> {
     for line in shell::run("nft", &["list", "tables"])?.lines().filter(|line| line.contains(" xebec-")) {
         shell::run("nft", &["delete", line])?;
     }
+
     // The protocol number of the node's routes to other nodes' pods.
     shell::run("ip", &["route", "flush", "proto", "88"])?;
     if Path::new("/proc/net/if_inet6").exists() {
         shell::run("ip", &["-6", "route", "flush", "proto", "88"])?;
     }
-    for link in ["dummy-xebec", "xebec-dns", "xebec-vxlan"]
-        .into_iter()
-        .filter(|link| shell::succeeds("ip", &["link", "show", link]))
-    {
-        shell::run("ip", &["link", "delete", link])?;
+
+    for link in ["dummy-xebec", "xebec-dns", "xebec-vxlan"] {
+        if shell::succeeds("ip", &["link", "show", link]) {
+            shell::run("ip", &["link", "delete", link])?;
+        }
     }
     Ok(())
 }

@@ -81,6 +81,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         // The file may have changed since the master reported.
         own.config_error = failure(config::check(&machine.dir, check_args).await);
     }
+
     let restarting = supervision::read(&machine.master_dir());
     if !restarting.is_empty() {
         own.restarting_children = report::children(restarting);
@@ -146,8 +147,9 @@ async fn probe_cluster(machine: &Machine, survey: &Survey, seen: &mut Observatio
         match server {
             Ok(ReadyServer { clock_skew, secrets_error }) => {
                 seen.clock_skews.insert(member.label(), clock_skew);
-                seen.secrets_error =
-                    secrets_error.map(|error| format!("on {}: {error}", member.name)).or(seen.secrets_error.take());
+                if let Some(error) = secrets_error {
+                    seen.secrets_error = Some(format!("on {}: {error}", member.name));
+                }
             }
             Err(error) => {
                 seen.api_errors.insert(member.label(), one_line(&error));
@@ -220,6 +222,7 @@ fn masters_table(survey: &Survey, reports: &BTreeMap<String, Report>, leaders: &
         ];
         cells.map(|cell| cell.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".into()))
     };
+
     table(
         ["MASTER", "STORE", "LAG", "VERSION", "CERTIFICATES END", "LAST BACKUP", "LEADS"],
         survey.members().iter().map(row),

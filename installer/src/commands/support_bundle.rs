@@ -150,17 +150,14 @@ fn known_secrets(machine: &Machine) -> Result<Vec<String>> {
     let config = &machine.config;
     let mut secrets = vec![machine.installation.join_id.clone()];
     secrets.extend(Keys::load(machine).map(|keys| keys.sealing_key));
-    secrets.extend(
-        config.backup.s3.iter().flat_map(|s3| [s3.access_key_id.clone(), s3.secret_access_key.clone()]).flatten(),
-    );
-    secrets.extend(
-        config
-            .args
-            .of_master()
-            .chain(&config.args.node)
-            .filter_map(|arg| redaction::secret_of_arg(arg))
-            .map(String::from),
-    );
+    if let Some(s3) = &config.backup.s3 {
+        secrets.extend(s3.access_key_id.clone());
+        secrets.extend(s3.secret_access_key.clone());
+    }
+
+    for arg in config.args.of_master().chain(&config.args.node) {
+        secrets.extend(redaction::secret_of_arg(arg).map(String::from));
+    }
 
     let credentials =
         bucket::aws_variables()?.into_iter().filter(|(name, _)| name.contains("KEY") || name.contains("TOKEN"));

@@ -114,11 +114,13 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self> {
         let parse = || {
             let (credential, rest) = text.trim().split_once('@')?;
-            let ((id, secret), (masters, ca_hash)) = (credential.split_once('.')?, rest.split_once('/')?);
+            let (id, secret) = credential.split_once('.')?;
+            let (masters, ca_hash) = rest.split_once('/')?;
             let masters = masters.split(',').map(|master| master.parse().ok()).collect::<Option<_>>()?;
             let is_whole = (id.len(), secret.len(), ca_hash.len()) == (ID_LENGTH, SECRET_LENGTH, 64);
             is_whole.then(|| Self { id: id.into(), secret: secret.into(), masters, ca_hash: ca_hash.into() })
         };
+
         parse().context(
             "the token is not of the form ID.SECRET@MASTER/CA-HASH; create one with `xebec token create --role ROLE`",
         )
@@ -142,14 +144,11 @@ impl Token {
                     Some(path) => client_of(path).await?,
                     None => master().context("pass --kubeconfig")?.client().await?,
                 };
-                let (id, secret) = (random(ID_LENGTH), random(SECRET_LENGTH));
-                create_bootstrap(
-                    &client,
-                    &id,
-                    &secret,
-                    expiry(ttl_hours.unwrap_or(JoinRole::Node.default_ttl_hours()))?,
-                )
-                .await?;
+
+                let id = random(ID_LENGTH);
+                let secret = random(SECRET_LENGTH);
+                let expires = expiry(ttl_hours.unwrap_or(JoinRole::Node.default_ttl_hours()))?;
+                create_bootstrap(&client, &id, &secret, expires).await?;
                 println!("{id}.{secret}");
             }
             Action::List => list(&master()?).await?,
@@ -179,7 +178,10 @@ pub(super) async fn create_for(
         server.require_certified(machine)?;
     }
 
-    let (id, secret, expires) = (random(ID_LENGTH), random(SECRET_LENGTH), expiry(ttl_hours)?);
+    let id = random(ID_LENGTH);
+    let secret = random(SECRET_LENGTH);
+    let expires = expiry(ttl_hours)?;
+
     let store = StoreClient::local(machine)?;
     if role == JoinRole::Master {
         let record = serde_json::to_vec(&MasterToken { secret_hash: hash(&secret), expires, used_by: None })?;
@@ -193,6 +195,7 @@ pub(super) async fn create_for(
         publish_cluster_config(machine, &client).await?;
         create_bootstrap(&client, &id, &secret, expires).await?;
     }
+
     let mut masters = vec![machine.installation.address];
     let members = store.members().await?;
     let voters = members.iter().filter(|member| !member.is_learner).map(|member| member.address);
@@ -221,6 +224,7 @@ async fn create_bootstrap(client: &Client, id: &str, secret: &str, expires: Time
         created(Api::<ClusterRoleBinding>::all(client.clone()).create(&PostParams::default(), &binding).await)
             .with_context(|| format!("failed to bind {role}"))?;
     }
+
     let data = json!({
         "token-id": id, "token-secret": secret, "expiration": format!("{expires:.0}"), "auth-extra-groups": GROUP,
         "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true",
@@ -242,15 +246,19 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
         "fingerprint": Keys::load(machine)?.fingerprint(),
         "nodeArgs": OTHER_NETWORK.into_iter().filter(has).collect::<Vec<_>>().join(" "),
     });
+
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
     let apply = PatchParams::apply("xebec").force();
     Api::<ConfigMap>::namespaced(client.clone(), "kube-system").patch(name, &apply, &Patch::Apply(config_map)).await?;
+
     // Nodes follow the CA bundle during a rotation.
     for (name, config_map, group) in [(name, name, GROUP), ("xebec-root-ca", "kube-root-ca.crt", "system:nodes")] {
         let rules =
             json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [config_map], "verbs": ["get"]}]);
-        let (role, post) = (from_value(json!({"metadata": {"name": name}, "rules": rules}))?, PostParams::default());
+        let role = from_value(json!({"metadata": {"name": name}, "rules": rules}))?;
+        let post = PostParams::default();
         created(Api::<Role>::namespaced(client.clone(), "kube-system").create(&post, &role).await)?;
+
         let binding = from_value(binding(name, "Role", name, group))?;
         created(Api::<RoleBinding>::namespaced(client.clone(), "kube-system").create(&post, &binding).await)?;
     }
@@ -291,6 +299,7 @@ async fn list(machine: &Machine) -> Result<()> {
     let masters = StoreClient::local(machine)?.list::<MasterToken>(MASTER_TOKENS_PREFIX).await?.into_iter();
     let masters = masters
         .map(|(id, token)| [id, "master".into(), format!("{:.0}", token.expires), token.used_by.unwrap_or_default().0]);
+
     let nodes =
         secrets(machine.client().await?).list(&ListParams::default().fields(&format!("type={SECRET_TYPE}"))).await?;
     let nodes = nodes.into_iter().map(|secret| {
@@ -300,6 +309,7 @@ async fn list(machine: &Machine) -> Result<()> {
         };
         [field("token-id"), "node".into(), field("expiration"), String::new()]
     });
+
     print!("{}", table(["ID", "ROLE", "EXPIRES", "USED BY"], masters.chain(nodes)));
     Ok(())
 }

@@ -125,7 +125,7 @@ pub struct S3 {
     /// The ID of an access key.
     #[serde(rename = "accessKeyID", skip_serializing_if = "Option::is_none")]
     pub access_key_id: Option<String>,
-    /// Its secret.
+    /// The secret of `accessKeyID`; both are set, or neither.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_access_key: Option<String>,
 }
@@ -216,25 +216,30 @@ impl Config {
             "cluster.podCIDR {pod_cidr} and cluster.serviceCIDR {service_cidr} overlap"
         );
         self.cluster.dns_service_ip()?;
+
         let is_other_family = |range: IpNet| range.addr().is_ipv4() != pod_cidr.addr().is_ipv4();
         let secondary = [self.cluster.secondary_pod_cidr, self.cluster.secondary_service_cidr];
         ensure!(
             secondary == [None, None] || secondary.iter().all(|range| range.is_some_and(is_other_family)),
             "cluster.secondaryPodCIDR and cluster.secondaryServiceCIDR must be set together, in the other IP family than podCIDR"
         );
+
         ensure!(
             (self.cluster.cloud_provider == Some(CloudProvider::Metal))
                 != self.cluster.load_balancer_addresses.is_empty(),
             "cluster.cloudProvider: metal and cluster.loadBalancerAddresses must be set together"
         );
+
         ensure!(is_dns_name(domain), "cluster.domain {domain:?} is not a DNS name");
         for name in tls_sans {
             let is_valid = name.parse::<IpAddr>().is_ok() || is_dns_name(name.trim_start_matches("*."));
             ensure!(is_valid, "cluster.tlsSANs: {name:?} is neither a DNS name nor an IP address");
         }
+
         for (key, path) in [("dataDir", &self.data_dir), ("backup.directory", &self.backup.directory)] {
             ensure!(path.is_absolute(), "{key} {} is not an absolute path", path.display());
         }
+
         if let Some(s3) = &self.backup.s3 {
             ensure!(
                 split_s3_url(&s3.url).is_some(),
@@ -244,6 +249,7 @@ impl Config {
             let is_whole = s3.access_key_id.is_some() == s3.secret_access_key.is_some();
             ensure!(is_whole, "backup.s3: accessKeyID and secretAccessKey must be set together");
         }
+
         let interval = self.backup.interval;
         ensure!(
             interval.is_zero() || interval >= BACKUP_INTERVAL_MIN,

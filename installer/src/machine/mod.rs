@@ -189,9 +189,10 @@ impl Machine {
 
     /// Deletes what the master has noted of its cluster, before it gets another store or none.
     pub(crate) fn forget_cluster(&self) -> Result<()> {
-        [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE]
-            .iter()
-            .try_for_each(|name| files::remove_file(&self.dir.join(name)))
+        for name in [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE] {
+            files::remove_file(&self.dir.join(name))?;
+        }
+        Ok(())
     }
 
     /// A master's certificates and keys.

@@ -43,6 +43,7 @@ pub async fn check_without_pod_network(machine: &Machine, is_master: bool, is_no
 
 async fn check_host(machine: &Machine, is_master: bool, is_node: bool) -> Result<Vec<Result<()>>> {
     ensure!(preflight::is_root(), "this command needs root; run it with sudo");
+
     let installed = &machine.installation;
     let mut results = vec![check_address(machine), check_clock_is_set()];
     // A repair must be possible on a disk that has filled since.
@@ -57,9 +58,14 @@ async fn check_host(machine: &Machine, is_master: bool, is_node: bool) -> Result
             ports.extend([API_PORT, STORE_CLIENT_PORT, STORE_PEER_PORT, JOIN_PORT]);
         }
         results.push(check_program("tar", "tar"));
-        results.extend(machine.config.backup.recipients.first().map(|_| check_program("age", "age")));
-        results.extend(machine.virtual_ip().map(|address| Interface::of(address).map(drop)));
+        if !machine.config.backup.recipients.is_empty() {
+            results.push(check_program("age", "age"));
+        }
+        if let Some(address) = machine.virtual_ip() {
+            results.push(Interface::of(address).map(drop));
+        }
     }
+
     if is_node {
         if installed.node.is_none() {
             ports.extend([KUBELET_PORT, if is_master { NODE_BALANCER_PORT_BESIDE_MASTER } else { API_PORT }]);
@@ -68,6 +74,7 @@ async fn check_host(machine: &Machine, is_master: bool, is_node: bool) -> Result
         results.extend(programs.map(|(program, package)| check_program(program, package)));
         results.extend([check_nftables(), check_cgroups(), check_runtime(&machine.config).await]);
     }
+
     results.extend(ports.iter().map(|port| preflight::check_port_free((Ipv4Addr::UNSPECIFIED, *port).into())));
     Ok(results)
 }
@@ -107,13 +114,16 @@ pub fn check_clock_is_set() -> Result<()> {
 }
 
 fn check_address(machine: &Machine) -> Result<()> {
-    let (address, cluster) = (machine.installation.address, &machine.config.cluster);
+    let address = machine.installation.address;
+    let cluster = &machine.config.cluster;
+
     let is_own = has_address(address) && !address.is_unspecified() && !address.is_loopback();
     ensure!(is_own, "{address} is not an address at which other machines reach this one; pass another with --address");
     ensure!(
         machine.virtual_ip() != Some(address),
         "the virtual IP is this machine's own address; choose an unused one"
     );
+
     for (key, range) in [("podCIDR", cluster.pod_cidr), ("serviceCIDR", cluster.service_cidr)] {
         ensure!(!range.contains(&address), "{address} is inside cluster.{key} {range}; choose another range");
     }

@@ -70,18 +70,25 @@ impl Service {
     pub fn start(&self) -> Result<()> {
         let binary = env::current_exe().context("failed to find this program")?;
         if let Some(slot) = &self.process {
-            slot.log().parent().map(|dir| files::create_dir(dir, 0o755)).transpose()?;
-            let (binary, dir) = (binary.to_string_lossy(), self.config_dir.to_string_lossy());
+            if let Some(dir) = slot.log().parent() {
+                files::create_dir(dir, 0o755)?;
+            }
+
+            let binary = binary.to_string_lossy();
+            let dir = self.config_dir.to_string_lossy();
             let argv = [&binary, "run", self.role.component(), "--config-dir", &dir].map(String::from).into();
             return slot.start(&Launch { argv, network_namespace: None, env: Vec::new() }).map(drop);
         }
-        let (name, text) = (unit_name(self.role), unit(self.role, &binary, &self.config_dir));
+
+        let name = unit_name(self.role);
+        let text = unit(self.role, &binary, &self.config_dir);
         let path = Path::new(LOCAL_UNITS).join(&name);
         // A local copy would hide the unit of later packages.
         if !fs::read_to_string(Path::new(PACKAGED_UNITS).join(&name)).is_ok_and(|packaged| packaged == text) {
             xebec_machine::files::write_atomically(&path, text, 0o644)
                 .with_context(|| format!("failed to write {}", path.display()))?;
         }
+
         shell::run("systemctl", &["daemon-reload"])?;
         shell::run("systemctl", &["enable", "--now", &name]).map(drop)
     }

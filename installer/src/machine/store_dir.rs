@@ -96,6 +96,7 @@ pub fn move_in(machine: &Machine, new_store: &Path) -> Result<()> {
         }
         files::move_dir(&new_store.join(LOG_DIR), &log)?;
     }
+
     files::move_dir(&new_store.join(MEMBER_DIR), &machine.store_dir().join(MEMBER_DIR))
 }
 

@@ -122,6 +122,7 @@ pub(super) async fn serve(state: &State) -> Result<()> {
         alpn: vec![ALPN.to_vec()],
     };
     let acceptor = &TlsAcceptor::from(xebec_pki::server_config(&tls)?);
+
     let address = (machine.installation.address, JOIN_PORT);
     let listener = TcpListener::bind(address).await.with_context(|| format!("failed to listen on port {JOIN_PORT}"))?;
     let store = &StoreClient::local(machine)?;
@@ -177,6 +178,7 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
         config.config.args.node = machine.config.args.node.clone();
         config.config.args.node.retain(|arg| redaction::secret_of_arg(arg).is_none());
         config.set_virtual_ip(machine.virtual_ip());
+
         let node = find_node(machine.client().await?, &request.name).await?;
         return Ok(serde_json::to_value(Preview {
             fingerprint: keys.fingerprint(),
@@ -188,6 +190,7 @@ async fn decide(machine: &Machine, store: &StoreClient, message: Message) -> Res
 
     let is_first = store.compare_and_put(&key, found.mod_revision, serde_json::to_vec(&token)?, found.lease).await?;
     ensure!(is_first, "another master is using the token");
+
     tracing::info!(master = request.name, token_id = request.token_id, "cluster keys sent to a joining master");
     Ok(serde_json::to_value(Grant {
         keys,

@@ -58,6 +58,7 @@ fn approved(
     if !is_local || !conditions.is_empty() {
         return None;
     }
+
     conditions.push(CertificateSigningRequestCondition {
         type_: "Approved".into(),
         status: "True".into(),

@@ -95,6 +95,7 @@ impl Maintenance {
             }),
             ..Report::default()
         };
+
         let state = State {
             machine: machine.clone(),
             config_text: files::read_optional(&machine.dir.join(config::FILE_NAME))?.unwrap_or_default(),

@@ -142,6 +142,7 @@ async fn api_of(
 
     let mut served = discovery[&object.api_version].iter();
     let Some(found) = served.find(|each| each.kind == object.kind && !each.name.contains('/')) else { return Ok(None) };
+
     let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, &object.kind), &found.name);
     Ok(Some(if found.namespaced {
         Api::namespaced_with(client.clone(), object.namespace(), &resource)

@@ -83,6 +83,7 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
                     Refusal::new("the backup is of another cluster than this master", "choose another backup");
                 plan.require(Err(refusal), force)?;
             }
+
             if let Some(survey) = survey {
                 plan.require(
                     no_other_serves(survey, "run `systemctl stop xebec-master` on the other masters first"),
@@ -96,12 +97,16 @@ pub fn plan(seen: &Observation, force: bool) -> Result<Plan<Step>, Refusal> {
             plan.warnings.push(format!("writes after {taken:.0} are lost"));
             // Built first: a backup that turns out to be corrupt must not cost a running master.
             plan.steps.push(build);
-            plan.steps.extend(survey.is_some().then_some(Step::StopMaster));
+            if survey.is_some() {
+                plan.steps.push(Step::StopMaster);
+            }
         }
     }
 
     plan.steps.extend([Step::ReplaceStore, Step::StartMaster, Step::ForgetOldMasters]);
-    plan.steps.extend(seen.with_node.then_some(Step::StartNode));
+    if seen.with_node {
+        plan.steps.push(Step::StartNode);
+    }
     Ok(plan)
 }
 

@@ -60,7 +60,9 @@ pub fn plan(seen: &Observation, wanted: Kinds, force: bool) -> Result<Plan<Step>
             ));
         }
         Some(unfinished) => {
-            plan.steps.extend((!unfinished.has_switched).then_some(Step::Switch));
+            if !unfinished.has_switched {
+                plan.steps.push(Step::Switch);
+            }
             unfinished.kinds
         }
         None if wanted == Kinds::default() => {
@@ -77,13 +79,18 @@ pub fn plan(seen: &Observation, wanted: Kinds, force: bool) -> Result<Plan<Step>
                 let reason = format!("a self-signed CA would replace your own ({})", seen.external_cas.join("; "));
                 plan.require(Err(Refusal::new(reason, "rotate without --ca to keep it")), force)?;
             }
+
             plan.steps.extend([Step::Trust, Step::Switch]);
             wanted
         }
     };
 
-    plan.steps.extend(kinds.encryption.then_some(Step::RewriteSecrets));
-    plan.steps.extend(kinds.ca.then_some(Step::AwaitNodes));
+    if kinds.encryption {
+        plan.steps.push(Step::RewriteSecrets);
+    }
+    if kinds.ca {
+        plan.steps.push(Step::AwaitNodes);
+    }
     plan.steps.push(Step::Retire);
     Ok(plan)
 }

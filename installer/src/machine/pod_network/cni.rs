@@ -88,6 +88,7 @@ impl CniDirs {
                     target.display()
                 )
             };
+
             files::create_dir(&self.runtime_bin[0], 0o755).with_context(failure)?;
             symlink(&target, &path).with_context(failure)?;
             eprintln!("linked {} to {}, for the container runtime", path.display(), target.display());

@@ -167,6 +167,7 @@ fn plain_commands(ranges: &[IpNet]) -> Vec<String> {
             );
         }
     }
+
     commands.push("# and add these rules to the firewall's configuration, so that they outlive a reboot".to_owned());
     commands
 }
