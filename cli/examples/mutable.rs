@@ -16,6 +16,7 @@ fn main() {
         eprintln!("{name} is enabled in this process");
         enable(bug);
     }
+
     if std::env::var_os(crash::VARIABLE).is_some() {
         crash::enable();
     }
@@ -23,5 +24,6 @@ fn main() {
         eprintln!("{error}");
         std::process::exit(2);
     }
+
     xebec_cli::main();
 }

@@ -87,6 +87,7 @@ enum Task {
 pub fn main() {
     xebec_machine::version::set_commit(env!("BUILT_COMMIT"));
     let arguments = Arguments::parse_from(xebec_store::command_line(env::args_os(), env::vars_os()));
+
     let store = match &arguments.command {
         Command::Task(Task::Store(command)) => command.log(),
         _ => None,
@@ -113,6 +114,7 @@ pub fn main() {
         Command::Task(Task::MasterChild(flags)) => flags.json_log,
         _ => config.is_some_and(|config| config.log_format == LogFormat::Json),
     };
+
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
         eprintln!("xebec: {error:#}");
         if error.chain().any(xebec_store::is_stuck) {

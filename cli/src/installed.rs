@@ -60,19 +60,21 @@ pub fn check_args(config: &Config) -> Result<()> {
         let parsed = Overrides::new::<F>(component, args).and_then(|overrides| overrides.over_defaults::<F>());
         parsed.map(drop).with_context(|| format!("args.{component} in config.yaml"))
     }
+
     for range in &config.cluster.load_balancer_addresses {
         check::<shared_flags::CloudController>("cloud-controller", &[format!("load-balancer-addresses={range}")])
             .context("cluster.loadBalancerAddresses in config.yaml")?;
     }
+
     check::<xebec_store::Flags>("store", &config.args.store)?;
     check::<shared_flags::Apiserver>("apiserver", &config.args.apiserver)?;
     check::<shared_flags::Scheduler>("scheduler", &config.args.scheduler)?;
     check::<shared_flags::Controllers>("controllers", &config.args.controllers)?;
-    for (_, list) in
-        config.args.controllers.iter().map(|arg| args::split(arg)).filter(|(flag, _)| *flag == "controllers")
-    {
-        let entries: Vec<_> = list.split(',').map(str::to_owned).collect();
-        xebec_controllers::check_selection(&entries).context("args.controllers in config.yaml")?;
+    for arg in &config.args.controllers {
+        if let ("controllers", list) = args::split(arg) {
+            let entries: Vec<_> = list.split(',').map(str::to_owned).collect();
+            xebec_controllers::check_selection(&entries).context("args.controllers in config.yaml")?;
+        }
     }
     check::<shared_flags::CloudController>("cloud-controller", &config.args.cloud_controller)?;
     check::<shared_flags::Node>("node", &config.args.node)
@@ -81,7 +83,9 @@ pub fn check_args(config: &Config) -> Result<()> {
 async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
     machine.check_address()?;
     let maintenance = Maintenance::prepare(machine)?;
-    let (flags, components_stop) = (master_flags(machine, &machine.encryption_config())?, CancellationToken::new());
+
+    let flags = master_flags(machine, &machine.encryption_config())?;
+    let components_stop = CancellationToken::new();
     let maintenance_stop = stop.child_token();
     let components = async {
         let _guard = maintenance_stop.drop_guard_ref();
@@ -92,8 +96,10 @@ async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
         let _guard = components_stop.drop_guard_ref();
         maintenance.run(&maintenance_stop).await
     };
+
     let (result, end) = tokio::join!(components, maintained);
     result?;
+
     if end? == End::Restart && !stop.is_cancelled() {
         // By the name that it was started with: after a package upgrade, the running file is deleted.
         let mut args = env::args_os();
@@ -106,25 +112,38 @@ async fn run_master(machine: &Machine, stop: CancellationToken) -> Result<()> {
 fn master_flags(machine: &Machine, encryption_config: &Path) -> Result<master::Flags> {
     let member = machine.installation.master.as_ref().context("this machine is not a master")?;
     let Config { cluster, args, .. } = machine.config.clone();
+
     let mut flags = master::Flags::with_defaults(machine.installation.address)?;
     flags.name.clone_from(&machine.installation.name);
-    (flags.cert_dir, flags.data_dir) = (machine.cert_dir(), machine.master_dir());
+    flags.cert_dir = machine.cert_dir();
+    flags.data_dir = machine.master_dir();
     flags.initial_cluster.clone_from(&member.initial_cluster);
     flags.initial_cluster_state = if member.joined { "existing" } else { "new" }.into();
     flags.initial_cluster_token.clone_from(&member.cluster_token);
-    (flags.cluster_cidr, flags.service_cluster_ip_range) = (cluster.pod_cidr, cluster.service_cidr);
-    (flags.store_arg, flags.apiserver_arg) = (args.store, args.apiserver);
-    (flags.scheduler_arg, flags.controllers_arg) = (args.scheduler, args.controllers);
-    flags.store_arg.extend(member.force_new_cluster.then(|| "force-new-cluster".to_owned()));
-    (flags.secondary.cluster_cidr, flags.secondary.service_cluster_ip_range) =
-        (cluster.secondary_pod_cidr, cluster.secondary_service_cidr);
+
+    flags.cluster_cidr = cluster.pod_cidr;
+    flags.service_cluster_ip_range = cluster.service_cidr;
+
+    flags.store_arg = args.store;
+    flags.apiserver_arg = args.apiserver;
+    flags.scheduler_arg = args.scheduler;
+    flags.controllers_arg = args.controllers;
+    if member.force_new_cluster {
+        flags.store_arg.push("force-new-cluster".to_owned());
+    }
+
+    flags.secondary.cluster_cidr = cluster.secondary_pod_cidr;
+    flags.secondary.service_cluster_ip_range = cluster.secondary_service_cidr;
+
     flags.apiserver_arg.retain(|arg| args::split(arg).0 != ENCRYPTION_FLAG);
     add_unless_given(&mut flags.apiserver_arg, ENCRYPTION_FLAG, encryption_config.display());
     if machine.virtual_ip().is_some_and(|address| address.is_ipv6()) {
         add_unless_given(&mut flags.apiserver_arg, "bind-address", "::");
     }
+
     add_unless_given(&mut flags.controllers_arg, "cluster-dns", cluster.dns_service_ip()?);
     add_unless_given(&mut flags.controllers_arg, "local-volumes", true);
+
     flags.cloud_controller_arg = args.cloud_controller;
     match cluster.cloud_provider {
         Some(CloudProvider::Metal) => {
@@ -151,8 +170,10 @@ fn add_unless_given(args: &mut Vec<String>, flag: &str, value: impl std::fmt::Di
 }
 
 fn node_flags(machine: &Machine) -> Result<xebec_node::Flags> {
-    let (installation, cluster) = (&machine.installation, &machine.config.cluster);
+    let installation = &machine.installation;
+    let cluster = &machine.config.cluster;
     let node = installation.node.clone().context("this machine is not a node")?;
+
     let overrides = Overrides::new::<shared_flags::Node>("node", &machine.config.args.node)?;
     let mut flags: xebec_node::Flags = overrides.over_defaults()?;
     set_unless_overridden!(flags, overrides, {

@@ -49,6 +49,7 @@ pub fn install(store: Option<&LogFlags>, level: LogLevel, is_json: bool) -> Resu
         Some(flags) => Outputs::open(&flags.log_outputs)?,
         None => Outputs(Arc::new([Output::Stderr])),
     };
+
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(outputs);
     match store.map(|flags| flags.log_format).or(is_json.then_some(LogFormat::Json)) {
         Some(LogFormat::Json) => log.fmt_fields(JsonFields::new()).event_format(Limited::new(ZapLines)).init(),
@@ -97,6 +98,7 @@ where
         let zone = if now.offset().is_zero() { "Z".to_owned() } else { now.strftime("%z").to_string() };
         let caller =
             format!("{}:{}", metadata.module_path().unwrap_or(metadata.target()), metadata.line().unwrap_or_default());
+
         write!(out, "{{\"level\":\"{level}\",\"ts\":\"{}{zone}\"", now.strftime("%Y-%m-%dT%H:%M:%S%.6f"))?;
         write!(out, ",\"caller\":{},\"msg\":{}", Value::from(caller), Value::from(fields.message))?;
         for (name, value) in fields.others {

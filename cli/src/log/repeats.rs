@@ -53,7 +53,9 @@ impl<F> Limited<F> {
         if *event.metadata().level() > Level::WARN {
             return Some(0);
         }
-        let (now, mut allowances) = (Instant::now(), self.allowances.lock().unwrap_or_else(PoisonError::into_inner));
+
+        let now = Instant::now();
+        let mut allowances = self.allowances.lock().unwrap_or_else(PoisonError::into_inner);
         allowances.entry(event.metadata().callsite()).or_insert(Allowance { full_at: now, suppressed: 0 }).take(now)
     }
 }
