@@ -163,16 +163,18 @@ fn up(hollow_nodes: Option<u8>, options: &UpOptions) -> Result<()> {
         }
         None => reference(this_program()?),
     };
+
     let _lock = lock(&spec)?;
     if options.dual_stack {
         spec.enable_dual_stack()?;
     }
+
     let cluster = Cluster::new(spec);
     let started = Instant::now();
     crate::install(&cluster)?;
     crate::up(&cluster)?;
-    let run_example = || Progress::new(1).step("the guestbook", |_| example::run(&cluster));
-    let guestbook = options.example.then(run_example).transpose()?;
+    let guestbook =
+        if options.example { Some(Progress::new(1).step("the guestbook", |_| example::run(&cluster))?) } else { None };
 
     eprintln!("ready after {:.1} s\n", started.elapsed().as_secs_f64());
     print_usage(&cluster)?;
@@ -209,6 +211,7 @@ fn down() -> Result<()> {
             if spec.has_hosts() && !preflight::is_root() {
                 bail!("the cluster under {} was started by root; take it down as root", spec.dir.display());
             }
+
             let lock_held = lock(&spec)?;
             let lock_file = lock_path(&spec);
             crate::down(&Cluster::new(spec))?;
@@ -216,6 +219,7 @@ fn down() -> Result<()> {
             drop(lock_held);
         }
     }
+
     eprintln!("{}", if found { "cluster removed" } else { "no cluster found" });
     Ok(())
 }
@@ -236,6 +240,7 @@ fn list() -> Result<()> {
         ("scheduler", cluster.scheduler_leader()),
         ("controllers", cluster.controllers_leader()),
     ];
+
     for host in hosts(&cluster)? {
         let state = cluster.component(&host).pid().map_or_else(|| "stopped".into(), |pid| format!("pid {pid}"));
         let leads = |leader: &Result<Host>| leader.as_ref().is_ok_and(|leader| leader.name == host.name);
@@ -243,6 +248,7 @@ fn list() -> Result<()> {
         let role = if led.is_empty() { String::new() } else { format!("leads: {}", led.join(", ")) };
         println!("{}", format!("{:<4} {:<15} {state:<12} {role}", host.name, host.address).trim_end());
     }
+
     for (what, leader) in leaders {
         if let Err(error) = leader {
             eprintln!("failed to find the leader of the {what}: {error:#}");

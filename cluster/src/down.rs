@@ -48,10 +48,12 @@ pub(crate) fn stop(cluster: &Cluster) -> Result<()> {
     numbers.sort_unstable();
     numbers.dedup();
     let workers: Vec<_> = numbers.into_iter().map(|number| spec.worker(number)).collect();
+
     for host in &workers {
         stop_worker(cluster, host)?;
     }
     cluster.balancer().stop()?;
+
     let masters = spec.masters();
     // Signalled together: stopped one at a time, the last master would wait for a quorum that no longer exists.
     for host in &masters {
@@ -60,6 +62,7 @@ pub(crate) fn stop(cluster: &Cluster) -> Result<()> {
     for host in &masters {
         cluster.component(host).stop()?;
     }
+
     for host in masters.iter().chain(&workers) {
         network::remove_host(spec, host)?;
     }
@@ -88,6 +91,7 @@ fn stop_worker(cluster: &Cluster, host: &Host) -> Result<()> {
 fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
     let socket = host.dir.join("containerd.sock");
     cluster.runtime(host).stop()?;
+
     let cgroups = cgroups::find(&cluster.cgroup_root(host));
     wait_for(CONTAINERS_GONE_LIMIT, &format!("the containers of {} to end", host.name), || {
         let mut pids = shims(&socket);
@@ -99,9 +103,11 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
         }
         Ok(pids.is_empty().then_some(()))
     })?;
+
     for mount in mounts::under(&host.dir)? {
         shell::run("umount", &["--lazy", &mount])?;
     }
+
     for cgroup in &cgroups {
         cgroups::remove(cgroup);
         // The parent cgroup is shared by all clusters; removing it fails harmlessly while another one uses it.
@@ -109,6 +115,7 @@ fn remove_containers(cluster: &Cluster, host: &Host) -> Result<()> {
             cgroups::remove_empty(shared);
         }
     }
+
     let secrets = cluster.memory_dir(host);
     if secrets.exists() {
         fs::remove_dir_all(&secrets).with_context(|| format!("cannot remove {}", secrets.display()))?;

@@ -56,14 +56,18 @@ fn build_one(image: &Image, archive: &Path) -> Result<()> {
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
-    let (root, layout) = (staging.join("root"), staging.join("layout"));
+
+    let root = staging.join("root");
+    let layout = staging.join("layout");
     populate(&root)?;
     let blobs = layout.join("blobs/sha256");
     fs::create_dir_all(&blobs)?;
+
     let layer_path = staging.join("layer.tar");
     tar(&root, &layer_path, &["."])?;
     let layer = fs::read(&layer_path)?;
     let layer = put_blob(&blobs, "application/vnd.oci.image.layer.v1.tar", &layer)?;
+
     let config = json!({
         "architecture": architecture(), "os": "linux",
         "config": {"Env": ["PATH=/bin:/sbin:/usr/bin:/usr/sbin"], "Entrypoint": image.entrypoint, "Cmd": image.command},
@@ -71,14 +75,18 @@ fn build_one(image: &Image, archive: &Path) -> Result<()> {
         "history": [{"created_by": "xebec"}],
     });
     let config = put_blob(&blobs, "application/vnd.oci.image.config.v1+json", &serde_json::to_vec(&config)?)?;
+
     let manifest_type = "application/vnd.oci.image.manifest.v1+json";
     let manifest = json!({"schemaVersion": 2, "mediaType": manifest_type, "config": config, "layers": [layer]});
     let mut manifest = put_blob(&blobs, manifest_type, &serde_json::to_vec(&manifest)?)?;
     manifest["annotations"] =
         json!({"io.containerd.image.name": image.reference, "org.opencontainers.image.ref.name": image.reference});
     manifest["platform"] = json!({"architecture": architecture(), "os": "linux"});
+
     fs::write(layout.join("index.json"), serde_json::to_vec(&json!({"schemaVersion": 2, "manifests": [manifest]}))?)?;
     fs::write(layout.join("oci-layout"), br#"{"imageLayoutVersion":"1.0.0"}"#)?;
+
+    // Renamed into place, so that an interrupted build leaves no partial archive.
     let staged = staging.join("image.tar");
     tar(&layout, &staged, &["blobs", "index.json", "oci-layout"])?;
     fs::rename(&staged, archive)?;
@@ -91,6 +99,7 @@ fn populate(root: &Path) -> Result<()> {
         fs::create_dir_all(root.join(dir))?;
     }
     fs::set_permissions(root.join("tmp"), fs::Permissions::from_mode(0o1777))?;
+
     fs::copy(BUSYBOX, root.join("bin/busybox"))
         .with_context(|| format!("{BUSYBOX} is missing: apt-get install busybox-static"))?;
     for applet in shell::run(BUSYBOX, &["--list"])?.lines() {
@@ -98,6 +107,7 @@ fn populate(root: &Path) -> Result<()> {
             symlink("busybox", root.join("bin").join(applet))?;
         }
     }
+
     fs::write(
         root.join("etc/passwd"),
         "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/home:/bin/false\n",
@@ -108,7 +118,8 @@ fn populate(root: &Path) -> Result<()> {
 
 /// A reproducible tar: sorted, without owners or times, so that the same busybox gives the same digest everywhere.
 fn tar(dir: &Path, archive: &Path, members: &[&str]) -> Result<()> {
-    let (dir, archive) = (dir.to_string_lossy(), archive.to_string_lossy());
+    let dir = dir.to_string_lossy();
+    let archive = archive.to_string_lossy();
     let mut args =
         vec!["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner", "-C", &dir, "-cf", &archive];
     args.extend(members);

@@ -18,7 +18,8 @@ use crate::{Cluster, Host, State, master::NODE_MONITOR_GRACE_PERIOD};
 /// # Errors
 /// A file cannot be written.
 pub fn install(cluster: &Cluster) -> Result<()> {
-    let (spec, masters) = (&cluster.spec, cluster.spec.masters());
+    let spec = &cluster.spec;
+    let masters = cluster.spec.masters();
     let has_run = State::load(&spec.dir)?.is_some() || masters.iter().any(|host| host.dir.join("data").exists());
     if !spec.has_hosts() || has_run || masters.iter().all(|host| host.config_dir().is_some()) {
         return Ok(());
@@ -44,6 +45,7 @@ fn config(cluster: &Cluster, host: &Host) -> Result<Config> {
     let mut config = Config { data_dir: host.dir.join("data"), ..Config::default() };
     config.cluster.tls_sans = vec![cluster.spec.balancer().ip().to_string()];
     config.cluster.cloud_provider = Some(CloudProvider::Metal);
+
     let [a, b, c, _] = host.address.octets();
     config.cluster.load_balancer_addresses = vec![format!("{a}.{b}.{c}.200-{a}.{b}.{c}.239")];
     if cluster.spec.is_dual_stack() {
@@ -51,6 +53,7 @@ fn config(cluster: &Cluster, host: &Host) -> Result<Config> {
         config.cluster.secondary_pod_cidr = Some(crate::network::IPV6_POD_CIDR.parse()?);
         config.cluster.secondary_service_cidr = Some(crate::network::IPV6_SERVICE_CIDR.parse()?);
     }
+
     config.backup.directory = host.dir.join("backups");
     config.args.controllers = vec![format!("node-monitor-grace-period={NODE_MONITOR_GRACE_PERIOD}")];
     Ok(config)

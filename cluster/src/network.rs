@@ -58,13 +58,16 @@ pub fn ensure_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
     let (Some(namespace), Placement::Namespaces { subnet }) = (&host.network_namespace, spec.placement) else {
         return Ok(());
     };
-    let (near, far) = (|last| Ipv4Addr::new(10, 77, subnet, last), |last| Ipv4Addr::new(10, 79, subnet, last));
+
+    let near = |last| Ipv4Addr::new(10, 77, subnet, last);
+    let far = |last| Ipv4Addr::new(10, 79, subnet, last);
     ensure_namespace(namespace)?;
     if host.number() != Some(ROUTED_WORKER) {
         attach(spec, namespace, host.address)?;
         set_route(spec, namespace, Some(far(0)), near(ROUTER))?;
         return set_route(spec, namespace, None, near(1));
     }
+
     // The router knows the hosts' subnets and nothing of the pods'.
     let router = &router(spec);
     ensure_namespace(router)?;
@@ -73,8 +76,10 @@ pub fn ensure_host(spec: &ClusterSpec, host: &Host) -> Result<()> {
         ip(Some(router), &format!("link add eth1 type veth peer name eth0 netns {namespace}"))?;
     }
     set_address(spec, Some(router), "eth1", far(ROUTER))?;
+
     let forward = "for file in ipv4/ip_forward ipv6/conf/all/forwarding; do [ ! -e /proc/sys/net/$file ] || echo 1 > /proc/sys/net/$file; done";
     run("ip", &["netns", "exec", router, "sh", "-c", forward])?;
+
     set_address(spec, Some(namespace), "eth0", host.address)?;
     set_route(spec, namespace, None, far(ROUTER))
 }

@@ -58,7 +58,7 @@ pub struct ClusterSpec {
 pub struct Host {
     /// The name, such as `m1` or `n2`.
     pub name: String,
-    /// The role.
+    /// Whether the host runs a master or a node agent.
     pub role: Role,
     /// The IP address.
     pub address: Ipv4Addr,
@@ -71,7 +71,7 @@ pub struct Host {
 }
 
 impl ClusterSpec {
-    /// The masters.
+    /// The masters' hosts in order, from `m1`.
     pub fn masters(&self) -> Vec<Host> {
         (0..MASTERS).map(|i| self.host(Role::Master, i)).collect()
     }

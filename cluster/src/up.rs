@@ -45,6 +45,7 @@ fn check(cluster: &Cluster) -> Result<()> {
     if spec.has_containers() {
         preflight::check_none_missing(&preflight::missing_packages())?;
     }
+
     if cluster.balancer().pid().is_none() {
         preflight::check_port_free(spec.balancer())?;
     }
@@ -61,8 +62,10 @@ fn check(cluster: &Cluster) -> Result<()> {
 fn start(cluster: &Cluster) -> Result<()> {
     let spec = &cluster.spec;
     fs::create_dir_all(&spec.dir).with_context(|| format!("cannot create {}", spec.dir.display()))?;
+
     let mut progress = Progress::new(6);
     let authorities = progress.step("certificates and images", |_| prepare(cluster))?;
+
     let masters = spec.masters();
     progress.step("masters: hosts and processes", |_| {
         network::ensure_bridge(spec)?;
@@ -73,19 +76,28 @@ fn start(cluster: &Cluster) -> Result<()> {
         start_balancer(cluster)
     })?;
     progress.step("masters: store elected, API servers ready", |step| {
-        masters.iter().try_for_each(|host| wait_master_ready(cluster, host, step))
+        for host in &masters {
+            wait_master_ready(cluster, host, step)?;
+        }
+        Ok(())
     })?;
+
     let entry = progress.step("bootstrap token for nodes", |_| {
         Ok(Worker { token: create_token(cluster)?, ca_hash: authorities.ca_hash()? })
     })?;
+
     let mut state = State::load(&spec.dir)?.unwrap_or_default();
     if state.workers.is_empty() {
         state.workers = (1..=spec.workers).collect();
     }
     state.save(&spec.dir)?;
+
     let workers: Vec<_> = state.workers.iter().map(|number| spec.worker(*number)).collect();
     progress.step("nodes: container runtimes and agents", |_| {
-        workers.iter().try_for_each(|host| start_worker(cluster, host, &entry))
+        for host in &workers {
+            start_worker(cluster, host, &entry)?;
+        }
+        Ok(())
     })?;
     progress.step("nodes ready", |step| wait_nodes_ready(cluster, spec.nodes(workers.len()), &workers, step))
 }
@@ -97,11 +109,13 @@ fn prepare(cluster: &Cluster) -> Result<ClusterAuthorities> {
         fs::create_dir_all(&host.dir)?;
         cluster.prepare_master(&authorities, &host)?;
     }
+
     if !cluster.kubeconfig().exists() {
         let admin = authorities.issue_client("kubernetes-admin", Some("system:masters"))?;
         let server = format!("https://{}", spec.balancer());
         kubeconfig::write(&cluster.kubeconfig(), &spec.name, &server, authorities.ca_pem(), &admin)?;
     }
+
     if spec.has_containers() {
         images::build(&spec.dir.join("images"))?;
     }
@@ -174,9 +188,11 @@ fn join_as(cluster: &Cluster, token: &str, number: u8) -> Result<Host> {
     if state.workers.contains(&number) {
         bail!("n{number} has joined already");
     }
+
     let host = spec.worker(number);
     let authorities = ClusterAuthorities::load_or_create(&spec.dir.join("pki"))?;
     let entry = Worker { token: token.to_owned(), ca_hash: authorities.ca_hash()? };
+
     let joined = join_host(cluster, &host, &entry, &mut state);
     if let Err(error) = joined {
         // A host that failed to join is removed again.
@@ -223,7 +239,10 @@ fn wait_master_ready(cluster: &Cluster, host: &Host, step: &Step) -> Result<()> 
 fn wait_nodes_ready(cluster: &Cluster, expected: usize, started: &[Host], step: &Step) -> Result<()> {
     let admin = Admin::new(cluster, None);
     wait_for(NODE_READY_LIMIT, &format!("{expected} nodes to be ready"), || {
-        started.iter().try_for_each(|host| cluster.component(host).ensure_running())?;
+        for host in started {
+            cluster.component(host).ensure_running()?;
+        }
+
         let Ok(nodes) = admin.get("/api/v1/nodes") else { return Ok(None) };
         let items = nodes["items"].as_array().cloned().unwrap_or_default();
         let ready = items.iter().filter(|node| is_ready(node)).count();

@@ -37,6 +37,7 @@ impl Cluster {
     pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
         fs::create_dir_all(&host.dir)?;
         self.start_runtime(host)?;
+
         let images = self.spec.dir.join("images");
         let mut argv = self.node_argv(host, entry);
         argv.extend([
@@ -61,6 +62,7 @@ impl Cluster {
         if self.spec.is_dual_stack() {
             argv.push(format!("--cluster-cidr=10.244.0.0/16,{}", network::IPV6_POD_CIDR));
         }
+
         let launch =
             Launch { argv, network_namespace: host.network_namespace.clone(), env: self.node_environment(host, entry) };
         self.component(host).start(&launch)?;
@@ -116,10 +118,12 @@ impl Cluster {
         let config = host.dir.join("containerd.toml");
         fs::create_dir_all(host.dir.join("cni"))?;
         fs::write(&config, self.runtime_config(host)).with_context(|| format!("cannot write {}", config.display()))?;
-        let argv = ["containerd", "--config"].map(String::from).into_iter().chain([config.display().to_string()]);
-        let launch = Launch { argv: argv.collect(), network_namespace: host.network_namespace.clone(), env: vec![] };
+
+        let argv = vec!["containerd".to_owned(), "--config".to_owned(), config.display().to_string()];
+        let launch = Launch { argv, network_namespace: host.network_namespace.clone(), env: vec![] };
         let slot = self.runtime(host);
         slot.start(&launch)?;
+
         let socket = host.dir.join("containerd.sock").display().to_string();
         wait_for(RUNTIME_START_LIMIT, &format!("containerd of {}", host.name), || {
             slot.ensure_running()?;
